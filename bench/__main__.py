@@ -40,7 +40,7 @@ from bench.search import search
 from bench.systems import HITS
 from bench.turns.measure import GROUPS, RELEASE, compare_turns
 from bench.turns.table import format_turns
-from mnemolog.runtime.process import setup
+from mnemolog.process import setup
 from tests.support import redis_servers
 
 RESULTS = Path(__file__).with_name("results.json")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from bench.core import bare_commits
 from bench.line import Line, find_percentile, latencies, rate
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.server_process import ServerProcess, run_json
 
 _ROUNDS = 500
 _CLIENTS = 32

@@ -41,12 +41,12 @@ from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
+from mnemolog.process import setup
 from mnemolog.projections.projector import Projector, project
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process import setup
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State

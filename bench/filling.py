@@ -21,7 +21,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot

@@ -19,8 +19,8 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from mnemolog.runtime.search.model import locate_model_cache
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import locate_model_cache
+from mnemolog.settings.settings import Settings
 from tests.support.sandbox import Sandbox, answer, prompt, read_context
 
 _ROUNDS = 7

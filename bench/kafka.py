@@ -19,6 +19,7 @@ from pathlib import Path
 from bench.core import record_of
 from deploy.stack.kafka import Broker
 from mnemolog.cli import topics
+from mnemolog.cluster.clients import cluster
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
     CreateSession,
@@ -31,9 +32,8 @@ from mnemolog.domain.aggregates.session_commands import (
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
 from mnemolog.domain.values.records import START, CommandRecord, FactRecord, OutcomeRecord, Position, Transaction
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.process import setup
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process import setup
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect

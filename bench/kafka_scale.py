@@ -20,6 +20,7 @@ from bench.core import record_of
 from bench.kafka import quantiles
 from bench.line import Line
 from deploy.stack.kafka import Broker
+from mnemolog.cluster.rebuild import fill_in_process
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
 from mnemolog.domain.aggregates.session_commands import (
     AppendEvents,
@@ -35,10 +36,9 @@ from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.rebuild import fill_in_process
-from mnemolog.runtime.process import setup
-from mnemolog.runtime.process.pool import processes
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process import setup
+from mnemolog.process.pool import processes
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect

@@ -31,7 +31,7 @@ from deploy.stack.redis import Redis
 from mnemolog.domain import cloud_event
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.process.server_process import ServerProcess, run, run_json
 from tests.killing.processes import METRICS_TOKEN, Node
 
 _PARTITIONS = 4

@@ -31,9 +31,9 @@ from mnemolog.domain.aggregates.session_commands import (
 from mnemolog.domain.aggregates.space import ByUser, CreateSpace, NewSpace
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.clock import now
+from mnemolog.process.server_process import ServerProcess, run_json
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State

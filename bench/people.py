@@ -20,8 +20,8 @@ from bench.core import resident
 from bench.filling import AGENT, TENANT, open_filler, sentences
 from mnemolog import Memory
 from mnemolog.domain.aggregates.memory import AddMemory, NewMemory, Owner
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.server_process import ServerProcess, run_json
+from mnemolog.server.data_folder import FolderFiles
 
 MEMORIES, OF_ONE, PEOPLE = 1_000_000, 100_000, 10_000
 _AT_ONCE = 500

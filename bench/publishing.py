@@ -26,8 +26,8 @@ from kafka import KafkaProducer
 from deploy.stack.kafka import Broker
 from mnemolog.domain.codec import command_headers
 from mnemolog.domain.values.outcomes import Accepted, Outcome
+from mnemolog.process.server_process import run
 from mnemolog.producers import Publisher, Receipt
-from mnemolog.runtime.process.server_process import run
 
 _PARTITIONS = 4
 _ROUNDS = 3

@@ -23,15 +23,15 @@ from qdrant_client import AsyncQdrantClient, models
 from bench.filling import sentences
 from bench.search import scan
 from mnemolog.domain.ports.storage import Point, Scope
+from mnemolog.process import setup
+from mnemolog.process.server_process import run
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.projections.qdrant_index.client import Collection, connect
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
 from mnemolog.projections.qdrant_index.recall import measure_recalls
-from mnemolog.runtime.process import setup
-from mnemolog.runtime.process.server_process import run
-from mnemolog.runtime.search.model import locate_model_cache
+from mnemolog.providers.embedding_model import locate_model_cache
 
 MEMORIES = 120_000
 _BATCH = 1_000

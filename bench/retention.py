@@ -42,11 +42,11 @@ from mnemolog.domain.values.records import START
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.process import setup
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.process import setup
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
 
 TENANT = "acme"

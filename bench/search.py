@@ -27,13 +27,13 @@ from bench.filling import AGENT, TENANT, fill_memories, make_batches, sentences
 from bench.line import Line
 from mnemolog import Memory
 from mnemolog.domain.ports.storage import Embedder
+from mnemolog.process.server_process import ServerProcess, run, run_json
+from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
-from mnemolog.runtime.process.setup import disable_onnx_telemetry
-from mnemolog.runtime.search.model import locate_model_cache
+from mnemolog.providers.embedding_model import locate_model_cache
+from mnemolog.server.data_folder import FolderFiles
 
 _INVOKER = "i"
 _SIZES = (10_000, 100_000)

@@ -26,9 +26,9 @@ from bench.rounds import Cost, Figures, run_rounds, time_work
 from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, MemorySystem, Mnemolog
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.search.model import load_embedder, locate_model_cache
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder, locate_model_cache
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.settings.settings import Settings
 
 _PER_PERSON = 100
 _ROUNDS, _OPENINGS = 5, 3

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from deploy.stack.kafka import JAVA_OPTIONS
+from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.runtime.process.setup import disable_onnx_telemetry
 from tests.support import brokers, containers
 from tests.support.secured import Secured, started
 

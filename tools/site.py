@@ -97,8 +97,8 @@ def _metrics() -> str:
     """Return a page of all metrics with their labels."""
     from prometheus_client import CollectorRegistry
 
-    from mnemolog.runtime.monitoring.metrics import Metrics
-    from mnemolog.runtime.monitoring.partitions import PartitionMetrics
+    from mnemolog.monitoring.metrics import Metrics
+    from mnemolog.monitoring.partitions import PartitionMetrics
 
     def rows(registry: CollectorRegistry) -> list[str]:
         found = []

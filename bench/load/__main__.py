@@ -26,7 +26,7 @@ from bench.load.agents import Agent
 from bench.load.memory import resident
 from bench.load.report import LoadReport, list_problems, text
 from bench.load.wire import Connection
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.process.server_process import ServerProcess, run, run_json
 
 _LOOK = 5.0
 _TENANT = "load"

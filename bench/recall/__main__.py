@@ -23,8 +23,8 @@ from mnemolog import Memory
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.projections.recall.token_count import estimate_tokens
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
 
 _CHATS_WITH_PREFERENCES = 4
 _PREFEVAL_SETS = 3 * _CHATS_WITH_PREFERENCES

@@ -15,8 +15,8 @@ from mnemolog.domain.values.view_ops import Op, Put, Rank
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
 from tests.doubles.store import MemoryStore
 
 _SCOPE = Scope("bench", "assistant", "ann")

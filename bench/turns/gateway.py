@@ -14,7 +14,7 @@ from bench.core import resident
 from bench.kafka_size import Stack, connect, wait_until
 from mnemolog.domain import cloud_event
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.runtime.process.server_process import run
+from mnemolog.process.server_process import run
 
 _CONVERSATIONS = 200
 _EXCHANGES = 50

@@ -229,8 +229,8 @@ class ChromaProbe:
 
     def __init__(self, folder: Path, texts: Texts) -> None:
         from bench.systems import ChromaPeer
-        from mnemolog.runtime.search.model import load_embedder
-        from mnemolog.runtime.settings.settings import Settings
+        from mnemolog.providers.embedding_model import load_embedder
+        from mnemolog.settings.settings import Settings
 
         self._texts = texts
         self._peer = ChromaPeer(folder, load_embedder(Settings(data=folder)), filtered=False)

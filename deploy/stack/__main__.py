@@ -20,7 +20,7 @@ from types import FrameType
 
 from deploy.stack.kafka import Broker, CannotStart
 from deploy.stack.redis import Redis
-from mnemolog.runtime.process.server_process import ServerProcess, run
+from mnemolog.process.server_process import ServerProcess, run
 
 _WORKERS = 2
 _PARTITIONS = 4

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
@@ -22,11 +23,10 @@ from mnemolog.cli.terminal.tables import read_by_a_person, table
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.runtime.command_signing import NO_AUTHORITY, Signatory, new_seed
-from mnemolog.runtime.connection import TenantCalls, connect
-from mnemolog.runtime.embedded.first_start import address
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.folder.first_start import address
+from mnemolog.server.command_signing import NO_AUTHORITY, Signatory, new_seed
 from mnemolog.service.errors import ServiceError
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _CallUseCase = Callable[[str, Mapping[str, Any]], Awaitable[Json]]
 """Runs one of the use cases of credentials, by its name and with its arguments."""

@@ -14,7 +14,7 @@ from mnemolog.cli.memories import (
     print_row,
 )
 from mnemolog.domain.text_files import text_of
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_add(parser: argparse.ArgumentParser) -> None:

@@ -7,10 +7,10 @@ import asyncio
 import sys
 from pathlib import Path
 
+from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.options import add_common_options
-from mnemolog.runtime.embedded.backup import create_backup
-from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.backup import create_backup
+from mnemolog.settings.settings import Settings
 
 
 def add_backup(parser: argparse.ArgumentParser) -> None:

@@ -6,7 +6,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 _EPILOG = """\
 Save the script where your shell looks for it, and again after an upgrade:

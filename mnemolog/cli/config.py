@@ -17,10 +17,10 @@ from mnemolog.cli.terminal.options import (
     add_subcommand,
     add_verbs,
 )
-from mnemolog.runtime.settings.checks import LOOPBACK
-from mnemolog.runtime.settings.kept import read_kept
-from mnemolog.runtime.settings.loading import NamedSettings
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.checks import LOOPBACK
+from mnemolog.settings.kept import read_kept
+from mnemolog.settings.loading import NamedSettings
+from mnemolog.settings.settings import Settings
 
 
 def hints(settings: Settings) -> Iterator[str]:
@@ -67,7 +67,7 @@ def add_config(parser: argparse.ArgumentParser) -> None:
 
 def _show(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.cli.terminal.tables import read_by_a_person, table
-    from mnemolog.runtime.settings.reference import describe_settings, list_rows
+    from mnemolog.settings.reference import describe_settings, list_rows
 
     sources = _find_sources(settings, options.named)
     if options.json or not read_by_a_person():
@@ -102,7 +102,7 @@ def _run_rules(settings: Settings, options: argparse.Namespace) -> int:
 def _check(settings: Settings, options: argparse.Namespace) -> int:
     """Print hints. Invalid settings have been refused before."""
     del options
-    from mnemolog.runtime.monitoring.tracing import create_tracing
+    from mnemolog.monitoring.tracing import create_tracing
 
     create_tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
     said = list(hints(settings))

@@ -10,8 +10,8 @@ from typing import Any
 
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.client import Memory
-from mnemolog.runtime.settings.environment import read_server_variables
-from mnemolog.runtime.settings.settings import OF_FOLDER, Settings
+from mnemolog.settings.environment import read_server_variables
+from mnemolog.settings.settings import OF_FOLDER, Settings
 
 _log = logging.getLogger(__name__)
 

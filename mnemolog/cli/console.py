@@ -9,17 +9,17 @@ import sys
 from dataclasses import replace
 from typing import Any
 
+from mnemolog.cli.operator.connection import open_store
+from mnemolog.cli.operator.deployment import deployment
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
+from mnemolog.folder.first_start import address
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.protocol import DESCRIBE_MODEL, Call, HolderGone
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.connection import open_store
-from mnemolog.runtime.console.links import Links, only_tenant
-from mnemolog.runtime.data_folder import require_folder
-from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.embedded.first_start import address
-from mnemolog.runtime.embedded.tenants import DEFAULT, choose_tenant
-from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.sharing.guest import Guest
-from mnemolog.runtime.sharing.protocol import DESCRIBE_MODEL, Call, HolderGone
+from mnemolog.server.console_links import Links, only_tenant
+from mnemolog.server.data_folder import require_folder
+from mnemolog.server.tenants import DEFAULT, choose_tenant
+from mnemolog.settings.settings import Settings
 
 
 def add_console(parser: argparse.ArgumentParser) -> None:
@@ -43,7 +43,7 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
     if url is not None:
         print_link(url)
         return 0
-    from mnemolog.runtime.embedded.server import serve
+    from mnemolog.folder.server import serve
 
     sys.stderr.write(f"No server runs on {require_folder(settings).path}, so the console runs here until Ctrl-C.\n")
     # Programs go on through this server, so it uses their embedding model, and learns nothing by itself.

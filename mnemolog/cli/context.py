@@ -17,7 +17,7 @@ from mnemolog.cli.memories import (
 )
 from mnemolog.cli.terminal.options import parse_count
 from mnemolog.domain.text_files import text_of
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 _PASSED_ON = ("budget", "threshold", "where", "since", "until", "include", "also")
 

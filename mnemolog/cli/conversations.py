@@ -11,7 +11,7 @@ from mnemolog.cli.memories import find_owner, open_existing, print_json, print_r
 from mnemolog.cli.terminal.options import parse_count
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client import Invalid, Memory, Message, NotFound
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_conversations(parser: argparse.ArgumentParser) -> None:

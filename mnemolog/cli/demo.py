@@ -20,8 +20,8 @@ from typing import Any, NamedTuple
 
 from mnemolog.client import Memory
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.server_process import ServerProcess, run, run_json
+from mnemolog.settings.settings import Settings
 
 _CORPUS = (
     "Trains cross bridges",

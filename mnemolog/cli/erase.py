@@ -8,17 +8,17 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 
+from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
-from mnemolog.runtime.connection import TenantCalls, connect
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest, TakenAlong
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.models import parse_request
+from mnemolog.settings.settings import Settings
 
 
 async def erase(settings: Settings, options: argparse.Namespace) -> int:

@@ -9,16 +9,16 @@ from pathlib import Path
 
 from mnemolog.audit.transfer.erasure_list import write
 from mnemolog.audit.transfer.list_file import read
+from mnemolog.cli.operator.connection import connect, open_store
+from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.connection import connect, open_store
-from mnemolog.runtime.deployment import open_audit_log
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention.erasure_list import apply
-from mnemolog.runtime.settings.kept import read_kept
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.clock import now
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.retention.erasure_list import apply
+from mnemolog.settings.kept import read_kept
+from mnemolog.settings.settings import Settings
 
 
 async def write_list(settings: Settings, options: argparse.Namespace) -> int:

@@ -11,7 +11,7 @@ from mnemolog.cli.connection import add_connection_options, find_server
 from mnemolog.cli.memories import open_existing
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 def add_export(parser: argparse.ArgumentParser) -> None:

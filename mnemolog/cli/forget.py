@@ -13,7 +13,7 @@ from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.cli.undo import CHOICES_ADVICE, add_choices, format_item, read_choices
 from mnemolog.client import Erased, ErasurePlan
 from mnemolog.domain.text_files import text_of
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_forget(parser: argparse.ArgumentParser) -> None:

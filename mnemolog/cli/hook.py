@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.runtime.hooks.command import add_hook_options, run_hook
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.hooks.command import add_hook_options, run_hook
+from mnemolog.settings.settings import Settings
 
 _OPTIONS = ("data", "to", "tenant", "user", "agent", "timeout")
 

@@ -11,11 +11,11 @@ from pathlib import Path
 from mnemolog.cli.hook import list_arguments
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.hooks.command import TIMEOUT_SECONDS, add_hook_options
-from mnemolog.runtime.hooks.events import EVENTS
-from mnemolog.runtime.hooks.installation import CODING_AGENTS, format_command, has_hooks, install_hooks, uninstall_hooks
-from mnemolog.runtime.hooks.places import find_project_root, locate_folder, locate_memory, name_project
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options
+from mnemolog.hooks.events import EVENTS
+from mnemolog.hooks.installation import CODING_AGENTS, format_command, has_hooks, install_hooks, uninstall_hooks
+from mnemolog.hooks.places import find_project_root, locate_folder, locate_memory, name_project
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 def add_hooks(parser: argparse.ArgumentParser) -> None:

@@ -17,7 +17,7 @@ from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client.importer import ImportReport, import_items, read_exports
 from mnemolog.client.importer.readers import FORMATS
 from mnemolog.client.importer.writer import AGENT
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 _DAY_FIRST = {"day-first": True, "month-first": False}
 _SMALL = 100_000
@@ -67,7 +67,7 @@ def _name_index_command(options: argparse.Namespace) -> str:
 def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:
     if find_spec("rich") is None:  # an import to a server needs no extra
         return None
-    from mnemolog.runtime.process.progress_bar import ProgressBar
+    from mnemolog.process.progress_bar import ProgressBar
 
     bar = stack.enter_context(ProgressBar())
     return lambda done, total: bar.update("importing kB", done // 1_000, total // 1_000) if total > _SMALL else None

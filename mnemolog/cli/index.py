@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from mnemolog.cli.connection import add_connection_options
 from mnemolog.cli.memories import open_existing, print_json
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_index(parser: argparse.ArgumentParser) -> None:
@@ -48,6 +48,6 @@ def _show_texts(show: OnProgress, done: int, total: int) -> None:
 def _start_bar(stack: ExitStack) -> OnProgress:
     if find_spec("rich") is None:  # A client of a server needs no extra.
         return ignore_progress
-    from mnemolog.runtime.process.progress_bar import ProgressBar
+    from mnemolog.process.progress_bar import ProgressBar
 
     return stack.enter_context(ProgressBar()).update

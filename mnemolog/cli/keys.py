@@ -20,8 +20,8 @@ from mnemolog.cli.terminal.options import (
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
-from mnemolog.runtime.command_signing import new_seed
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.server.command_signing import new_seed
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 def authority(settings: Settings, options: argparse.Namespace) -> int:

@@ -11,7 +11,7 @@ from importlib.util import find_spec
 
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
 from mnemolog.client import ConversationSummary, Learned, LearningEstimate, Memory, NotFound, learning
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 _Plan = Sequence[tuple[ConversationSummary, LearningEstimate]]
 
@@ -82,7 +82,7 @@ def _open_bar(messages: int) -> Iterator[Callable[[int], None]]:
     if find_spec("rich") is None:  # learning on a server needs no extra
         yield lambda _: None
         return
-    from mnemolog.runtime.process.progress_bar import ProgressBar
+    from mnemolog.process.progress_bar import ProgressBar
 
     with ProgressBar() as bar:
         yield lambda done: bar.update("learning from messages", done, messages)

@@ -14,7 +14,7 @@ from mnemolog.cli.memories import (
 )
 from mnemolog.cli.terminal.options import parse_count
 from mnemolog.client import Entry
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_list(parser: argparse.ArgumentParser) -> None:

@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from typing import Any
 
 from mnemolog.audit.log_reader import pages
+from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal import tables
 from mnemolog.cli.terminal.options import add_common_options, add_json_option, add_subcommand, add_verbs, parse_count
 from mnemolog.cli.terminal.tables import read_by_a_person
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
-from mnemolog.runtime.data_folder import require_folder
-from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.server.data_folder import require_folder
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
 _POLL_SECONDS = 0.2

@@ -18,13 +18,13 @@ from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
 from mnemolog.cli.terminal.tenant import describe_unknown_tenant, find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.runtime.monitoring import logs
-from mnemolog.runtime.process import setup, threads
-from mnemolog.runtime.process.extras import explain_missing_module
-from mnemolog.runtime.settings.environment import read_server_variables
-from mnemolog.runtime.settings.kept import apply_kept, keep_settings
-from mnemolog.runtime.settings.loading import check_settings, expand_home, read_named
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.monitoring import logs
+from mnemolog.process import setup, threads
+from mnemolog.process.extras import explain_missing_module
+from mnemolog.settings.environment import read_server_variables
+from mnemolog.settings.kept import apply_kept, keep_settings
+from mnemolog.settings.loading import check_settings, expand_home, read_named
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.version import read_version
 
 _COMMANDS = {

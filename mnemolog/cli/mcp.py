@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from mnemolog.cli.connection import add_connection_options, find_server, read_client_arguments
 from mnemolog.client import AsyncMemory
 from mnemolog.client.requests import ClientRequest
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 _AGENT, _SOMEBODY = "assistant", "local"
 T = TypeVar("T")
@@ -43,7 +43,7 @@ async def _serve(settings: Settings, options: argparse.Namespace) -> None:
     url = find_server(options)
     user = options.user or (None if url else _SOMEBODY)
     if not url:
-        import_module("mnemolog.runtime.sharing.lease")  # a missing extra is reported at the start
+        import_module("mnemolog.folder.sharing.lease")  # a missing extra is reported at the start
     arguments = read_client_arguments(settings, options)
     async with AsyncMemory(**arguments) if url else aclosing(_LazyMemory(arguments)) as memory:
         connection = Connection(memory, user, options.agent)

@@ -14,7 +14,7 @@ from mnemolog.cli.connection import add_connection_options, find_server, memory_
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client import Memory
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_owner_options(parser: argparse.ArgumentParser) -> None:

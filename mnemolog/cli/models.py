@@ -11,9 +11,9 @@ from dataclasses import replace
 
 from mnemolog.cli.terminal.options import add_common_options, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.process.setup import disable_onnx_telemetry
-from mnemolog.runtime.search.model import load_embedder, new_models
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.process.setup import disable_onnx_telemetry
+from mnemolog.providers.embedding_model import load_embedder, new_models
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _FOLDER = "the folder of prepared models (default: that of the settings)"
 

@@ -9,6 +9,7 @@ import sys
 from contextlib import aclosing
 from typing import Any
 
+from mnemolog.cli.operator.deployment import deployment
 from mnemolog.cli.terminal.options import (
     add_common_options,
     add_json_option,
@@ -20,9 +21,8 @@ from mnemolog.cli.terminal.options import (
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Rejected
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.ports import PartitionOutcome
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.ports import PartitionOutcome
+from mnemolog.settings.settings import Settings
 
 
 async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) -> int:

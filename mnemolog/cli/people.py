@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.cli.erase import wait_for_eraser
+from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal.options import (
     add_common_options,
     add_json_option,
@@ -25,9 +26,8 @@ from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
-from mnemolog.runtime.connection import TenantCalls, connect
-from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.people_models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
+from mnemolog.settings.settings import Settings
 
 _PAGE_PEOPLE = 1_000
 
@@ -76,7 +76,7 @@ async def _list(calls: TenantCalls, *, in_json: bool) -> None:
 async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof."""
     from mnemolog.cli.audit.proof import prove
-    from mnemolog.runtime.retention.auditor_key import load_key
+    from mnemolog.server.retention.auditor_key import load_key
 
     if options.receipt is not None:
         load_key(settings)  # checks the key now, because afterwards it would be too late

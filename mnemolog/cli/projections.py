@@ -13,6 +13,7 @@ import os
 import sys
 from collections.abc import Sequence
 
+from mnemolog.cli.operator.deployment import deployment
 from mnemolog.cli.terminal.options import (
     add_common_options,
     add_json_option,
@@ -20,10 +21,9 @@ from mnemolog.cli.terminal.options import (
     add_subcommand,
     add_verbs,
 )
-from mnemolog.runtime.deployment import deployment
-from mnemolog.runtime.ports import PartitionProgress
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.ports import PartitionProgress
+from mnemolog.settings.settings import Settings
 
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
@@ -42,7 +42,7 @@ async def _drop_earlier_views(settings: Settings) -> int:
     if settings.runtime != "kafka":
         sys.stdout.write("a data folder has no views of earlier releases\n")
         return 0
-    from mnemolog.runtime.distributed.projecting import drop_earlier_views
+    from mnemolog.cluster.projecting import drop_earlier_views
 
     sys.stdout.write(f"views of earlier releases are deleted, in partitions: {await drop_earlier_views(settings)}\n")
     return 0

@@ -28,15 +28,15 @@ from mnemolog.domain.text_files import json_of
 from mnemolog.domain.text_files import lines as lines_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
+from mnemolog.folder.sharing.publishing import FolderPublishing
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.producers import Invalid, Publisher, PublishError, Receipt, TooLarge
 from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile, Signer, spoken_as
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.loading import expand_home
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from mnemolog.runtime.settings.tls import kafka_options
-from mnemolog.runtime.sharing.publishing import FolderPublishing
+from mnemolog.server.command_signing import Signatory
+from mnemolog.settings.loading import expand_home
+from mnemolog.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.tls import kafka_options
 
 _CHUNK_LINES = 500
 _AHEAD = 4

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from mnemolog.cli.terminal.options import add_common_options, add_json_option
 from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id, tenant_of
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.repair.folder import RepairReport, repair_folder
-from mnemolog.runtime.repair.mending import StreamLoss
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.repair.folder import RepairReport, repair_folder
+from mnemolog.folder.repair.mending import StreamLoss
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.settings.settings import Settings
 
 _NOUNS = {
     "group": "conversation",

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from mnemolog.audit.transfer.list_file import read
 from mnemolog.cli.terminal.options import add_common_options
-from mnemolog.runtime.embedded.restore import restore_backup
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.restore import restore_backup
+from mnemolog.settings.settings import Settings
 
 
 def add_restore(parser: argparse.ArgumentParser) -> None:

@@ -9,22 +9,22 @@ import sys
 from collections.abc import Sequence
 
 from mnemolog.audit.proof.erasure_receipt import find_uncleaned
+from mnemolog.cli.operator.connection import TenantCalls, connect
+from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.retention_policy import add_policy_verbs
 from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.connection import TenantCalls, connect
-from mnemolog.runtime.deployment import open_audit_log
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.retention import unpurged
-from mnemolog.runtime.retention.nights import NIGHTS, report_nights
-from mnemolog.runtime.retention.unpurged import NotPurged
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.clock import now
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.retention import unpurged
+from mnemolog.server.retention.nights import NIGHTS, report_nights
+from mnemolog.server.retention.unpurged import NotPurged
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.retention import describe_unerased
 from mnemolog.service.retention_models import OPEN_ERASURE, RetentionStatus, Sweep
+from mnemolog.settings.settings import Settings
 
 _WORDS = {
     unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",

@@ -10,14 +10,14 @@ from typing import TypeVar
 
 from mnemolog.cli.connection import add_connection_options, find_server, open_memory
 from mnemolog.cli.memories import print_json
+from mnemolog.cli.operator.connection import connect
 from mnemolog.cli.terminal.options import Subcommands, add_runtime_option, add_subcommand
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.client import RetentionPolicy, RetentionPreview
 from mnemolog.client.requests import ClientRequest
 from mnemolog.client.retention import get_policy, preview_policy, set_policy
-from mnemolog.runtime.connection import connect
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
 from mnemolog.service.models import dump_result
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _CATEGORIES = {"memory_days": "memories", "message_days": "messages", "usage_log_days": "usage records"}
 _FOREVER = "forever"

@@ -15,7 +15,7 @@ from mnemolog.cli.memories import (
     warn_of_missing,
 )
 from mnemolog.cli.terminal.options import parse_count
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_search(parser: argparse.ArgumentParser) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import argparse
 
+from mnemolog.cli.operator.deployment import serve
 from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
-from mnemolog.runtime.deployment import serve
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:

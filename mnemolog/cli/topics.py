@@ -28,15 +28,15 @@ from aiokafka.errors import KafkaError, for_code
 
 from mnemolog.audit.transfer.copying import PartitionedLog, move
 from mnemolog.cli.terminal.options import add_json_option, add_subcommand, add_verbs, parse_count
+from mnemolog.cluster.clients import cluster
+from mnemolog.cluster.topic_settings import IN_SYNC, TopicSpec, advice, declare_topics, differences
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.times import to_text
 from mnemolog.domain.values.topics import DEAD_LETTERS
-from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.distributed.topic_settings import IN_SYNC, TopicSpec, advice, declare_topics, differences
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster

@@ -16,7 +16,7 @@ from mnemolog.cli.terminal.moments import instant
 from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.client import ErasureItem, Invalid, NotFound, UndoAnswer, UndoChange, UndoConflict, Undone
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 CHOICES_ADVICE = "To spare an echo, add: --leave-out ID. To take a possible one, add: --include ID."
 _WIDTH = 80

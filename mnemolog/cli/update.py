@@ -9,7 +9,7 @@ from mnemolog.cli.connection import add_connection_options
 from mnemolog.cli.memories import open_existing, parse_object, print_json, print_row
 from mnemolog.cli.terminal.options import parse_count
 from mnemolog.domain.text_files import text_of
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 def add_update(parser: argparse.ArgumentParser) -> None:

@@ -21,6 +21,8 @@ from mnemolog.cli.terminal.options import (
     parse_count,
 )
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder.views import open_views
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.qdrant_edge_index.migration import (
@@ -32,11 +34,9 @@ from mnemolog.projections.qdrant_edge_index.migration import (
     mark_ready,
 )
 from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
-from mnemolog.runtime.data_folder import FolderFiles, require_folder
-from mnemolog.runtime.embedded.views import open_views
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.search.model import load_embedder, load_indexed
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.providers.embedding_model import load_embedder, load_indexed
+from mnemolog.server.data_folder import FolderFiles, require_folder
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int:

@@ -12,7 +12,10 @@ from dataclasses import asdict, replace
 
 from qdrant_client import AsyncQdrantClient
 
+from mnemolog.cluster.clients import app_name, cluster, store
+from mnemolog.cluster.qdrant import create_qdrant_client, describe_collection
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.embedding.model_files import pin_indexed_revision
 from mnemolog.projections.qdrant_index.client import (
     Collection,
@@ -25,11 +28,8 @@ from mnemolog.projections.qdrant_index.index import EXACT_UP_TO
 from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration, MigrationResult
 from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.runtime.distributed.clients import app_name, cluster, store
-from mnemolog.runtime.distributed.qdrant import create_qdrant_client, describe_collection
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.search.model import load_embedder, load_indexed
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.providers.embedding_model import load_embedder, load_indexed
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
 _CATCH_UP_SECONDS = 60.0

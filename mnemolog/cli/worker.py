@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.terminal.options import add_common_options
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 
 def add_worker(parser: argparse.ArgumentParser) -> None:
@@ -22,7 +22,7 @@ def _run_worker(settings: Settings, options: argparse.Namespace) -> int:
 
         work(settings)
         return 0
-    from mnemolog.runtime.distributed.worker import run
+    from mnemolog.cluster.worker import run
 
     run(settings, options.role)
     return 0

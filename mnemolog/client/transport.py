@@ -85,7 +85,7 @@ def open_transport(
     """Return the connection to a folder or a server. Raises Invalid, Unavailable."""
     for_server = [name for name, value in (("token", token), ("verify", verify)) if value]
     if where is None or token is None:
-        from mnemolog.runtime.settings.environment import read_server_variables
+        from mnemolog.settings.environment import read_server_variables
 
         named = read_server_variables()
         where = named.url if where is None else where
@@ -150,11 +150,11 @@ class FolderTransport:
         ):
             message = f"a tenant is a name, or provider/subscriber, of at most {_MAX_TENANT_CHARACTERS} characters"
             raise Invalid(message)
-        from mnemolog.runtime.settings.settings import BadConfiguration
+        from mnemolog.settings.settings import BadConfiguration
 
         try:
-            from mnemolog.runtime.settings.environment import read_program_settings
-            from mnemolog.runtime.sharing.lease import Caller, open_for_program
+            from mnemolog.folder.sharing.lease import Caller, open_for_program
+            from mnemolog.settings.environment import read_program_settings
 
             caller = Caller(read_program_settings(merge_settings(options.settings, model=options.model)), tenant)
             self._lease = open_for_program(folder, caller, options.patience, exclusive=options.exclusive)

@@ -1,4 +1,1 @@
-"""Build and run the service.
-
-The only package that imports all others, and reads configuration, clock and randomness.
-"""
+"""Only the entry point, `cli.py`. Installed hooks and service files start it by this name."""

@@ -15,7 +15,7 @@ __all__ = ["main", "parser"]
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. A hook does not load the command line, as an agent waits for it."""
     if arguments is None and sys.argv[1:2] == ["hook"] and {"-h", "--help"}.isdisjoint(sys.argv):
-        from mnemolog.runtime.hooks.command import run_hook
+        from mnemolog.hooks.command import run_hook
 
         run_hook(sys.argv[2:])
     from mnemolog.cli.main import main as run_command

@@ -1,5 +1,5 @@
 """The use cases, each once, with its rights and its usage record.
 
 HTTP handlers, MCP tools, commands and `Memory` on a folder parse their input, call one method of `Services` and render
-the result. Nothing here knows HTTP, the command line or the settings; `runtime.bootstrap` provides the ports.
+the result. Nothing here knows HTTP, the command line or the settings; `server.bootstrap` provides the ports.
 """

@@ -1,4 +1,4 @@
-"""What use cases work with. `runtime.bootstrap` provides it for both runtimes and for commands."""
+"""What use cases work with. `server.bootstrap` provides it for both runtimes and for commands."""
 
 from __future__ import annotations
 

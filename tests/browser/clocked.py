@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from mnemolog.cli.main import main
-from mnemolog.runtime.process import clock
+from mnemolog.process import clock
 
 
 class SetClock:

@@ -19,9 +19,9 @@ import httpx
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.runtime.console.links import Links
-from mnemolog.runtime.process import server_process
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process import server_process
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.server.console_links import Links
 
 TENANT = "acme"
 _DAY = 86_400

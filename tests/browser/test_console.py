@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import pytest
 
-from mnemolog.runtime.console.links import Links
+from mnemolog.server.console_links import Links
 from tests.browser.chromium import Chromium, Tab
 from tests.browser.house import TENANT, House, last_tuesday, wrote
 from tests.support.web import served

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import pytest
 
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 from tests.browser.chromium import Chromium, Tab
 from tests.browser.house import House, ann, last_tuesday
 

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
+from mnemolog.cluster.clients import UpgradeWatch, open_earlier_views
 from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.projections.redis_store.client import RedisTransport, connect
-from mnemolog.runtime.distributed.clients import UpgradeWatch, open_earlier_views
-from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learning_piece import is_unread
+from mnemolog.settings.settings import Settings
 from tests.support import models
 from tests.support.redis_servers import RedisServer
 from tests.unit.runtime.extraction.test_extracting import FACTS, Story

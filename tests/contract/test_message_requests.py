@@ -7,21 +7,21 @@ from functools import partial
 
 import pytest
 
+from mnemolog.cluster import qdrant
+from mnemolog.cluster.clients import app_name
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.rules import Rules
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.process.clock import now
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import connect
 from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.runtime.distributed import qdrant
-from mnemolog.runtime.distributed.clients import app_name
-from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.operator import envelope_of
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.operator import envelope_of
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot

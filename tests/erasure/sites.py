@@ -16,9 +16,9 @@ from kafka import KafkaProducer
 
 from mnemolog import Memory
 from mnemolog.domain.codec import encode_command
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.operator import envelope_of
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.operator import envelope_of
 from tests.erasure import judge
 from tests.killing.processes import Deployment, Node
 from tests.support.redis_servers import RedisServer

@@ -14,7 +14,7 @@ from typing import Self
 import httpx
 
 from deploy.stack.kafka import free_port
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer

@@ -39,12 +39,12 @@ ALONE = {
     "gateway": [('{bin}/python -c "from mnemolog.gateway import create_app"', "")],
     "mcp": [("{bin}/mnemolog mcp --data {folder}", 'pip install ".[embedded]"')],
     "embedding": [("{bin}/mnemolog models export --models {folder}", "mnemolog models get")],
-    "tracing": [('{bin}/python -c "import mnemolog.runtime.monitoring.tracing"', "")],
+    "tracing": [('{bin}/python -c "import mnemolog.monitoring.tracing"', "")],
     "workers": [
         ("{bin}/mnemolog topics check", "Kafka at 127.0.0.1:1"),
         ("{bin}/mnemolog projections status --runtime kafka", "Kafka at 127.0.0.1:1"),
         ("{bin}/mnemolog worker audit", "MNEMOLOG_AUDIT_KEY"),
-        ('{bin}/python -c "import mnemolog.runtime.distributed.worker"', ""),
+        ('{bin}/python -c "import mnemolog.cluster.worker"', ""),
     ],
 }
 """What is run with each extra alone, and what it says; `""` is the wheel without an extra."""

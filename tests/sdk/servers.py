@@ -20,7 +20,7 @@ from typing import Any, NamedTuple, Protocol
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.sdk.front import front
 from tests.support.brokers import Kafka
 from tests.support.effort import scale_examples

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.support.examples import run_example
 
 for framework in ("agents", "anthropic", "google.adk", "langgraph.store.base", "strands"):

@@ -13,7 +13,7 @@ from mnemolog.audit import verifier
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.sdk import servers
 from tests.support import models
 from tests.support.files import read_files

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from mnemolog.client import Memory
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.sdk.servers import Server
 
 pytest.importorskip("mcp", reason="pip install '.[mcp]'")

@@ -9,7 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.support.issuers import AUDIENCE, CLIENT, OPEN, SECRET, Issuer, issuing
 
 pytest.importorskip("mcp", reason="pip install '.[mcp]'")

@@ -24,9 +24,9 @@ from mnemolog.domain.values.outcomes import Accepted, Landed, Reason, Rejected
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import from_text
+from mnemolog.process.clock import now
 from mnemolog.projections.projector import project
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.runtime.process.clock import now
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
 from tests.simulation import invariants, learning

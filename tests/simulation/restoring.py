@@ -16,8 +16,8 @@ from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.ports import AuditLog
-from mnemolog.runtime.retention.erasure_list import apply
+from mnemolog.server.ports import AuditLog
+from mnemolog.server.retention.erasure_list import apply
 from mnemolog.service import erasure_edge
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.people_models import NewHold, PersonRef

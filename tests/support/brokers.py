@@ -18,8 +18,8 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from deploy.stack.kafka import Broker, CannotStart
 from mnemolog.cli import topics
-from mnemolog.runtime.distributed.clients import cluster
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.cluster.clients import cluster
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import containers
 from tests.support.containers import skip_or_fail

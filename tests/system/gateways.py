@@ -15,10 +15,10 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.rules import Rules
+from mnemolog.process.server_process import ServerProcess
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
-from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer.loop import SequencerLoop

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.values.records import FactRecord
+from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
-from mnemolog.runtime.process.server_process import ServerProcess
 from mnemolog.workers.log.kafka import KafkaLog
 from tests.killing.processes import PATIENCE, Deployment, Node
 from tests.support.brokers import Kafka

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 
 pytestmark = pytest.mark.system
 _OWNER = {"agentID": "a", "invokerID": "b"}

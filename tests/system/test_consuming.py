@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.runtime.process.server_process import run_json
+from mnemolog.process.server_process import run_json
 from mnemolog.workers.log.kafka_records import headers_of
 from tests.support.examples import run_example
 from tests.support.waiting import until

@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.support.files import find_files
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]

@@ -14,8 +14,8 @@ from typing import Any
 import numpy as np
 import pytest
 
+from mnemolog.process.server_process import ServerProcess
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.runtime.process.server_process import ServerProcess
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.system

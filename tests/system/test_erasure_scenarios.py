@@ -16,7 +16,7 @@ from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.topics import TOPICS
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
-from mnemolog.runtime.operator import envelope_of
+from mnemolog.server.operator import envelope_of
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from tests.erasure import judge
 from tests.erasure.sites import TENANT, FolderSite, KafkaSite, ServerSite

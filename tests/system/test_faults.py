@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.server_process import ServerProcess, run_json
 from tests.system.test_kill import check_folder, eventually
 
 pytestmark = [

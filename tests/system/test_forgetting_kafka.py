@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 from tests.killing.processes import PATIENCE, Deployment, Node
 from tests.support.brokers import Kafka
 from tests.support.files import find_files

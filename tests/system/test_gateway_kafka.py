@@ -17,10 +17,10 @@ import httpx
 import pytest
 
 from mnemolog.cli.main import main
+from mnemolog.cluster.connection import Connections
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.distributed.connection import Connections
-from mnemolog.runtime.process.server_process import ServerProcess
-from mnemolog.runtime.settings.loading import load
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.settings.loading import load
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import wishes
 from tests.support.brokers import Kafka

@@ -6,10 +6,10 @@ import time
 
 import pytest
 
+from mnemolog.cluster.sequencing import create_role
 from mnemolog.domain.codec import encode_command
-from mnemolog.runtime.distributed.sequencing import create_role
-from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support import wishes

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.examples import fill_in, read_programs
 
 pytestmark = pytest.mark.system

@@ -18,9 +18,9 @@ from mnemolog.domain.integrity.signatures import signed_headers
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.process.clock import now
+from mnemolog.server.command_signing import Signatory
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import forwarded_offsets, wait_forwarded
 from mnemolog.workers.inbox.router import Router, open_router
 from mnemolog.workers.log.kafka_records import headers_of

@@ -27,9 +27,9 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import pytest
 
+from mnemolog.process.server_process import ServerProcess, run, run_json
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.server.data_folder import FolderFiles
 from tests.simulation import invariants
 from tests.support.files import read_files
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess, run, run_json
+from mnemolog.process.server_process import ServerProcess, run, run_json
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's prlimit")]
 MEMORY = {"user": "ann", "text": "tea"}

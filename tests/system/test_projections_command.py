@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from mnemolog.cli.main import main
+from mnemolog.process import pool
 from mnemolog.projections.redis_store.client import RedisTransport, connect
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
-from mnemolog.runtime.process import pool
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.killing.processes import PATIENCE, Deployment
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import RedisServer

@@ -29,7 +29,7 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.producers import Away, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, TopicMissing
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import wishes
 from tests.support.brokers import Kafka, mortal

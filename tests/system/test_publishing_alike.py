@@ -15,7 +15,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.times import to_text
 from mnemolog.producers import Publisher, Receipt
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 from tests.sdk.servers import Embedded
 from tests.support.brokers import Kafka
 from tests.support.publishing import ByOwner, InSession, InSpace

@@ -9,8 +9,8 @@ import pytest
 
 from deploy.stack.kafka import free_port
 from mnemolog.domain.values.outcomes import Accepted, Outcome
+from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
-from mnemolog.runtime.process.server_process import ServerProcess
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 WAIT = 240.0

@@ -15,6 +15,9 @@ from typing import Self
 import pytest
 from qdrant_client import AsyncQdrantClient
 
+from mnemolog.cluster.qdrant import index
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import Collection, connect, drop_others, resolve_alias
@@ -23,9 +26,6 @@ from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
-from mnemolog.runtime.distributed.qdrant import index
-from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
 from tests.doubles.store import MemoryStore
 from tests.support import qdrants
 from tests.support.histories import Told

@@ -26,15 +26,15 @@ from kafka.admin import (
 )
 
 from deploy.stack.kafka import free_port
+from mnemolog.cluster.qdrant import group
+from mnemolog.cluster.role import MonitoredWork, WorkerRole
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.topics import FACTS
+from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.producers import NotAllowed, Publisher, TopicMissing
-from mnemolog.runtime.distributed.qdrant import group
-from mnemolog.runtime.distributed.role import MonitoredWork, WorkerRole
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.settings.tls import kafka_options
+from mnemolog.settings.settings import Settings
+from mnemolog.settings.tls import kafka_options
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.inbox.offsets import has_inbox, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess, run_json
+from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.signing import AUTHORITY
 from tests.system.test_faults import Api
 

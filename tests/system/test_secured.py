@@ -14,13 +14,13 @@ from aiokafka import AIOKafkaConsumer
 
 from mnemolog.cli.audit.proof import _produce_document
 from mnemolog.cli.main import main
+from mnemolog.cluster.clients import redis
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.producers import Away, Invalid, NotAllowed, Publisher
 from mnemolog.projections.redis_store.client import RedisTransport
-from mnemolog.runtime.distributed.clients import redis
-from mnemolog.runtime.settings.settings import Settings
-from mnemolog.runtime.settings.tls import kafka_options
+from mnemolog.settings.settings import Settings
+from mnemolog.settings.tls import kafka_options
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.secured import Secured
 from tests.system.deciding import Deciding

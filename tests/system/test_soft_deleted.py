@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
 
 pytestmark = pytest.mark.system
 TEXT = "what the session said"

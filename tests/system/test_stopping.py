@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

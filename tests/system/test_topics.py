@@ -14,7 +14,7 @@ from aiokafka.protocol.metadata import MetadataRequest
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import TOPICS
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka

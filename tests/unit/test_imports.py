@@ -317,7 +317,7 @@ def test_no_handler_reaches_a_port_or_the_bus() -> None:
 def test_the_rule_of_handlers_can_fail(source: str) -> None:
     """A port is found by its import and by the attribute that leads to it; the runtime may wire them."""
     assert list(bypasses("mnemolog/gateway/sap/handlers.py", source))
-    assert not list(bypasses("mnemolog/runtime/bootstrap.py", source))
+    assert not list(bypasses("mnemolog/server/bootstrap.py", source))
 
 
 def test_no_modules_import_one_another_in_a_circle() -> None:

@@ -10,17 +10,17 @@ from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.history import select_owned_facts
 from mnemolog.audit.transfer.copying import import_facts
 from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
+from mnemolog.cli.operator.deployment import deployment, open_audit_log
+from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.moments import moment
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import deployment, open_audit_log
-from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.ports import AuditLog
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.process.clock import now
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.ports import AuditLog
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _CHOICES = ("stream", "tenant", "agent", "invoker", "since", "until")
 _LIMITS = {"since": since, "until": until}

@@ -25,14 +25,14 @@ from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Differences, Facts
 from mnemolog.audit.proof.signed_heads import HeadKey, claims, new_head
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
+from mnemolog.cli.operator.deployment import deployment, open_audit_log
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.deployment import deployment, open_audit_log
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention.auditor_key import load_key, read_key
-from mnemolog.runtime.retention.erasure_proof import Inspector
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
-from mnemolog.runtime.settings.tls import kafka_options
+from mnemolog.process.clock import now
+from mnemolog.server.retention.auditor_key import load_key, read_key
+from mnemolog.server.retention.erasure_proof import Inspector
+from mnemolog.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.tls import kafka_options
 
 _log = logging.getLogger(__name__)
 _TIMEOUT_SECONDS = 30

@@ -21,6 +21,8 @@ from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.being_erased import HidingReader
 from mnemolog.audit.past.history import HistoryEntry, history, lines, select_owned_facts
 from mnemolog.audit.past.state_at import LostEntry, Moment, PastRow, PastState, replay_state
+from mnemolog.cli.operator.deployment import deployment, open_audit_log
+from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.moments import instant, moment
 from mnemolog.cli.terminal.options import (
     Subcommands,
@@ -41,12 +43,10 @@ from mnemolog.domain.ports.usage import UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import stream, tenant_of
 from mnemolog.domain.values.times import to_text
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.projector import project
-from mnemolog.runtime.deployment import deployment, open_audit_log
-from mnemolog.runtime.operator_reads import record_reads
-from mnemolog.runtime.ports import AuditLog
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.server.ports import AuditLog
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.sqlite import SqliteLog
 
 

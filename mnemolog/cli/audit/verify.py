@@ -41,18 +41,18 @@ from mnemolog.audit.verification.partition import (
 )
 from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, SlotShare, candidates, shares
 from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
+from mnemolog.cli.operator.deployment import deployment, open_audit_log
 from mnemolog.domain.ports.audit import OnProgress, StoredViews
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.rules import Rules
+from mnemolog.process import pool
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.projector import project
-from mnemolog.runtime.deployment import deployment, open_audit_log
-from mnemolog.runtime.process import pool
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.checks import is_key
-from mnemolog.runtime.settings.kept import list_graces
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.checks import is_key
+from mnemolog.settings.kept import list_graces
+from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
 

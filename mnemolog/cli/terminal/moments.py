@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from mnemolog.audit.past.state_at import Moment
 from mnemolog.domain.values.times import from_datetime, to_text
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _NAMED = 10
 
@@ -17,8 +17,8 @@ def add_tenant_option(command: argparse.ArgumentParser, what: str) -> None:
 
 def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
     """Return a sentence if a data folder has other tenants, but not this one; otherwise an empty text."""
-    from mnemolog.runtime.data_folder import FolderFiles
-    from mnemolog.runtime.embedded.tenants import list_tenants
+    from mnemolog.server.data_folder import FolderFiles
+    from mnemolog.server.tenants import list_tenants
 
     if settings.runtime != "embedded" or not (settings.data / "mnemolog.db").exists():
         return ""
@@ -30,8 +30,8 @@ def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
 
 def find_only_tenant(settings: Settings) -> str:
     """Return the tenant of the data folder. Raises BadConfiguration if it has several, and on Kafka."""
-    from mnemolog.runtime.data_folder import FolderFiles
-    from mnemolog.runtime.embedded.tenants import LOCAL, choose_tenant, list_tenants
+    from mnemolog.server.data_folder import FolderFiles
+    from mnemolog.server.tenants import LOCAL, choose_tenant, list_tenants
 
     if settings.runtime != "embedded":
         message = "name the tenant with --tenant"

@@ -24,7 +24,7 @@ from mnemolog.domain.values.records import CommandRecord, FactRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.streams import stream
 from mnemolog.projections.projector import project
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY

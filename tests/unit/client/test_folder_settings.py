@@ -14,9 +14,9 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.client import FolderInUse, Invalid, Memory
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.runtime.process.server_process import ServerProcess
-from mnemolog.runtime.settings import environment
-from mnemolog.runtime.sharing import lease
+from mnemolog.folder.sharing import lease
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.settings import environment
 from tests.support import models
 from tests.support.files import read_files
 from tests.support.waiting import until

@@ -83,7 +83,7 @@ def test_a_folder_whose_opening_is_interrupted_can_be_opened_again(tmp_path: Pat
     """As in a notebook, where somebody stops a cell and runs it again."""
     text = """if True:
         import signal, sys, time
-        import mnemolog.runtime.sharing.holder as opening
+        import mnemolog.folder.sharing.holder as opening
         from mnemolog import Memory
 
         signal.signal(signal.SIGINT, signal.default_int_handler)  # in the background, it may be ignored

@@ -17,10 +17,10 @@ import httpx
 import pytest
 
 from mnemolog.client import AsyncMemory, FolderInUse, Invalid, Memory, Unavailable
-from mnemolog.runtime.sharing import protocol
-from mnemolog.runtime.sharing.guest import Guest
-from mnemolog.runtime.sharing.listener import Listener
-from mnemolog.runtime.sharing.protocol import Call, Connection, Greeting, HolderGone, Reply
+from mnemolog.folder.sharing import protocol
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.listener import Listener
+from mnemolog.folder.sharing.protocol import Call, Connection, Greeting, HolderGone, Reply
 
 pytestmark = pytest.mark.unit
 posix = pytest.mark.skipif(sys.platform == "win32", reason="needs forks, signals, or deleting open files")
@@ -152,7 +152,7 @@ print(len(memory.search("tea", user="ann", limit=50)), flush=True)
 def test_the_garbage_collector_may_find_a_memory_while_another_is_opened(start):
     program = """
 import gc
-from mnemolog.runtime.sharing import holder
+from mnemolog.folder.sharing import holder
 gc.disable()
 memory.cycle, build = memory, holder.EmbeddedApplication
 del memory

@@ -19,13 +19,13 @@ import yaml
 
 from mnemolog import __version__
 from mnemolog.cli.main import parser
+from mnemolog.cluster import projecting
 from mnemolog.gateway.app import operations
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.monitoring.partitions import PartitionMetrics
 from mnemolog.projections.views import VERSION
-from mnemolog.runtime.distributed import projecting
-from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.monitoring.partitions import PartitionMetrics
-from mnemolog.runtime.settings.loading import load
-from mnemolog.runtime.settings.settings import MEANINGS, PREFIX, SECRETS, Settings
+from mnemolog.settings.loading import load
+from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, Settings
 from tests.support.containers import KAFKA_IMAGE, QDRANT_IMAGE, REDIS_IMAGE
 
 pytestmark = pytest.mark.unit

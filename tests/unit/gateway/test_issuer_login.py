@@ -9,8 +9,8 @@ from urllib.parse import parse_qs, urlsplit
 import httpx
 import pytest
 
-from mnemolog.runtime.oidc_keys import issuer
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.oidc_keys import issuer
+from mnemolog.settings.settings import Settings
 from tests.support.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
 from tests.unit.gateway.fakes import NOW, Server
 

@@ -14,8 +14,8 @@ from mnemolog.client import AsyncMemory
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.mcp import tools
 from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
-from mnemolog.runtime.http_server import gateway_settings
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.http_server import gateway_settings
+from mnemolog.settings.settings import Settings
 from tests.unit.gateway.fakes import KEY, Server
 
 pytestmark = pytest.mark.unit

@@ -16,7 +16,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 

@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
+from mnemolog.cluster import sequencing as role
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.routing import slot_of_command
@@ -15,8 +16,7 @@ from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id
-from mnemolog.runtime.distributed import sequencing as role
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
+from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot

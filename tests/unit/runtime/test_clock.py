@@ -14,9 +14,9 @@ from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, R
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import SECOND, to_text
-from mnemolog.runtime import data_folder as folders
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
-from mnemolog.runtime.embedded.log_loop import LogLoop
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.server import data_folder as folders
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.simulation import invariants
 from tests.support import wishes
 

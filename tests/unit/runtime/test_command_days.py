@@ -9,9 +9,9 @@ import pytest
 
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.process.clock import now
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
 from tests.support import wishes
 from tests.support.waiting import until
 from tests.unit.runtime.command_line import bring
@@ -21,9 +21,9 @@ pytestmark = pytest.mark.unit
 
 def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each round takes what there is time for, and users' writes come in between."""
-    monkeypatch.setattr("mnemolog.runtime.embedded.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
+    monkeypatch.setattr("mnemolog.folder.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
     with monkeypatch.context() as back:
-        back.setattr("mnemolog.runtime.data_folder.now", lambda: now() - 2 * DAY)
+        back.setattr("mnemolog.server.data_folder.now", lambda: now() - 2 * DAY)
         for n in range(5):
             bring(data, wishes.add_memory(f"text {n}"))
     core = LogLoop(FolderFiles(data), Rules(), command_days=1)

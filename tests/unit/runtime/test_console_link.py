@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.console.links import Links
+from mnemolog.server.console_links import Links
 
 pytestmark = pytest.mark.unit
 

@@ -16,7 +16,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
 
 pytestmark = pytest.mark.unit
 
@@ -106,7 +106,7 @@ def test_a_key_is_never_cut_short(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("mnemolog.runtime.data_folder.secrets.token_bytes", dies)
+        patch.setattr("mnemolog.server.data_folder.secrets.token_bytes", dies)
         with pytest.raises(KeyboardInterrupt):
             FolderFiles(tmp_path).token_key()
     assert not (tmp_path / "token.key").exists()
@@ -143,7 +143,7 @@ def test_a_folder_that_is_written_to_is_not_taken_for_one_cut_short(
         asyncio.run(server.append(0, [CommandRecord("1", {}, b"long" * 5_000)]))
         return named.pop("factory", sqlite3.Connection)(*args, **named)
 
-    monkeypatch.setattr("mnemolog.runtime.data_folder.sqlite3.connect", beside)
+    monkeypatch.setattr("mnemolog.server.data_folder.sqlite3.connect", beside)
     asyncio.run(folder.log().close())
     asyncio.run(server.close())
 

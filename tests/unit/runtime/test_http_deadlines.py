@@ -13,8 +13,8 @@ from starlette.responses import PlainTextResponse
 from starlette.types import Receive, Scope, Send
 from uvicorn.server import ServerState
 
-from mnemolog.runtime import http_server
-from mnemolog.runtime.http_server import Heads
+from mnemolog.server import http_server
+from mnemolog.server.http_server import Heads
 
 pytestmark = pytest.mark.unit
 WHOLE = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nbody"

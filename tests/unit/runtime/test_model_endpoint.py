@@ -13,10 +13,10 @@ import pytest
 
 from mnemolog.client import Memory, Unavailable
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.runtime import model_endpoint
-from mnemolog.runtime.model_endpoint import ModelEndpoint, NoReply
-from mnemolog.runtime.search import endpoint as embeddings
-from mnemolog.runtime.search import index_thread
+from mnemolog.providers import embedding_endpoint as embeddings
+from mnemolog.providers import model_endpoint
+from mnemolog.providers.model_endpoint import ModelEndpoint, NoReply
+from mnemolog.server import index_thread
 from tests.support import models
 from tests.support.certificates import Authority
 from tests.support.waiting import until

@@ -10,7 +10,7 @@ import pytest
 
 from mnemolog.cli.terminal.moments import instant, moment, parse_moment
 from mnemolog.domain.values.times import from_datetime, to_text
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration
 
 pytestmark = pytest.mark.unit
 BERLIN = ZoneInfo("Europe/Berlin")

@@ -8,9 +8,9 @@ import httpx
 import pytest
 from starlette.responses import PlainTextResponse
 
-from mnemolog.runtime.http_server import allow_origins
-from mnemolog.runtime.settings.loading import load
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.server.http_server import allow_origins
+from mnemolog.settings.loading import load
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 pytestmark = pytest.mark.unit
 PAGE = "https://app.example"

@@ -15,9 +15,9 @@ from mnemolog.domain.values.ids import make_id, slot_in
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Rejected
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded import pending_commands
-from mnemolog.runtime.embedded.log_loop import LogLoop
+from mnemolog.folder import pending_commands
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.server.data_folder import FolderFiles
 from tests.support import wishes
 from tests.support.given import NOON
 

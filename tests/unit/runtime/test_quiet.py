@@ -7,10 +7,10 @@ from contextlib import suppress
 
 import pytest
 
+from mnemolog.cluster.sequencing import sequence
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.distributed.sequencing import sequence
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
+from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.doubles.log import MemoryLog
 from tests.doubles.snapshot import MemorySnapshot

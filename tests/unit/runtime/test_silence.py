@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unit
 _EMBED = """
 import sys
 from mnemolog.runtime.search import model
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 model._load_prepared = lambda settings: settings
 model.load_embedder(Settings())
 assert "onnxruntime" not in sys.modules

@@ -6,12 +6,12 @@ import uuid
 
 import pytest
 
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.application import EmbeddedApplication
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.models import dump_result
+from mnemolog.settings.settings import Settings
 
 
 @pytest.fixture(scope="module")

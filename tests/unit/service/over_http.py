@@ -5,11 +5,11 @@ from contextlib import contextmanager
 
 import httpx
 
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.application import EmbeddedApplication
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.service.context import OPERATOR, Context, Principal
+from mnemolog.settings.settings import Settings
 
 ALL_ROLES = ["program", "auditor", "admin", "eraser"]
 

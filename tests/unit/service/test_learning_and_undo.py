@@ -14,16 +14,16 @@ from mnemolog.audit import fact_index
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.process.clock import now
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.runtime.bootstrap import NoIndex
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.application import EmbeddedApplication
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.bootstrap import NoIndex
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.service import undo, undo_selection
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.token_budget import TokenBudget
+from mnemolog.settings.settings import Settings
 from tests.support import models
 
 pytestmark = pytest.mark.unit

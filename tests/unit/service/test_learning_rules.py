@@ -11,8 +11,8 @@ import pytest
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import MnemologError, Unavailable
-from mnemolog.runtime.settings.settings import Settings
 from mnemolog.service.bus import EnvelopeFactory
+from mnemolog.settings.settings import Settings
 from tests.support import models
 from tests.support.examples import fill_in, read_programs, run_program
 from tests.support.waiting import until

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from mnemolog.runtime.process import server_process
-from mnemolog.runtime.process.server_process import ServerProcess
+from mnemolog.process import server_process
+from mnemolog.process.server_process import ServerProcess
 
 pytestmark = pytest.mark.unit
 

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.auth.oidc import actor, claim
-from mnemolog.runtime.oidc_keys import IssuerKeys, issuer, select_usable_keys
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.oidc_keys import IssuerKeys, issuer, select_usable_keys
+from mnemolog.settings.settings import Settings
 from tests.support.issuers import AUDIENCE, Issuer, issuing
 from tests.unit.gateway.fakes import NOW, Server
 

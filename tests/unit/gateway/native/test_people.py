@@ -13,7 +13,7 @@ from mnemolog.domain.codec import Envelope, decode_outcome, encode_command
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.people import StorePeople
-from mnemolog.runtime.retention.people import PeopleUpkeep
+from mnemolog.server.retention.people import PeopleUpkeep
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.person_erasure import ErasablePeople
 from tests.support.wishes import (

@@ -15,8 +15,8 @@ from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, ForeignCod
 from mnemolog.projections.embedding.onnx_model import MANIFEST, ModelExport, OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
 

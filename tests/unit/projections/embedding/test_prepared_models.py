@@ -203,8 +203,8 @@ TWO = """
 import sys
 from pathlib import Path
 from mnemolog.projections.embedding import minilm
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
 models, mark = map(Path, sys.argv[1:])
 write = minilm.write
 

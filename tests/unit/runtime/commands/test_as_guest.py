@@ -8,14 +8,14 @@ from contextlib import ExitStack
 import pytest
 
 from mnemolog import Memory
-from mnemolog.runtime.connection import connect
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.scrubbing import is_dirty
-from mnemolog.runtime.process.server_process import ServerProcess
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.cli.operator.connection import connect
+from mnemolog.folder.scrubbing import is_dirty
+from mnemolog.process.server_process import ServerProcess
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.service.erasure import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.services import find_signature
+from mnemolog.settings.settings import Settings
 from tests.support.files import read_files
 from tests.support.waiting import until
 from tests.unit.runtime.command_line import facts, made
@@ -61,7 +61,7 @@ def test_a_command_alone_loads_no_model(data):
     code = "import sys; from mnemolog.cli.main import main; main(sys.argv[1:]); print(*sorted(sys.modules))"
     arguments = [sys.executable, "-c", code, "tokens", "create", "--tenant", "acme", "--data", data]
     modules = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.split()
-    assert "mnemolog.runtime.sharing.holder" in modules
+    assert "mnemolog.folder.sharing.holder" in modules
     assert not {"onnxruntime", "tokenizers", "qdrant_edge"} & set(modules)
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.streams import kind_of
-from mnemolog.runtime.embedded import backup, restore
-from mnemolog.runtime.embedded.working_folder import create_working_folder
+from mnemolog.folder import backup, restore
+from mnemolog.folder.working_folder import create_working_folder
 from tests.support import wishes
 from tests.support.files import find_files
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts

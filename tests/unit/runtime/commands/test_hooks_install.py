@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from mnemolog.runtime.hooks.installation import uninstall_hooks
+from mnemolog.hooks.installation import uninstall_hooks
 from tests.support.sandbox import MNEMOLOG, Sandbox
 
 pytestmark = pytest.mark.unit

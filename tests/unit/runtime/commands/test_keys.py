@@ -14,10 +14,10 @@ from mnemolog.domain.integrity.signatures import SigningKey, find_signature_flaw
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, from_text
+from mnemolog.process.clock import now
 from mnemolog.producers.signing import KeyFile
-from mnemolog.runtime.command_signing import Signatory
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.server.command_signing import Signatory
+from mnemolog.settings.settings import BadConfiguration, Settings
 from tests.support.given import NOON
 from tests.support.signing import AUTHORITY, OTHER_AUTHORITY
 from tests.support.wishes import add_memory, delete_memory

@@ -12,7 +12,7 @@ import pytest
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.audit.verifier import main as verify
 from mnemolog.domain.ports.usage import UsageRecord, UsageScope
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 from tests.support import wishes
 from tests.support.given import NOON
 from tests.unit.runtime.command_line import Run, bring

@@ -11,6 +11,8 @@ import pytest
 
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder import scrubbing
+from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_edge_index import folder as edge_folder
@@ -19,12 +21,10 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors import indexer as vectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded import scrubbing
-from mnemolog.runtime.process.progress_bar import ProgressBar
-from mnemolog.runtime.search.index_thread import open_folder_index
-from mnemolog.runtime.search.model import load_embedder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import open_folder_index
+from mnemolog.settings.settings import Settings
 from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, cut_short, facts
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from mnemolog.cluster.commands import CheckpointPoller
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import Position
-from mnemolog.runtime.distributed.commands import CheckpointPoller
 from tests.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit

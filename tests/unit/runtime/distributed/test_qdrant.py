@@ -9,15 +9,15 @@ import httpx
 import numpy as np
 import pytest
 
+from mnemolog.cluster.qdrant import describe_collection, open_index_work, open_remote_search
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_index.client import Collection, connect, ensure
 from mnemolog.projections.qdrant_index.index import QdrantVectors
-from mnemolog.runtime.distributed.qdrant import describe_collection, open_index_work, open_remote_search
-from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 from tests.support.web import served
 
 pytestmark = pytest.mark.unit

@@ -13,16 +13,16 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.cluster import sequencing, worker
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
-from mnemolog.runtime.distributed import sequencing, worker
-from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster

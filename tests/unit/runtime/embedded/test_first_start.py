@@ -16,9 +16,7 @@ import mnemolog
 from mnemolog import Memory
 from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
 from mnemolog.domain.values.rules import Rules
-from mnemolog.projections.queries import StoreQueries
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.first_start import (
+from mnemolog.folder.first_start import (
     LOCAL,
     address,
     lacks_credentials,
@@ -26,10 +24,12 @@ from mnemolog.runtime.embedded.first_start import (
     print_first_token,
     publish_address,
 )
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.http_server import announce_search_ready
-from mnemolog.runtime.operator import envelope_of, require_accepted
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.http_server import announce_search_ready
+from mnemolog.server.operator import envelope_of, require_accepted
+from mnemolog.settings.settings import Settings
 from tests.unit.runtime.command_line import Run, facts
 
 pytestmark = pytest.mark.unit

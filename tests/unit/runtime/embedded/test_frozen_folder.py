@@ -11,7 +11,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.errors import Fenced
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
 
@@ -61,8 +61,8 @@ def test_a_frozen_folder_is_given_up_when_room_returns_during_an_opening(
 ) -> None:
     """Its reader has no lock, so it must not open the database for writing."""
     answers = iter([False, False])  # at `open_frozen`, and at the check before a connection
-    monkeypatch.setattr("mnemolog.runtime.data_folder.has_room", lambda *_: next(answers, True))
-    monkeypatch.setattr("mnemolog.runtime.data_folder.connect", lambda *_, **__: pytest.fail("opened for writing"))
+    monkeypatch.setattr("mnemolog.server.data_folder.has_room", lambda *_: next(answers, True))
+    monkeypatch.setattr("mnemolog.server.data_folder.connect", lambda *_, **__: pytest.fail("opened for writing"))
     files = FolderFiles(folder)
     assert files.open_frozen()
     with pytest.raises(Fenced):
@@ -73,7 +73,7 @@ def test_it_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.Monk
     """Only the folder's own disk has no room here."""
     before = {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))}
     with monkeypatch.context() as disk:
-        disk.setattr("mnemolog.runtime.data_folder.has_room", lambda path, _: path != folder)
+        disk.setattr("mnemolog.server.data_folder.has_room", lambda path, _: path != folder)
         assert main(["backup", str(folder.with_name("backup")), "--data", str(folder)]) == 0
     assert {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))} == before
     assert main(["restore", str(folder.with_name("backup")), "--force", "--data", str(folder.with_name("new"))]) == 0

@@ -16,10 +16,10 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded import housekeeping
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.process.clock import now
+from mnemolog.folder import housekeeping
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot

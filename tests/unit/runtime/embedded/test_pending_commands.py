@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from mnemolog.domain.values.records import CommandRecord
-from mnemolog.runtime.embedded.pending_commands import PendingCommand, PendingQueue
+from mnemolog.folder.pending_commands import PendingCommand, PendingQueue
 
 pytestmark = pytest.mark.unit
 

@@ -10,10 +10,10 @@ import pytest
 from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.data_folder import FolderFiles, SequencingLock
-from mnemolog.runtime.embedded import log_loop
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.operator import envelope_of
+from mnemolog.folder import log_loop
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
+from mnemolog.server.operator import envelope_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit

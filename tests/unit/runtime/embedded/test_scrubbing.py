@@ -11,9 +11,9 @@ import pytest
 from mnemolog import Memory
 from mnemolog.client import Conflict
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder import scrubbing
 from mnemolog.integrations.langgraph import MnemologStore
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.runtime.embedded import scrubbing
 from mnemolog.service import person_erasure
 from tests.erasure.judge import search_files
 
@@ -54,7 +54,7 @@ def test_guarantee_7_closing_finishes_an_erasure(folder, model, monkeypatch):
 
     with monkeypatch.context() as patch:
         if model == "missing":
-            patch.setattr("mnemolog.runtime.search.index_thread.load_for", fail_to_load)
+            patch.setattr("mnemolog.server.index_thread.load_for", fail_to_load)
         asyncio.run(forget())
     assert search_files(folder, NEEDLES) == {}
     with Memory(folder) as memory:

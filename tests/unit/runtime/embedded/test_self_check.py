@@ -20,13 +20,13 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.folder.self_check import SelfCheck
+from mnemolog.process.clock import now
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore, is_distrusted
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.embedded.self_check import SelfCheck
-from mnemolog.runtime.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from tests.support import wishes
 from tests.unit.audit import scenes, tampering

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from mnemolog.runtime.data_folder import FolderFiles
+from mnemolog.server.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,7 @@ import pytest
 from mnemolog.extraction.model import InvalidAnswer, Meter, ModelReader, ModelUnavailable, TextRefused
 from mnemolog.extraction.pieces import TranscriptLine, split_line
 from mnemolog.extraction.reading import PieceReader, make_prompt
-from mnemolog.runtime.extraction.endpoint import ChatEndpoint
+from mnemolog.providers.chat_endpoint import ChatEndpoint
 from tests.support import models
 
 pytestmark = pytest.mark.unit

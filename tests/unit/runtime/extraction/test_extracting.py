@@ -23,15 +23,15 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.extraction import backoff
+from mnemolog.folder.log_loop import LogLoop
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.search import ScopedSearch
-from mnemolog.runtime.bootstrap import NoIndex
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.log_loop import LogLoop
-from mnemolog.runtime.extraction.loop import build_learner
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.bootstrap import NoIndex
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.learning_loop import build_learner
 from mnemolog.service.session_learning import SessionLearning
+from mnemolog.settings.settings import Settings
 from tests.support import models, wishes
 from tests.support.given import NOON
 

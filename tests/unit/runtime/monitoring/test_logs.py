@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.monitoring import logs
-from mnemolog.runtime.monitoring.logs import JsonFormatter, Text, bind_trace_id, configure
+from mnemolog.monitoring import logs
+from mnemolog.monitoring.logs import JsonFormatter, Text, bind_trace_id, configure
 
 pytestmark = pytest.mark.unit
 SECRET = "a caller's own words"
@@ -34,7 +34,7 @@ def logged(formatter: logging.Formatter, error: BaseException | None = None, **e
 _KAFKA_IS_AWAY = """
 import logging, sys
 from kafka.errors import KafkaTimeoutError
-from mnemolog.runtime.monitoring.logs import configure
+from mnemolog.monitoring.logs import configure
 from mnemolog.producers.kafka_connections import opening
 
 configure(sys.argv[1], "text")

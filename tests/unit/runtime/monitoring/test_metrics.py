@@ -17,8 +17,8 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CommandRecord, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
-from mnemolog.runtime.monitoring.metrics import Metrics, kind_of
-from mnemolog.runtime.monitoring.partitions import LocalRole, PartitionHealth, page
+from mnemolog.monitoring.metrics import Metrics, kind_of
+from mnemolog.monitoring.partitions import LocalRole, PartitionHealth, page
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot

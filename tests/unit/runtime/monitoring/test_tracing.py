@@ -11,10 +11,10 @@ from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.monitoring.instrumentation import Instrumentation
-from mnemolog.runtime.monitoring.partitions import PartitionHealth
-from mnemolog.runtime.monitoring.tracing import NullTracing, Otel, create_tracing
-from mnemolog.runtime.settings.settings import BadConfiguration
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.monitoring.tracing import NullTracing, Otel, create_tracing
+from mnemolog.settings.settings import BadConfiguration
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
 from tests.doubles.snapshot import MemorySnapshot

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from mnemolog.runtime.process.threads import join_thread
+from mnemolog.process.threads import join_thread
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit

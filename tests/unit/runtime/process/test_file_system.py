@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime import data_folder
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.file_system import detect_host_share_type, detect_network_type
+from mnemolog.process.file_system import detect_host_share_type, detect_network_type
+from mnemolog.server import data_folder
+from mnemolog.server.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.runtime.process.threads import HostedThread
+from mnemolog.process.threads import HostedThread
 
 pytestmark = pytest.mark.unit
 _SERVE_BROKEN = """
@@ -84,7 +84,7 @@ def test_the_end_of_python_is_no_failure() -> None:
     """A program that ends without closing its folder prints no traceback, whatever a thread is about to do then."""
     program = """if True:
         import asyncio
-        from mnemolog.runtime.process.threads import HostedThread
+        from mnemolog.process.threads import HostedThread
 
         class Busy:
             async def run(self):

@@ -5,7 +5,7 @@ import sys
 
 PROGRAM = """
 import os
-from mnemolog.runtime.process import pool
+from mnemolog.process import pool
 with pool.processes(2, print) as several:
     print(several.pool.submit(abs, -7).result(), flush=True)
     os._exit(9)

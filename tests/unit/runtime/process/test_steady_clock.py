@@ -13,10 +13,10 @@ from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND
-from mnemolog.runtime import data_folder as folders
-from mnemolog.runtime.data_folder import FolderFiles, check_clock
-from mnemolog.runtime.process import clock
-from mnemolog.runtime.process.clock import SteadyClock, check_clock_against_log
+from mnemolog.process import clock
+from mnemolog.process.clock import SteadyClock, check_clock_against_log
+from mnemolog.server import data_folder as folders
+from mnemolog.server.data_folder import FolderFiles, check_clock
 from tests.support import wishes
 
 pytestmark = pytest.mark.unit

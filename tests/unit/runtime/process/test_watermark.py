@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from mnemolog.runtime.process.watermark import Watermark
+from mnemolog.process.watermark import Watermark
 
 pytestmark = pytest.mark.unit
 

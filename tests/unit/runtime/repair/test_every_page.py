@@ -20,11 +20,11 @@ from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord
 from mnemolog.domain.values.rules import Rules
+from mnemolog.folder.repair.folder import RepairReport, repair_folder
+from mnemolog.folder.views import replace_views
 from mnemolog.projections.views import keys
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded.views import replace_views
-from mnemolog.runtime.repair.folder import RepairReport, repair_folder
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from tests.simulation.clients import Clients

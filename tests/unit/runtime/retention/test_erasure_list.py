@@ -17,15 +17,15 @@ from mnemolog.audit.transfer import erasure_list, list_file
 from mnemolog.audit.transfer.erasure_list import ErasureRecord, find_returned
 from mnemolog.audit.transfer.list_file import ListEntry
 from mnemolog.audit.transfer.protections import Survey
+from mnemolog.cli.operator.connection import connect, open_store
+from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.domain.codec import link_of
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord, FactRecord
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.runtime.connection import connect, open_store
-from mnemolog.runtime.deployment import open_audit_log
-from mnemolog.runtime.retention.erasure_list import apply
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.retention.erasure_list import apply
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.retention.eraser import proposals
 from tests.support.given import NOON, given
 from tests.support.wishes import (

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog.domain.values.times import DAY
-from mnemolog.runtime.retention.nights import NightlyReport, report_nights
+from mnemolog.server.retention.nights import NightlyReport, report_nights
 from mnemolog.workers.retention.sweeper import RetentionReport
 from tests.support.given import NOON
 

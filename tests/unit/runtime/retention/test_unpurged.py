@@ -11,10 +11,10 @@ import pytest
 from prometheus_client import generate_latest
 
 from mnemolog.domain.values.times import SECOND
+from mnemolog.monitoring.metrics import Metrics
 from mnemolog.projections.retention_index import StoreRetentionIndex
-from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.retention import unpurged
-from mnemolog.runtime.retention.unpurged import NotPurged, WaitingPlace
+from mnemolog.server.retention import unpurged
+from mnemolog.server.retention.unpurged import NotPurged, WaitingPlace
 from tests.support import wishes
 from tests.unit.pipeline import Pipeline
 from tests.unit.runtime.command_line import Run, bring, made

@@ -15,10 +15,10 @@ from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, UsageRecord, U
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.process.clock import now
-from mnemolog.runtime.retention import usage_log as module
-from mnemolog.runtime.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention import usage_log as module
+from mnemolog.server.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
 from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 from tests.doubles.usage import MemoryUsage

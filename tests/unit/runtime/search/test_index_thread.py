@@ -15,6 +15,8 @@ import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder import scrubbing
+from mnemolog.process.watermark import Watermark
 from mnemolog.projections.embedding.batching import LOT, cores
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_edge_index import index as vectors_edge
@@ -22,13 +24,11 @@ from mnemolog.projections.qdrant_edge_index import migration
 from mnemolog.projections.qdrant_edge_index.folder import SHARD, lock_folder
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded import scrubbing
-from mnemolog.runtime.process.watermark import Watermark
-from mnemolog.runtime.search import index_thread
-from mnemolog.runtime.search.index_thread import Begun, IndexLag, IndexThread, make_lazy_index, open_folder_index
-from mnemolog.runtime.search.model import LazyIndex
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers.embedding_model import LazyIndex
+from mnemolog.server import index_thread
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import Begun, IndexLag, IndexThread, make_lazy_index, open_folder_index
+from mnemolog.settings.settings import Settings
 from tests.support.waiting import until
 from tests.support.wishes import add_memory, delete_memory
 from tests.unit.runtime.command_line import Run, bring, facts

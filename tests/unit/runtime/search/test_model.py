@@ -11,7 +11,7 @@ from mnemolog.domain.ports.storage import Embedder, Scope, Vectors
 from mnemolog.domain.values.errors import Unready
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
-from mnemolog.runtime.search.model import LazyIndex, WaitingEmbedder
+from mnemolog.providers.embedding_model import LazyIndex, WaitingEmbedder
 
 pytestmark = pytest.mark.unit
 

@@ -17,9 +17,9 @@ from mnemolog.projections.embedding import model_hub
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
-from mnemolog.runtime.search import model
-from mnemolog.runtime.search.model import LazyIndex, load_embedder, model_folders, new_models
-from mnemolog.runtime.settings.settings import BadConfiguration, Settings
+from mnemolog.providers import embedding_model as model
+from mnemolog.providers.embedding_model import LazyIndex, load_embedder, model_folders, new_models
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 pytestmark = pytest.mark.unit
 

@@ -14,10 +14,10 @@ from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.projections.qdrant_edge_index.folder import Identity
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.qdrant_edge_index.migration import locate_other_index, mark_ready
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.search import model
-from mnemolog.runtime.search.index_thread import make_lazy_index
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.providers import embedding_model as model
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import make_lazy_index
+from mnemolog.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
 

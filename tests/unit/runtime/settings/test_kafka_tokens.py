@@ -7,9 +7,9 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.runtime.settings.checks import complaints
-from mnemolog.runtime.settings.kafka_tokens import TokenCache, sign_for_msk
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.checks import complaints
+from mnemolog.settings.kafka_tokens import TokenCache, sign_for_msk
+from mnemolog.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
 

@@ -13,14 +13,14 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import DAY, SECOND, from_text, to_text
+from mnemolog.monitoring.metrics import Metrics
 from mnemolog.projections.qdrant_edge_index.folder import Identity
 from mnemolog.projections.qdrant_edge_index.migration import drop_forgotten, locate_other_index
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.monitoring.metrics import Metrics
-from mnemolog.runtime.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
-from mnemolog.runtime.settings.nightly import LastRunFile, NightlySchedule
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
+from mnemolog.settings.nightly import LastRunFile, NightlySchedule
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import RetentionReport
 
 pytestmark = pytest.mark.unit

@@ -12,9 +12,9 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.gateway.auth.rate_limit import Limits
-from mnemolog.runtime.settings.loading import load
-from mnemolog.runtime.settings.reference import describe_settings
-from mnemolog.runtime.settings.settings import SECRETS, BadConfiguration, Settings
+from mnemolog.settings.loading import load
+from mnemolog.settings.reference import describe_settings
+from mnemolog.settings.settings import SECRETS, BadConfiguration, Settings
 from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.unit

@@ -13,16 +13,16 @@ import pytest
 import qdrant_edge as engine
 
 from mnemolog.domain.ports.storage import Scope, Vectors
+from mnemolog.folder import scrubbing
+from mnemolog.folder.deployment import FolderDeployment
+from mnemolog.process import pool
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_edge_index import index as vectors_edge
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.indexer import Indexer
-from mnemolog.runtime.data_folder import FolderFiles
-from mnemolog.runtime.embedded import scrubbing
-from mnemolog.runtime.embedded.deployment import FolderDeployment
-from mnemolog.runtime.process import pool
-from mnemolog.runtime.search.index_thread import open_folder_index
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import open_folder_index
 from tests.support.wishes import add_memory, delete_memory, update_memory
 from tests.unit.runtime.command_line import Run, bring, facts
 

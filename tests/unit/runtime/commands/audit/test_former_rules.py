@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.cli.audit.verify import former_rules, line_of
 from mnemolog.domain.values.rules import Rules
-from mnemolog.runtime.settings.settings import Settings
+from mnemolog.settings.settings import Settings
 
 pytestmark = pytest.mark.unit
 

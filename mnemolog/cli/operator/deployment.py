@@ -1,0 +1,39 @@
+"""Choose the deployment that the settings name. Each runtime loads only its own modules."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from mnemolog.server.ports import AuditLog, Deployment
+from mnemolog.settings.settings import Settings
+
+
+def deployment(settings: Settings) -> Deployment:
+    """Return the deployment that the settings name."""
+    if settings.runtime == "kafka":
+        from mnemolog.cluster.deployment import KafkaDeployment
+
+        return KafkaDeployment(settings)
+    from mnemolog.folder.deployment import FolderDeployment
+
+    return FolderDeployment(settings)
+
+
+def serve(settings: Settings) -> int:
+    """Run the server that the settings name until it is told to stop; return the exit code."""
+    if settings.runtime == "kafka":
+        from mnemolog.cluster import gateway
+
+        return gateway.serve(settings)
+    from mnemolog.folder import server
+
+    return server.serve(settings)
+
+
+@asynccontextmanager
+async def open_audit_log(settings: Settings) -> AsyncIterator[AuditLog]:
+    """Open the log of the settings for reading. Raises Unavailable if there is none."""
+    where = deployment(settings)
+    async with where.log() as log:
+        yield AuditLog(log, where.partitions)

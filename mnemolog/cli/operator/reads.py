@@ -1,0 +1,83 @@
+"""Record in the usage log what operators' commands have shown of tenants' data, so that auditors see these reads, too.
+
+If the record cannot be written, the command only prints a warning, because the data has been shown already.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+import sys
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+
+from mnemolog.cli.operator.connection import open_store
+from mnemolog.cli.operator.deployment import deployment
+from mnemolog.domain.ports.usage import UsageRecord, UsageScope, slot_of_scope
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.ids import make_id
+from mnemolog.folder.sharing.command_calls import dump_reads, require_result
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.protocol import RECORD_READS, Call, HolderGone
+from mnemolog.process.clock import now
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.data_folder import SequencingLock, require_folder
+from mnemolog.service.context import OPERATOR
+from mnemolog.settings.settings import Settings
+
+_PATIENCE_SECONDS = 5.0
+
+
+async def record_reads(settings: Settings, found: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
+    """Record how many things of each tenant an operator was shown; None means a copy of everything.
+
+    A copy is recorded for all tenants that have credentials.
+    """
+    if settings.usage == "off":
+        return
+    at = now()
+    scope = scope or UsageScope()
+    try:
+        found = dict.fromkeys(await _list_tenants(settings), 0) if found is None else found
+        records = [
+            UsageRecord(_make_key(at, tenant, scope), tenant, OPERATOR, "audit", scope, at, at, 1, count)
+            for tenant, count in found.items()
+        ]
+        if records:
+            await (_write if settings.runtime == "kafka" else _write_to_folder)(settings, records)
+    except (MnemologError, OSError, sqlite3.Error) as error:
+        sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")
+
+
+async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
+    async with deployment(settings).usage() as usage:
+        await usage.write(records)
+
+
+async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
+    """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
+    lock = SequencingLock(require_folder(settings))
+    guest = Guest(settings.data, None)
+    since = time.monotonic()
+    try:
+        while not lock.acquire():
+            with suppress(HolderGone):
+                require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _PATIENCE_SECONDS))
+                return
+            guest.pause(since, _PATIENCE_SECONDS)
+        await _write(settings, records)
+    finally:
+        lock.release()
+        guest.disconnect()
+
+
+async def _list_tenants(settings: Settings) -> Iterable[str]:
+    async with open_store(settings) as store:
+        queries = StoreQueries(store, deployment(settings).partitions)
+        rows = [*await queries.all_clients(), *await queries.all_tokens()]
+    return {row["tenant"] for row in rows}
+
+
+def _make_key(at: int, tenant: str, scope: UsageScope) -> str:
+    return make_id(at, slot_of_scope(tenant, scope), secrets.token_bytes(32), 0)

@@ -1,0 +1,91 @@
+"""Clients of Kafka and Redis for the servers that the settings name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+from mnemolog.process.clock import now
+from mnemolog.projections.redis_store.client import Client, RedisTransport, connect
+from mnemolog.projections.redis_store.earlier_releases import EarlierViews
+from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.settings.settings import BadConfiguration, Settings
+from mnemolog.settings.tls import kafka_options, redis_options
+from mnemolog.workers.log.kafka_cluster import Cluster
+
+
+def cluster(settings: Settings) -> Cluster:
+    """Return the cluster that the settings name. Raises BadConfiguration."""
+    if not settings.kafka:
+        message = "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port, separated by commas"
+        raise BadConfiguration(message)
+    return Cluster(
+        settings.kafka,
+        settings.partitions,
+        settings.topic_prefix,
+        options=kafka_options(settings),
+        session=settings.session_seconds,
+        skipped=frozenset((int(at[1]), int(at[2])) for at in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
+    )
+
+
+def store(
+    settings: Settings,
+    dropping: Callable[[], Awaitable[None]] | None = None,
+    find_end: Callable[[int], Awaitable[int]] | None = None,
+) -> RedisStore:
+    """Return the store that the settings name, with its own client. Raises BadConfiguration.
+
+    Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`). Whoever answers reads passes
+    `find_end`, which returns the end of a partition's log.
+    """
+    return RedisStore(redis(settings), app=app_name(settings), dropping=dropping, find_end=find_end)
+
+
+def redis_files(settings: Settings) -> RedisFiles:
+    """Return an object that cleans the files of this Redis, with its own client. Raises BadConfiguration."""
+    return RedisFiles(redis(settings), now, app=app_name(settings), pause=settings.redis_rewrite)
+
+
+@asynccontextmanager
+async def open_earlier_views(settings: Settings) -> AsyncIterator[EarlierViews]:
+    """Provide the views that earlier releases have left in this Redis. Raises BadConfiguration."""
+    wire = RedisTransport(redis(settings))
+    try:
+        yield EarlierViews(wire, app_name(settings), settings.partitions)
+    finally:
+        await wire.close()
+
+
+class UpgradeWatch:
+    """Tells whether Redis has views of an earlier release. Once they are gone, it asks Redis no more."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._upgrading = True
+
+    async def is_upgrading(self) -> bool:
+        """Tell whether an earlier release may still be running. Raises Unavailable."""
+        if self._upgrading:
+            async with open_earlier_views(self._settings) as views:
+                self._upgrading = bool(await views.read_offsets())
+        return self._upgrading
+
+
+def app_name(settings: Settings) -> str:
+    """Return the prefix of the deployment's keys in Redis.
+
+    It contains the topic prefix, so two deployments can share one Redis.
+    """
+    return f"{settings.topic_prefix}mnemolog"
+
+
+def redis(settings: Settings) -> Client:
+    """Return a client of the Redis that the settings name. Raises BadConfiguration."""
+    try:
+        return connect(settings.redis, **redis_options(settings))
+    except ValueError as error:
+        message = f"MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0: {error}"
+        raise BadConfiguration(message) from None

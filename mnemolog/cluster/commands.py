@@ -1,0 +1,220 @@
+"""The port `Commands` on Kafka: publish a command, wait for its outcome, and wait until reads show it.
+
+1. Listen for outcomes.
+2. Append the command. If it is unknown whether Kafka has stored it, append it again, which changes nothing.
+3. Wait for the outcome of the command at this offset.
+4. Wait until the store's checkpoint has reached the position of the outcome.
+
+All this must be done within the write wait, so nothing waits for ever if a server is down.
+
+`CheckpointPoller` waits for the checkpoint: it polls the store once for all who wait for the same partition.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+from mnemolog.cluster.outcomes import Outcomes, PendingOutcome
+from mnemolog.domain.codec import Encode, Envelope, encode_command
+from mnemolog.domain.ports.queries import PublishResult
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import partition_of
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.records import CommandRecord, Position
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+
+_SHARE = 8
+"""The longer a caller has waited, the longer the pause: at most an eighth of the time so far."""
+_MIN_PAUSE_SECONDS = 0.001
+_MAX_PAUSE_SECONDS = 0.01
+_AWAY_PAUSE_SECONDS = 0.1
+
+
+class CheckpointPoller:
+    """Polls the checkpoints of partitions, but only while somebody waits for them."""
+
+    def __init__(self, store: Store) -> None:
+        """Use it in one event loop only."""
+        self._store = store
+        self._waiting: dict[int, list[tuple[Position, asyncio.Future[None]]]] = {}
+        self._looking: dict[int, asyncio.Task[None]] = {}
+        self._since: dict[int, float] = {}
+
+    async def wait(self, partition: int, position: Position) -> None:
+        """Wait until the views include everything before a position. Has no timeout."""
+        loop = asyncio.get_running_loop()
+        one = (position, loop.create_future())
+        self._waiting.setdefault(partition, []).append(one)
+        self._since[partition] = loop.time()
+        if partition not in self._looking:
+            self._looking[partition] = asyncio.create_task(self._look(partition), name=f"mnemolog-visible {partition}")
+        try:
+            await one[1]
+        finally:
+            self._waiting[partition].remove(one)
+
+    async def stop(self) -> None:
+        """Stop polling."""
+        tasks = list(self._looking.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _look(self, partition: int) -> None:
+        """Poll while somebody waits: often after a new request, then less often."""
+        loop = asyncio.get_running_loop()
+        try:
+            while any(not future.done() for _, future in self._waiting[partition]):
+                waited = loop.time() - self._since[partition]
+                pause = min(max(waited / _SHARE, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+                try:
+                    found = await self._store.read_checkpoint(partition)
+                except Unavailable:  # unavailable or being rebuilt; callers have their own timeouts
+                    pause = _AWAY_PAUSE_SECONDS
+                else:
+                    if found is not None:
+                        self._settle(partition, found.position)
+                await asyncio.sleep(pause)
+        except Exception as error:  # noqa: BLE001 -- the store contradicts itself: callers must know
+            for _, future in self._waiting[partition]:
+                if not future.done():
+                    future.set_exception(error)
+        finally:
+            del self._looking[partition]
+
+    def _settle(self, partition: int, reached: Position) -> None:
+        for position, future in self._waiting[partition]:
+            if position <= reached and not future.done():
+                future.set_result(None)
+
+
+_log = logging.getLogger("mnemolog.runtime.distributed.commands")
+_RETRY_SECONDS = 0.2
+
+
+class KafkaCommands:
+    """The port `Commands`. Use it only in the event loop that called `start`."""
+
+    def __init__(
+        self, cluster: Cluster, log: KafkaLog, store: Store, *, write_wait: float, encode: Encode = encode_command
+    ) -> None:
+        """`write_wait` limits appending and waiting, in seconds. `encode` also signs, if necessary."""
+        self._partitions = cluster.partitions
+        self._log = log
+        self._outcomes = Outcomes(cluster, self._read_first_checkpoint)
+        self._visible = CheckpointPoller(store)
+        self._first_checkpoints: dict[int, asyncio.Task[None]] = {}
+        self._write_wait = write_wait
+        self._encode = encode
+
+    def start(self) -> None:
+        """Start listening for outcomes."""
+        self._outcomes.start()
+
+    async def stop(self) -> None:
+        """Stop listening. Calls that still wait get no answer."""
+        await self._outcomes.stop()
+        for task in self._first_checkpoints.values():
+            task.cancel()
+        await asyncio.gather(*self._first_checkpoints.values(), return_exceptions=True)
+        await self._visible.stop()
+
+    @property
+    def has_listened(self) -> bool:
+        """Whether outcomes could be received at some time."""
+        return self._outcomes.has_listened
+
+    def check_health(self) -> str | None:
+        """Return what is wrong with Kafka now, or None."""
+        return self._outcomes.check_health()
+
+    async def submit(self, envelope: Envelope) -> Outcome:
+        """Publish a command and return its outcome once reads show it. Raises Unavailable."""
+        partition = partition_of(envelope.slot, self._partitions)
+        try:
+            async with asyncio.timeout(self._write_wait):
+                outcome = await self._await_outcome(partition, self._encode(envelope))
+                await self._visible.wait(partition, outcome.position)
+        except TimeoutError:
+            message = (
+                f"the command {envelope.id} was not answered in time; it may still be accepted, and sending it again"
+                " with this id is safe"
+            )
+            raise Unavailable(message) from None
+        return outcome
+
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
+        """Append commands; return their places, and the outcomes that reads show within `wait` seconds."""
+        placed = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
+        with ExitStack() as listening:
+            try:
+                async with asyncio.timeout(self._write_wait):
+                    if wait:
+                        await self._outcomes.wait_until_listening()
+                    awaited = [listening.enter_context(self._outcomes.expect_outcome(one.id)) for one in envelopes]
+                    offsets = await self._append_all(placed, [self._encode(one) for one in envelopes])
+            except TimeoutError:
+                message = "the commands were not taken in time; sending them again with the same ids is safe"
+                raise Unavailable(message) from None
+            for one, offset in zip(awaited, offsets, strict=True):
+                one.set_offset(offset)
+            outcomes = await self._await_visible(placed, awaited, wait)
+        return [PublishResult(*one) for one in zip(placed, offsets, outcomes, strict=True)]
+
+    def _read_first_checkpoint(self, partition: int) -> None:
+        """Let the store see that a partition is in use: until then, it takes a lost one for an empty one."""
+        if partition not in self._first_checkpoints:
+            self._first_checkpoints[partition] = asyncio.create_task(self._visible.wait(partition, Position(0, 0)))
+
+    async def _append_all(self, placed: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
+        """Append records to their partitions, keeping their order; return their offsets."""
+        offsets: dict[int, int] = {}
+
+        async def append(partition: int) -> None:
+            chosen = [index for index, one in enumerate(placed) if one == partition]
+            offsets.update(
+                zip(chosen, await self._append_with_retry(partition, [records[index] for index in chosen]), strict=True)
+            )
+
+        await asyncio.gather(*map(append, dict.fromkeys(placed)))
+        return [offsets[index] for index in range(len(records))]
+
+    async def _await_visible(
+        self, placed: Sequence[int], awaited: Sequence[PendingOutcome], wait: float
+    ) -> Sequence[Outcome | None]:
+        """Return the outcomes that reads show within `wait` seconds, and None for the others."""
+        if not wait:
+            return [None] * len(awaited)
+
+        async def await_one(partition: int, one: PendingOutcome) -> Outcome:
+            outcome = await one.outcome()
+            await self._visible.wait(partition, outcome.position)
+            return outcome
+
+        tasks = [asyncio.create_task(await_one(*both)) for both in zip(placed, awaited, strict=True)]
+        try:
+            await asyncio.wait(tasks, timeout=wait)
+            return [task.result() if task.done() else None for task in tasks]
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    async def _await_outcome(self, partition: int, record: CommandRecord) -> Outcome:
+        await self._outcomes.wait_until_listening()
+        with self._outcomes.expect_outcome(record.headers["ce_id"]) as awaited:
+            (offset,) = await self._append_with_retry(partition, [record])
+            awaited.set_offset(offset)
+            return await awaited.outcome()
+
+    async def _append_with_retry(self, partition: int, records: Sequence[CommandRecord]) -> Sequence[int]:
+        while True:
+            try:
+                return await self._log.append(partition, records)
+            except Unavailable as error:
+                _log.warning("appending %d commands again: %s", len(records), error)
+                await asyncio.sleep(_RETRY_SECONDS)

@@ -1,0 +1,124 @@
+"""A connection to the distributed runtime, for gateways and operators' commands: it sends commands and reads views."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Self
+
+from mnemolog.cluster.clients import cluster, store
+from mnemolog.cluster.commands import KafkaCommands
+from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.command_signing import Signatory
+from mnemolog.service.health import WRITES
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+_log = logging.getLogger("mnemolog.runtime.distributed.connection")
+_RETRY_SECONDS = 1.0
+_POLL_SECONDS = 0.02
+_STORE_SECONDS = 2.0
+
+
+class Connections:
+    """Connections to Kafka and Redis. Use them only in the event loop that called `start`."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Does not connect yet. Raises BadConfiguration."""
+        where = cluster(settings)
+        self.partitions = where.partitions
+        self.connected = False
+        self._waits = "it has not been reached yet"
+        self._log = KafkaLog(where)
+        self.store = store(settings, find_end=self._log.end)
+        self.signatory = Signatory(settings)
+        encode = self.signatory.encode
+        wait = settings.write_wait
+        self.commands = KafkaCommands(where, self._log, self.store, write_wait=wait, encode=encode)
+        self.queries = StoreQueries(self.store, where.partitions)
+
+    async def __aenter__(self) -> Self:
+        """Connect. If that fails, close everything and raise Unavailable."""
+        try:
+            await self.start()
+        except BaseException:
+            await self.close()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Close every client."""
+        await self.close()
+
+    async def start(self) -> None:
+        """Connect. From now on, reads fail until they include everything now in the log. Raises Unavailable."""
+        await self._log.start()
+        for partition in range(self.partitions):
+            self.store.expect(partition, await self._log.end(partition))
+        # The first read of a partition needs Kafka, so it is made while Kafka is known to answer.
+        await asyncio.gather(*map(self._check_partition, range(self.partitions)))
+        self.commands.start()
+        self.connected = True
+
+    async def persist(self) -> None:
+        """Connect, and try again until Kafka is available."""
+        while not self.connected:
+            try:
+                await self.start()
+            except Unavailable as error:
+                self._waits = str(error)
+                _log.warning("waiting for Kafka: %s", error)
+                await self._log.close()
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    async def close(self) -> None:
+        """Close every client."""
+        await self.commands.stop()
+        await self._log.close()
+        await self.store.close()
+
+    async def end(self, partition: int) -> int:
+        """Return the offset after a partition's last fact. Raises Unavailable."""
+        return await self._log.end(partition)
+
+    async def check_health(self) -> dict[str, str]:
+        """Return the servers that prevent correct answers now, each with a reason.
+
+        `WRITES` says that Kafka has gone away since the start. Reads do not need it.
+        """
+        if not self.connected:
+            return {"kafka": self._waits}
+        reasons = {}
+        if said := self.commands.check_health():
+            reasons[WRITES if self.commands.has_listened else "kafka"] = said
+        states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
+        failures = [state for state in states if isinstance(state, str)]
+        # All gateways share a partition's trouble: if it made them unready, nobody would serve the other partitions.
+        if failures and not any(isinstance(state, Checkpoint) for state in states):
+            reasons["store"] = failures[0]
+        return reasons
+
+    async def _check_partition(self, partition: int) -> Checkpoint | str | None:
+        """Return a partition's checkpoint, None if it has no facts, or the reason why it cannot be read."""
+        try:
+            async with asyncio.timeout(_STORE_SECONDS):
+                return await self.store.read_checkpoint(partition)
+        except Unavailable as error:
+            return str(error)
+        except TimeoutError:
+            return "Redis does not answer"
+
+    async def caught_up(self, seconds: float) -> None:
+        """Wait until reads include everything that was in the log at the start. Raises Unavailable with the reason."""
+        deadline = asyncio.get_running_loop().time() + seconds
+        for partition in range(self.partitions):
+            while True:
+                try:
+                    await self.store.read_checkpoint(partition)
+                    break
+                except Unavailable:
+                    if asyncio.get_running_loop().time() > deadline:
+                        raise
+                await asyncio.sleep(_POLL_SECONDS)

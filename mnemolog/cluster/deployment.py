@@ -1,0 +1,163 @@
+"""The distributed deployment: Kafka, Redis, and Qdrant if the settings name it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from typing import Any
+
+from mnemolog.audit.proof.slot_scan import Footprint
+from mnemolog.cluster.clients import app_name, cluster, redis, redis_files, store
+from mnemolog.cluster.erasure_remains import find_remains
+from mnemolog.cluster.inbox import KafkaInbox
+from mnemolog.domain.codec import decode_outcome
+from mnemolog.domain.ports.audit import StoredVectors, StoredViews
+from mnemolog.domain.ports.storage import Log, PointKind
+from mnemolog.domain.ports.usage import Usage
+from mnemolog.domain.values.topics import OUTCOMES
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.ports import PartitionOutcome, PartitionProgress, progress
+from mnemolog.server.retention import unpurged
+from mnemolog.server.retention.unpurged import NotPurged, Remainder
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_records import outcome_of
+from mnemolog.workers.log.kafka_tail import tail_topic
+
+_log = logging.getLogger("mnemolog.runtime.distributed.deployment")
+
+
+class KafkaDeployment:
+    """The port `Deployment` for the distributed runtime."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Does not connect yet."""
+        self._settings = settings
+        self.inbox = KafkaInbox(settings)
+
+    @property
+    def partitions(self) -> int:
+        """The number of partitions in the settings."""
+        return self._settings.partitions
+
+    @property
+    def address(self) -> tuple[str, ...]:
+        """Kafka's servers and the topic prefix."""
+        return (self._settings.kafka, self._settings.topic_prefix)
+
+    @asynccontextmanager
+    async def log(self) -> AsyncIterator[Log]:
+        """Open the topics for reading."""
+        log = KafkaLog(cluster(self._settings))
+        try:
+            yield log
+        finally:
+            await log.close()
+
+    @asynccontextmanager
+    async def import_log(self) -> AsyncIterator[Log]:
+        """Open the topics for writing. Taking a partition fences its sequencer."""
+        async with self.log() as log:
+            yield log
+
+    @asynccontextmanager
+    async def views(self) -> AsyncIterator[StoredViews]:
+        """Open the live version of the views in Redis."""
+        from mnemolog.projections.redis_store.dump import RedisDump
+
+        views = RedisDump(redis(self._settings), app=app_name(self._settings))
+        try:
+            yield views
+        finally:
+            await views.close()
+
+    def vectors(self) -> StoredVectors:
+        """Open the collection on the Qdrant server, or the gateway's own index if no server is named."""
+        return self._open_vectors(beside=False)
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """Both memories and messages have their vectors in the index."""
+        return ["memory", "message"]
+
+    def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
+        """Return a single index. On a Qdrant server, it includes the collections that migrations have left."""
+        return [partial(self._open_vectors, beside=True)]
+
+    def _open_vectors(self, *, beside: bool) -> StoredVectors:
+        if not self._settings.qdrant:
+            from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
+
+            return EdgeDump(self._settings.data / "vectors")
+        from mnemolog.cluster.qdrant import create_qdrant_client
+        from mnemolog.projections.qdrant_index.dump import QdrantDump
+
+        return QdrantDump(create_qdrant_client(self._settings), app_name(self._settings), beside=beside)
+
+    @asynccontextmanager
+    async def usage(self) -> AsyncIterator[Usage]:
+        """Open the topic of the usage log."""
+        from mnemolog.workers.usage.kafka import KafkaUsage
+
+        usage = KafkaUsage(cluster(self._settings))
+        try:
+            yield usage
+        finally:
+            await usage.close()
+
+    async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
+        """Yield the newest outcomes, then new ones as they come."""
+        async with aclosing(tail_topic(cluster(self._settings), OUTCOMES, last)) as pages:
+            async for records in pages:
+                yield _decode_outcomes(records)
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the offsets after all commands that Kafka has acknowledged."""
+        return await self.inbox.command_ends()
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure."""
+        return await find_remains(self._settings, found, commands, await self.find_unpurged())
+
+    async def find_unpurged(self) -> Sequence[NotPurged]:
+        """Return whether Redis' files may contain erased data."""
+        files = redis_files(self._settings)
+        try:
+            return [await unpurged.redis(files)()]
+        finally:
+            await files.close()
+
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
+        """Return the live version of the views, and how far it is behind the log."""
+        from mnemolog.projections.redis_store.client import RedisTransport
+        from mnemolog.projections.redis_store.versions import RedisVersions
+
+        log = KafkaLog(cluster(self._settings))
+        views = store(self._settings)
+        wire = RedisTransport(redis(self._settings))
+        try:
+            await log.start()
+            live = await RedisVersions(wire, app_name(self._settings)).live()
+            return live, await progress(log, views, self.partitions)
+        finally:
+            await wire.close()
+            await views.close()
+            await log.close()
+
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
+        """Fill a new version beside the live one, then replace it without a pause."""
+        from mnemolog.cluster.rebuild import rebuild
+
+        return await rebuild(self._settings, bar, min(jobs, self.partitions), accept=accept)
+
+
+def _decode_outcomes(records: Sequence[Any]) -> Sequence[PartitionOutcome]:
+    outcomes = []
+    for record in records:
+        try:
+            outcomes.append(PartitionOutcome(record.partition, decode_outcome(outcome_of(record)[1])))
+        except (ValueError, KeyError, TypeError):
+            _log.warning("passed over %s@%d@%d, which is no outcome", OUTCOMES, record.partition, record.offset)
+    return outcomes

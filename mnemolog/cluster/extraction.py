@@ -1,0 +1,81 @@
+"""The extraction worker on Kafka and Redis. Workers share the partitions, so each text is read by one of them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from typing import Any, cast
+
+from mnemolog.cluster.clients import UpgradeWatch, cluster
+from mnemolog.cluster.connection import Connections
+from mnemolog.domain.values.topics import FACTS
+from mnemolog.process.threads import run_until_stopped
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.server.bootstrap import NoIndex
+from mnemolog.server.learning_loop import ExtractionLoop, build_learner
+from mnemolog.service.bus import propose_each
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.hosting.assignment import Assignment
+
+
+class ExtractionRole:
+    """A host calls `run`, and `stop` to end it."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._connections = Connections(settings)
+        self._assignment = Assignment(cluster(settings).for_followers(), FACTS, "extraction", _hold_partition)
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Connect as soon as Kafka is available, and work until stopped."""
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._connections.close)
+            await self._connections.persist()
+            loop = await self._open_loop(stack)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._assignment.run())
+                await run_until_stopped(loop.run(), self._stopping)
+                await self._assignment.stop()
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _open_loop(self, stack: AsyncExitStack) -> ExtractionLoop:
+        """Without a Qdrant server only gateways have vectors, so similar memories are found by their words."""
+        settings = self._settings
+        store = self._connections.store
+        partitions = self._connections.partitions
+        vectors = indexed = cast("Any", NoIndex())
+        if by_meaning := bool(settings.qdrant and settings.learn_after):
+            from mnemolog.cluster.qdrant import open_remote_search
+
+            index = await stack.enter_async_context(open_remote_search(settings))
+            vectors = index.loading
+            indexed = index.wait_indexed
+        search = ScopedSearch(
+            store,
+            vectors,
+            vectors,
+            indexed,
+            wait=settings.search_wait,
+            partitions=partitions,
+            cache_bytes=settings.search_cache_mib << 20,
+        )
+        propose = propose_each(self._connections.commands.submit)
+        learner = build_learner(
+            settings,
+            propose,
+            store,
+            partitions,
+            search,
+            vectors if by_meaning else None,
+            is_upgrading=UpgradeWatch(settings).is_upgrading,
+        )
+        return ExtractionLoop(settings, store, learner, partitions, lambda: sorted(self._assignment.partitions))
+
+
+async def _hold_partition(_: int) -> None:
+    """Keep a partition until it goes to another worker."""
+    await asyncio.Event().wait()

@@ -1,0 +1,202 @@
+"""`mnemolog serve --runtime kafka`: a gateway of the distributed runtime. Any number of them can run.
+
+A gateway has no state. Without a Qdrant server, it keeps its own vector index, which it fills from the log. If it is
+started before Kafka, it answers health checks, refuses other requests, and connects as soon as Kafka is available.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import TYPE_CHECKING
+
+import uvicorn
+
+from mnemolog.cluster.clients import UpgradeWatch, cluster, store
+from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.deployment import KafkaDeployment
+from mnemolog.cluster.inbox import follow_backlogs
+from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.gateway.middleware import MonitoringMiddleware, ReadinessGate
+from mnemolog.monitoring.instrumentation import Instrumentation, WatchedSearch
+from mnemolog.monitoring.partitions import LocalRole, page
+from mnemolog.monitoring.tracing import create_tracing
+from mnemolog.process.clock import now
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.providers.embedding_model import LazyIndex, WaitingEmbedder
+from mnemolog.server.bootstrap import Backend, build_services
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.http_app import build_app
+from mnemolog.server.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
+from mnemolog.server.index_thread import IndexThread, make_lazy_index
+from mnemolog.server.receipts import ErasureReceipts
+from mnemolog.server.retention.auditor_key import receipt_key
+from mnemolog.server.retention.usage_log import UsageFlusher, recorder, show_usage
+from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+if TYPE_CHECKING:
+    from mnemolog.cluster.qdrant import RemoteSearch
+
+_log = logging.getLogger("mnemolog.runtime.distributed.gateway")
+
+
+def serve(settings: Settings) -> int:
+    """Run a gateway until it is stopped; return the exit code."""
+    folder = FolderFiles(settings.data)
+    with bind_socket(settings) as listening:
+        loops = uvicorn.Config("", lifespan="off", log_config=None).get_loop_factory()
+        with asyncio.Runner(loop_factory=loops) as runner:
+            runner.run(_serve(settings, folder, listening))
+    return 0
+
+
+async def _serve(settings: Settings, folder: FolderFiles, listening: socket.socket) -> None:
+    """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
+    connections = Connections(settings)
+    connections.signatory.ready()
+    watch = Instrumentation(create_tracing("gateway"))
+    token_key = _load_token_key(settings, folder)
+    try:
+        async with (
+            _open_index(settings, folder, watch) as index,
+            _open_query_embedder(index.loading, settings) as asked,
+        ):
+            models = index.loading
+            search = ScopedSearch(
+                connections.store,
+                models,
+                asked,
+                index.wait_indexed,
+                wait=settings.search_wait,
+                partitions=connections.partitions,
+                cache_bytes=settings.search_cache_mib << 20,
+                indexing=None if isinstance(index, IndexThread) else index.messages,
+                behind=index.explain_lag,
+            )
+
+            async def ready() -> Mapping[str, str]:
+                return await connections.check_health() or index.check_health()  # that waits for the same servers
+
+            where = KafkaDeployment(settings)
+            counted = recorder(settings, now, secrets.token_bytes)
+            roles = [LocalRole("vectors", index.conditions, connections.end)] if isinstance(index, IndexThread) else []
+
+            async def render_metrics() -> bytes:
+                if counted is not None:
+                    show_usage(watch.metrics, counted)
+                return await page(watch.metrics, roles)
+
+            own = None if settings.qdrant else models
+            receipts = ErasureReceipts(
+                where, connections.store, own, lambda: receipt_key(settings, token_key), read_commands=False
+            )
+            backend = Backend(
+                settings=settings,
+                deployment=where,
+                store=connections.store,
+                propose=propose_each(connections.commands.submit),
+                search=WatchedSearch(search, watch.metrics),
+                embedder=models,
+                ready=ready,
+                recorder=counted,
+                is_upgrading=UpgradeWatch(settings).is_upgrading,
+            )
+            app = build_app(
+                backend,
+                build_services(backend),
+                commands=connections.commands,
+                token_key=token_key,
+                signatory=connections.signatory,
+                receipts=receipts,
+                metrics=render_metrics,
+            )
+            bus = CommandBus(backend.propose, secrets.token_bytes)
+            people = ErasablePeople(bus, connections.store, connections.partitions, where.inbox)
+            flushing = None if counted is None else UsageFlusher(counted, where.usage)
+            server = http_server(
+                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: connections.connected), watch), settings)
+            )
+            announce(settings, listening, f"Kafka at {settings.kafka}")
+            with announce_search_ready(index.check_health):
+                async with asyncio.TaskGroup() as group:
+                    connecting = group.create_task(connections.persist())
+                    following = group.create_task(follow_backlogs(where.inbox, people))
+                    if flushing is not None:
+                        group.create_task(flushing.run())
+                    await server.serve(sockets=[listening])
+                    connecting.cancel()
+                    following.cancel()
+                    if flushing is not None:
+                        await flushing.stop()
+    finally:
+        await connections.close()
+        watch.tracing.close()
+
+
+def _open_index(
+    settings: Settings, folder: FolderFiles, watch: Instrumentation
+) -> AbstractAsyncContextManager[IndexThread | RemoteSearch]:
+    """Return the index to search: the Qdrant server that the workers fill, or this gateway's own."""
+    if settings.qdrant:
+        from mnemolog.cluster.qdrant import open_remote_search
+
+        return open_remote_search(settings)
+    return _run_own_index(settings, folder, watch)
+
+
+@asynccontextmanager
+async def _open_query_embedder(loading: LazyIndex, settings: Settings) -> AsyncIterator[WaitingEmbedder]:
+    """Provide an embedder for queries that waits for the model to load."""
+    asked = WaitingEmbedder(loading, settings.search_wait)
+    try:
+        yield asked
+    finally:
+        asked.stop()
+
+
+@asynccontextmanager
+async def _run_own_index(settings: Settings, folder: FolderFiles, watch: Instrumentation) -> AsyncIterator[IndexThread]:
+    """Keep an index in this process, filled by a thread with its own clients."""
+
+    @asynccontextmanager
+    async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
+        log, views = KafkaLog(cluster(settings).for_followers()), store(settings)
+        try:
+            yield log, views
+        finally:
+            await log.close()
+            await views.close()
+
+    index = IndexThread(
+        open_sources, make_lazy_index(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect
+    )
+    index.start()
+    try:
+        yield index
+    finally:
+        await asyncio.to_thread(index.stop)
+
+
+async def _expect(log: Log, views: Store, partition: int) -> None:
+    """Tell the store how long the log is, or it would report a partition without facts as lost."""
+    if isinstance(views, RedisStore):
+        views.expect(partition, await log.end(partition))
+
+
+def _load_token_key(settings: Settings, folder: FolderFiles) -> bytes:
+    key = settings.shared_token_key()
+    if key is None:
+        _log.warning(
+            "MNEMOLOG_TOKEN_KEY is not set: this gateway signs with the key in %s, other gateways refuse its tokens",
+            folder.path,
+        )
+        return folder.token_key()
+    return key

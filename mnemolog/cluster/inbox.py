@@ -1,0 +1,107 @@
+"""The port `Inbox` on Kafka, and the task with which a gateway finishes the erasures that have waited for it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from bisect import bisect_right
+from collections.abc import Collection, Mapping, Sequence
+
+from mnemolog.audit.fact_index import read_at
+from mnemolog.cluster.clients import cluster
+from mnemolog.domain.inbox import parse_origin
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.records import Position
+from mnemolog.domain.values.topics import COMMANDS
+from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import find_unforwarded
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_expiry import fetch_ranges
+
+_log = logging.getLogger("mnemolog.runtime.distributed.inbox")
+_ROUTER_SECONDS = 1.0
+"""How long an erasure waits for the routers. That is enough unless something holds them up."""
+_FRESH_SECONDS = 0.5
+_FOLLOW_SECONDS, _FOLLOW_PAUSE_SECONDS = 300.0, 1.0
+_COMMANDS_AT_ONCE = 100
+
+
+class KafkaInbox:
+    """Connects for each question. `backlog_seen` is set whenever an erasure has met a backlog."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Does not connect yet."""
+        self._settings = settings
+        self._waiting: Mapping[int, range] = {}
+        self._asked = -math.inf
+        self.backlog_seen = asyncio.Event()
+
+    async def read_backlog(self) -> list[int]:
+        """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
+        waiting = await find_unforwarded(cluster(self._settings), _ROUTER_SECONDS)
+        if not waiting:
+            return []
+        self.backlog_seen.set()
+        return [waiting[number].stop if number in waiting else 0 for number in range(max(waiting) + 1)]
+
+    async def count_waiting(self, ends: Sequence[int]) -> int:
+        """Return how many offsets before these ends the routers have not passed."""
+        # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
+        if time.monotonic() - self._asked < _FRESH_SECONDS and (count := self._count_before(ends)):
+            return count
+        self._waiting = await find_unforwarded(cluster(self._settings), 0)
+        self._asked = time.monotonic()
+        return self._count_before(ends)
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the high watermarks of the commands, because some may lie behind an open transaction."""
+        return [kept.stop for kept in await fetch_ranges(cluster(self._settings), COMMANDS)]
+
+    async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
+        """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
+        log = KafkaLog(cluster(self._settings))
+        selected = set(offsets)
+        following = 0
+        try:
+            await log.bounds(partition)  # From now on, reads reach the end.
+            for offset in sorted(offsets):
+                for command in await log.commands(partition, offset, _COMMANDS_AT_ONCE) if offset >= following else ():
+                    following = command.offset + 1
+                    origin = parse_origin(command)
+                    if origin is None or origin[0] >= len(ends) or origin[1] >= ends[origin[0]]:
+                        selected.discard(command.offset)
+        finally:
+            await log.close()
+        return selected
+
+    async def read_sources(self, partition: int, offsets: Sequence[int]) -> set[int]:
+        """Return the packed positions of the commands that have made the facts at these rising offsets."""
+        log = KafkaLog(cluster(self._settings))
+        sources = set[int]()
+        try:
+            while offsets and (facts := await read_at(log, partition, offsets)):
+                sources.update(Position.parse(one.headers["source"]).packed for one in facts if one.value is not None)
+                offsets = offsets[bisect_right(offsets, facts[-1].offset) :]
+        finally:
+            await log.close()
+        return sources
+
+    def _count_before(self, ends: Sequence[int]) -> int:
+        return sum(len(range(self._waiting[at].start, end)) for at, end in enumerate(ends) if at in self._waiting)
+
+
+async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
+    """Go on with erasures as their backlog arrives, until cancelled. The retention worker would do it later."""
+    while True:
+        await inbox.backlog_seen.wait()
+        inbox.backlog_seen.clear()
+        deadline = time.monotonic() + _FOLLOW_SECONDS
+        while time.monotonic() < deadline:
+            await asyncio.sleep(_FOLLOW_PAUSE_SECONDS)
+            try:
+                await people.resume(before=0)
+            except MnemologError as error:
+                _log.warning("erasures that wait for the inbox cannot go on now: %s", error)

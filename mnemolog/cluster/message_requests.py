@@ -1,0 +1,91 @@
+"""Both ends of the requests for the vectors of messages: a gateway sends them, and a `vectors` worker serves them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection, Mapping
+from typing import cast
+
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.qdrant_index.index import QdrantVectors
+from mnemolog.projections.qdrant_index.requests import RequestQueue
+from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexer
+from mnemolog.providers.embedding_model import LazyIndex
+
+_log = logging.getLogger("mnemolog.runtime.distributed.message_requests")
+_VECTORS_POLL_SECONDS = 0.05
+_REQUESTS_POLL_SECONDS = 0.1
+_RETRY_SECONDS = 1.0
+
+
+class RemoteIndexing:
+    """Implements `MessageIndexing` for a gateway, which leaves all of the work to the workers."""
+
+    def __init__(self, index: LazyIndex) -> None:
+        self._index = index
+        self._trouble = ""
+
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
+        """Send a request. Raises Unavailable."""
+        del known
+        queue = _open_queue(self._index)
+        try:
+            await queue.send(request)
+        except Unavailable as error:
+            if self._trouble != str(error):
+                _log.warning("the workers cannot be asked to embed messages: %s", error)
+            self._trouble = str(error)
+            raise
+        self._trouble = ""
+
+    async def wait(self, scope: Scope, seconds: float) -> None:
+        """Pause briefly: only the index shows how far a worker is."""
+        del scope
+        await asyncio.sleep(min(seconds, _VECTORS_POLL_SECONDS))
+
+    async def wind_down(self, seconds: float) -> None:
+        """Do nothing, as the workers go on."""
+
+    def count_backlog(self) -> int:
+        """Return 0: the workers report their backlog."""
+        return 0
+
+
+async def serve_requests(index: LazyIndex, indexer: MessageIndexer, partitions: Collection[int]) -> None:
+    """Hand the requests of the partitions that this worker has at each moment to its indexer, until cancelled."""
+    is_prepared = False
+    while True:
+        await asyncio.sleep(_REQUESTS_POLL_SECONDS)
+        if not partitions:
+            continue
+        try:
+            if not is_prepared:
+                await index.checkpoint(min(partitions))  # This finds a collection that has an earlier name.
+                await _open_queue(index).prepare()
+                is_prepared = True
+            await _take_requests(_open_queue(index), indexer, sorted(partitions))
+        except MnemologError as error:  # The partitions meet the same trouble, and report it.
+            _log.debug("requests for the vectors of messages wait: %s", error)
+            is_prepared = False
+            await asyncio.sleep(_RETRY_SECONDS)
+        indexer.resume()
+
+
+async def _take_requests(queue: RequestQueue, indexer: MessageIndexer, partitions: list[int]) -> None:
+    """Start the requested work. A request stays while the views of its partition cannot be read."""
+    taken = []
+    for request in await queue.read(partitions):
+        try:
+            await indexer.request(request, {})
+        except Unavailable:
+            continue
+        taken.append(request)
+    if taken:
+        await queue.delete(taken)
+
+
+def _open_queue(index: LazyIndex) -> RequestQueue:
+    return cast("QdrantVectors", index.require_index()).requests

@@ -1,0 +1,128 @@
+"""The role `projector`: keep the views in Redis up to date, and with them the blocks that searches read.
+
+Each version of the views has its own keys and its own group, so the projectors of two releases work side by side.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+from mnemolog.cluster.clients import open_earlier_views, redis_files, store
+from mnemolog.cluster.role import MonitoredWork, WorkerRole
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import FACTS
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.projections.block_keeper import BlockKeeper
+from mnemolog.projections.projector import Projector
+from mnemolog.projections.redis_store.earlier_releases import AbandonedViews, EarlierViews
+from mnemolog.projections.redis_store.files import RedisFiles
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.views import VERSION
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+_log = logging.getLogger("mnemolog.runtime.distributed.projecting")
+GROUP = f"projector.v{VERSION}"
+_RETRY_SECONDS = 0.5
+_TIDY_SECONDS = 60.0
+
+
+def create_role(settings: Settings, watch: Instrumentation) -> WorkerRole:
+    """Return the role, which does not connect yet."""
+    return WorkerRole(settings, "projector", FACTS, partial(_open_work, watch), GROUP)
+
+
+async def project(
+    log: KafkaLog, views: RedisStore, keeper: BlockKeeper, condition: PartitionHealth, watch: Instrumentation
+) -> None:
+    """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin.
+
+    It is not ready before the views have what the log had at its start: an upgrade waits for that.
+    """
+    partition = condition.partition
+    projector = Projector(log, views, partition, applied=partial(watch.record_batch, "projector", condition))
+    first_end: int | None = None
+    known_views: tuple[int, str] | None = None
+    strays = len(log.list_strays(partition))
+    while True:
+        try:
+            if first_end is None:
+                first_end = await log.end(partition)
+            if not (records := await projector.step()):
+                condition.report_caught_up()
+                first_end = 0
+            condition.report_progress(projector.checkpoint.offset)
+            if condition.at + 1 < first_end:  # The log ends with a marker.
+                condition.report_blocked(f"fills the views: at offset {condition.at} of {first_end}")
+            current_views = await views.identify_views(partition)
+            if projector.has_backlog:
+                keeper.suspend(partition)
+            elif records or (condition.at and current_views != known_views):
+                # Rebuilt or restored views have a queue of their own. Those of an empty log have none to read.
+                keeper.request(partition)
+            known_views = current_views
+        except Unavailable as error:
+            known_views = None  # The batch may have been applied all the same.
+            condition.report_blocked(str(error))
+            _log.warning("partition %d: %s", partition, error)
+            await asyncio.sleep(_RETRY_SECONDS)
+        for offset in log.list_strays(partition)[strays:]:
+            _log.warning("partition %d: the record at offset %d of %s is passed over", partition, offset, FACTS)
+            watch.metrics.strays.inc()
+            strays += 1
+
+
+async def drop_earlier_views(settings: Settings) -> int:
+    """Delete the views of earlier releases; return how many partitions had some. Raises Unavailable."""
+    files = redis_files(settings)
+    try:
+        async with open_earlier_views(settings) as views:
+            left = await views.read_offsets()
+            for names in left:
+                await views.drop(names)
+                await files.note_drop()
+    finally:
+        await files.close()
+    return len({names.partition for names in left})
+
+
+async def _drop_abandoned(earlier: EarlierViews, files: RedisFiles, condition: PartitionHealth) -> None:
+    abandoned = AbandonedViews(earlier, condition.partition)
+    while True:
+        await asyncio.sleep(_TIDY_SECONDS)
+        with suppress(Unavailable):  # The projector reports a Redis that is away.
+            if await abandoned.drop_due(condition.at):
+                await files.note_drop()
+
+
+@asynccontextmanager
+async def _open_work(
+    watch: Instrumentation, settings: Settings, log: KafkaLog, *_: object
+) -> AsyncIterator[MonitoredWork]:
+    files = redis_files(settings)
+    views = store(settings, files.note_drop)
+    rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")
+    keeper = BlockKeeper(views)
+    keeping = asyncio.create_task(keeper.run(), name="mnemolog-blocks")
+    try:
+        async with open_earlier_views(settings) as earlier:
+
+            async def work(condition: PartitionHealth) -> None:
+                tidying = asyncio.create_task(_drop_abandoned(earlier, files, condition), name="mnemolog-earlier-views")
+                try:
+                    await project(log, views, keeper, condition, watch)
+                finally:
+                    keeper.suspend(condition.partition)
+                    tidying.cancel()
+
+            yield work
+    finally:
+        rewriting.cancel()
+        keeping.cancel()
+        await views.close()
+        await files.close()

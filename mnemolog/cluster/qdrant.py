@@ -1,0 +1,248 @@
+"""Vectors on a Qdrant server: workers fill it, each for some of the partitions, and gateways search it.
+
+If Qdrant is unavailable, writes and other reads still work. Workers wait for it, searches report it, and what was
+missed is then read from the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+import math
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from functools import partial
+
+from qdrant_client import AsyncQdrantClient
+
+from mnemolog.cluster.clients import app_name, store
+from mnemolog.cluster.message_requests import RemoteIndexing, serve_requests
+from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
+from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.process.threads import DetachedThread
+from mnemolog.projections.embedding.model_files import has_files, moves
+from mnemolog.projections.qdrant_index.client import Collection, connect, models_in
+from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
+from mnemolog.projections.recall.indexed_vectors import IndexedVectors
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
+from mnemolog.projections.vectors.message_indexer import MessageIndexer
+from mnemolog.providers.embedding_model import LazyIndex, load_indexed
+from mnemolog.settings.settings import Settings
+from mnemolog.settings.tls import qdrant_options
+
+_log = logging.getLogger("mnemolog.runtime.distributed.qdrant")
+_RETRY_SECONDS = 0.5
+_PAUSE_SECONDS = 5.0
+_POLL_SECONDS = 0.02
+_LOOKS = 50
+"""How often the store is checked before the index is checked, too: it may have been deleted."""
+_FIRST_PAUSE_SECONDS = 0.005
+_MAX_PAUSE_SECONDS = 0.05
+_WRITE_SECONDS = 30
+
+
+def create_qdrant_client(settings: Settings, seconds: float = _WRITE_SECONDS) -> AsyncQdrantClient:
+    """Return a client of the Qdrant server in the settings. It does not connect yet."""
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # it logs each request
+    options = qdrant_options(settings)
+    return connect(settings.qdrant, settings.qdrant_key or None, seconds=round(seconds) or 1, **options)
+
+
+def describe_collection(settings: Settings, embedder: Embedder) -> Collection:
+    """Return the deployment's collection for a model."""
+    return Collection(
+        app_name(settings), embedder.model, embedder.dimension, settings.qdrant_shards, settings.qdrant_replicas
+    )
+
+
+def open_vectors(settings: Settings, embedder: Embedder, seconds: float = _WRITE_SECONDS) -> Vectors:
+    """Return the index in the settings for the embedder's model. It does not connect yet."""
+    collection = describe_collection(settings, embedder)
+    exact_up_to = math.inf if settings.search_exact else EXACT_UP_TO
+    return QdrantVectors(create_qdrant_client(settings, seconds), collection, exact_up_to=exact_up_to)
+
+
+async def models_used(settings: Settings) -> Sequence[str]:
+    """Return the model of the deployment's index, if there is one and the name in the settings does not fix a revision.
+
+    Wait for Qdrant, because another revision would be refused.
+    """
+    if not moves(settings.model):
+        return ()
+    client = create_qdrant_client(settings)
+    try:
+        while True:
+            try:
+                return await models_in(client, app_name(settings))
+            except Unavailable as error:
+                _log.warning("the embedding model is loaded later, in the revision that the index has: %s", error)
+                await asyncio.sleep(_PAUSE_SECONDS)
+    finally:
+        await client.close()
+
+
+def group(settings: Settings) -> str:
+    """Return the group of workers that share the partitions.
+
+    Each model has its own, so two indexes can be filled at once.
+    """
+    model = f"{settings.model}{settings.embed_text_prefix}{settings.embed_dimensions or ''}"
+    return f"vectors.{hashlib.sha256(model.encode()).hexdigest()[:12]}"
+
+
+# ---- a worker --------------------------------------------------------------------------------------------------------
+
+
+@asynccontextmanager
+async def open_index_work(
+    watch: Instrumentation, settings: Settings, log: Log, assignment: object
+) -> AsyncIterator[Callable[[PartitionHealth], Awaitable[None]]]:
+    """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
+    del assignment
+    load = partial(load_indexed, settings, await models_used(settings))
+    # Waiting mends no model's files, so their errors end the worker. An endpoint is waited for beside the other roles.
+    loaded = await asyncio.to_thread(load) if has_files(settings.model) else None
+    lazy = LazyIndex(lambda: loaded or load(), partial(open_vectors, settings))
+    ended = threading.Event()
+    DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
+    views = store(settings)
+    threads = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-embedding")
+    messages = MessageIndexer(views, IndexedVectors(lazy), lazy, threads)
+    watch.metrics.message_backlog.set_function(messages.count_backlog)
+    partitions: set[int] = set()
+    serving = asyncio.create_task(serve_requests(lazy, messages, partitions), name="mnemolog-message-requests")
+
+    async def work(condition: PartitionHealth) -> None:
+        partition = condition.partition
+
+        def note_batch(records: Sequence[FactRecord], seconds: float) -> None:
+            watch.record_batch("vectors", condition, records, seconds)
+            messages.follow(partition, records)
+
+        async def create_indexer() -> Indexer:
+            if not lazy.ready:
+                raise Unready(lazy.check_health().get("search", ""))
+            views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
+            return Indexer(log, views, lazy, lazy, partition, EmbeddingBudget(threads), indexed=note_batch)
+
+        partitions.add(partition)
+        try:
+            await index(create_indexer, views, condition, watch.metrics)
+        finally:
+            partitions.discard(partition)
+
+    try:
+        yield work
+    finally:
+        ended.set()
+        serving.cancel()
+        messages.stop()
+        threads.shutdown(wait=False, cancel_futures=True)
+        await lazy.close()
+        await views.close()
+
+
+async def index(
+    begun: Callable[[], Awaitable[Indexer]], views: Store, condition: PartitionHealth, metrics: Metrics
+) -> None:
+    """Index a partition until cancelled. After an error, start again at the checkpoint."""
+    while True:
+        try:
+            await _follow(await begun(), views, condition, metrics)
+        except Unavailable as error:
+            if condition.waiting != str(error):
+                _log.warning("partition %d: %s", condition.partition, error)
+            condition.report_blocked(str(error))
+        await asyncio.sleep(_RETRY_SECONDS)
+
+
+async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, metrics: Metrics) -> None:
+    failed = 0
+    while True:
+        read = await indexer.step()
+        condition.report_progress(indexer.offset)
+        metrics.unembedded.inc(indexer.failed - failed)
+        failed = indexer.failed
+        if read:
+            continue
+        condition.report_caught_up()
+        for _ in range(_LOOKS):
+            await asyncio.sleep(_POLL_SECONDS)
+            projected = await views.read_checkpoint(condition.partition)
+            if projected is not None and projected.offset > indexer.offset:
+                break
+
+
+# ---- a gateway -------------------------------------------------------------------------------------------------------
+
+
+class RemoteSearch:
+    """What a gateway needs for searches: the model for queries, loaded on a thread, and the index of the workers."""
+
+    def __init__(self, loading: LazyIndex) -> None:
+        """Does not load anything yet."""
+        self.loading = loading
+        self.messages = RemoteIndexing(loading)
+        self._outage = ""
+
+    def start(self) -> None:
+        """Start loading the model."""
+        DetachedThread(self.loading.load, "mnemolog-model").start()
+
+    def check_health(self) -> dict[str, str]:
+        """Return what prevents searches now, for the gateway's health check."""
+        return self.loading.check_health()
+
+    def explain_lag(self) -> str:
+        """Return why Qdrant cannot be used, or "". The gateway stays ready: all but search by meaning works."""
+        return self._outage
+
+    async def probe(self) -> None:
+        """Ask Qdrant every few seconds, until cancelled, so that no health check waits for it."""
+        while True:
+            try:
+                if self.loading.ready:
+                    await self.loading.checkpoint(0)
+                self._outage = ""
+            except Unavailable as error:
+                self._outage = str(error)
+            await asyncio.sleep(_PAUSE_SECONDS if self.loading.ready else _RETRY_SECONDS)
+
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
+        """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        pause = _FIRST_PAUSE_SECONDS
+        while (await self.loading.checkpoint(partition) or 0) < offset:
+            if loop.time() + pause > deadline:
+                return False
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, _MAX_PAUSE_SECONDS)
+        return True
+
+
+@asynccontextmanager
+async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
+    """Load the model, and close the client at the end."""
+
+    def open_index(embedder: Embedder) -> Vectors:
+        return open_vectors(settings, embedder, settings.search_wait)
+
+    def load() -> Embedder:
+        return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own
+
+    made = RemoteSearch(LazyIndex(load, open_index))
+    made.start()
+    probing = asyncio.create_task(made.probe(), name="mnemolog-qdrant-probe")
+    try:
+        yield made
+    finally:
+        probing.cancel()
+        await made.loading.close()

@@ -1,0 +1,76 @@
+"""Build the state views in Redis again from the log: fill a new version beside the live one, then replace it.
+
+Partitions are filled in parallel processes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from functools import partial
+
+from mnemolog.cluster.clients import app_name, cluster, redis
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.process import pool
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.projections.rebuild import Rebuild, fill
+from mnemolog.projections.redis_store.client import RedisTransport
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.projections.redis_store.versions import RedisVersions
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+
+async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
+    """Fill the next version and make it the live one; return the exit code."""
+    log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
+    wire = RedisTransport(client)
+    versions = RedisVersions(wire, app)
+    try:
+        await log.start()
+        records = sum([await log.end(partition) for partition in range(settings.partitions)])
+        shared = jobs > 1 and records >= pool.SHARED_FROM
+        made = Rebuild(
+            log,
+            versions,
+            lambda version: RedisStore(client, app=app, version=version),
+            settings.partitions,
+            bar.update,
+            filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if shared else None,
+        )
+        done = await made.run(accept=accept)
+    finally:
+        await wire.close()
+        await log.close()
+    for line in done.differences:
+        sys.stderr.write(f"version {done.version} differs from the live one: {line}\n")
+    if not done.flipped:
+        sys.stderr.write("the live version stays in use; if the new one is correct, run again with --accept\n")
+        return 1
+    sys.stdout.write(f"version {done.version} is live; {done.compared} samples compared\n")
+    return 0
+
+
+async def _fill_in_parallel(settings: Settings, rebuild: str, jobs: int, on_progress: OnProgress, version: str) -> None:
+    """Fill the partitions of a version in parallel processes."""
+    each = [(settings, rebuild, version, number) for number in range(settings.partitions)]
+    with pool.processes(jobs, on_progress) as several:
+        async for _ in several.run(fill_in_process, each):
+            pass
+
+
+def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, on_progress: OnProgress) -> None:
+    """Fill one partition of a version, in a process of a pool. It holds the lock, too: its parent may be killed."""
+
+    async def fill_it() -> None:
+        log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
+        views = RedisStore(client, app=app, version=version)
+        try:
+            await log.start()
+            async with RedisVersions(RedisTransport(client), app, rebuild).lock_rebuild():
+                await fill(log, views, partition, on_progress)
+        finally:
+            await views.close()
+            await log.close()
+
+    asyncio.run(fill_it())

@@ -1,0 +1,132 @@
+"""`mnemolog worker retention`: the retention worker on Kafka and Redis.
+
+`UsageFollower` removes the usage records of erased data, and keeps partitions without new records compacted.
+`expire_commands` deletes decided commands, which contain what was written, sooner than their topic would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from mnemolog.cluster.clients import cluster, redis_files
+from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.inbox import KafkaInbox
+from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.usage import HOUR
+from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.times import SECOND
+from mnemolog.domain.values.topics import COMMANDS, INBOX
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.process.clock import now
+from mnemolog.server.retention.loop import RetentionPorts, build_retention_loop
+from mnemolog.server.retention.unpurged import redis
+from mnemolog.server.retention.usage_log import FollowedOffsets, UsageEraser
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import forwarded_offsets
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_expiry import delete_old
+from mnemolog.workers.usage.kafka import KafkaUsage
+
+_log = logging.getLogger("mnemolog.runtime.distributed.retention")
+_PAUSE_SECONDS = 5.0
+_EXPIRE_SECONDS = 60.0
+_MARK_SECONDS = 3_600.0
+
+
+class UsageFollower:
+    """Checks the log for erasures every few seconds, with its own connection."""
+
+    def __init__(
+        self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE_SECONDS, store: Store | None = None
+    ) -> None:
+        """`usage` and `store` belong to the caller, who closes them."""
+        self._store = store
+        self._cluster = cluster(settings).for_followers()
+        self._places = FollowedOffsets(_locate_erasures_file(settings))
+        self._usage = usage
+        self._pause = pause
+
+    async def run(self) -> None:
+        """Run until cancelled. If something is unavailable, try again later."""
+        log = KafkaLog(self._cluster)
+        erasing = UsageEraser(log, self._usage, self._places, self._cluster.partitions, clock=now, store=self._store)
+        marked = time.monotonic()
+        try:
+            while True:
+                try:
+                    await erasing.step()
+                    if time.monotonic() - marked > _MARK_SECONDS:
+                        await self._usage.mark()
+                        marked = time.monotonic()
+                except MnemologError as error:  # A damaged fact must not end the process either.
+                    _log.warning("usage records of what was erased wait: %s", error)
+                await asyncio.sleep(self._pause)
+        finally:
+            await log.close()
+
+
+async def expire_commands(where: Cluster, store: Store, until: int) -> None:
+    """Delete what was published by a time (µs), as far as the views show that it is decided. Raises Unavailable."""
+    forwarded = await forwarded_offsets(where)
+    if forwarded:  # first, because a router that has lost its offsets looks in the commands for what it has forwarded
+        await delete_old(where, INBOX, until, forwarded)
+    reached = [await store.read_checkpoint(partition) for partition in range(where.partitions)]
+    await delete_old(where, COMMANDS, until, {n: at.position.offset for n, at in enumerate(reached) if at})
+
+
+def _locate_erasures_file(settings: Settings) -> Path:
+    return settings.data / f"{settings.topic_prefix}usage-erasures"
+
+
+class RetainingRole:
+    """The retention loop as a role of a worker process. A host calls `run`, and `stop` to end it."""
+
+    def __init__(self, settings: Settings, watch: Instrumentation) -> None:
+        """Does not connect yet."""
+        self._settings = settings
+        self._connections = Connections(settings)
+        self._usage = KafkaUsage(cluster(settings))
+        connections = self._connections
+        self._files = redis_files(settings)
+        ports = RetentionPorts(
+            self._propose, connections.store, self._usage, connections.partitions, inbox=KafkaInbox(settings)
+        )
+        self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
+        self._following = UsageFollower(settings, self._usage, store=connections.store)
+
+    async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+        return await asyncio.gather(*map(self._connections.commands.submit, envelopes))
+
+    async def _expire_commands(self) -> None:
+        while age := round(self._settings.command_hours * HOUR):
+            try:
+                await expire_commands(cluster(self._settings), self._connections.store, now() - age)
+            except Unavailable as error:
+                _log.warning("decided commands stay longer than MNEMOLOG_COMMAND_HOURS: %s", error)
+            await asyncio.sleep(min(max(age / SECOND, 1.0), _EXPIRE_SECONDS))
+
+    async def run(self) -> None:
+        """Connect as soon as Kafka is available, and work until stopped."""
+        try:
+            await self._connections.persist()
+            async with asyncio.TaskGroup() as group:
+                following = group.create_task(self._following.run())
+                expiring = group.create_task(self._expire_commands())
+                await self._retaining.run()
+                expiring.cancel()
+                following.cancel()
+        finally:
+            await self._files.close()
+            await self._usage.close()
+            await self._connections.close()
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        await self._retaining.stop()

@@ -1,0 +1,132 @@
+"""A role of a worker process: its share of a topic's partitions, and how the work on each of them goes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+
+from mnemolog.cluster.clients import cluster
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.hosting.assignment import Assignment, Handover
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import let_go
+
+_log = logging.getLogger("mnemolog.runtime.distributed.role")
+_STOPPED_SECONDS = 30.0
+"""After how long a partition that has failed is tried again."""
+_NEEDED = {
+    COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
+    FACTS: frozenset({FACTS}),
+    INBOX: frozenset({INBOX, COMMANDS, DEAD_LETTERS}),
+}
+"""The topics that a role needs, by the topic whose partitions it shares."""
+
+
+MonitoredWork = Callable[[PartitionHealth], Awaitable[None]]
+"""Works on the partition of a `PartitionHealth`, and reports to it, until cancelled."""
+OpenWork = Callable[[Settings, KafkaLog, Assignment], AbstractAsyncContextManager[MonitoredWork]]
+"""Opens what a role needs besides the log, and provides its work on a partition."""
+
+
+class WorkerRole:
+    """A role of this process, with its own connection to the log. A host calls `run`, and `stop` to end it."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        name: str,
+        topic: str,
+        opened: OpenWork,
+        group: str = "",
+        handover: Handover | None = None,
+    ) -> None:
+        """`topic` is the one whose partitions are shared, `opened` provides the work on them.
+
+        Processes with the same `group` share the partitions. Its default is the role's name.
+        """
+        self.name = name
+        self.idle = False
+        self._closed = asyncio.Event()
+        self._settings = settings
+        self._topic = topic
+        self._opened = opened
+        where = cluster(settings).for_followers()
+        self._log = KafkaLog(where)
+        self._assignment = Assignment(where, topic, group or name, self._work, handover, self._list_positions)
+        self._doing: MonitoredWork | None = None
+        self._conditions: dict[int, PartitionHealth] = {}
+
+    async def run(self) -> None:
+        """Join the group and work on the assigned partitions."""
+        await self._log.start(_NEEDED[self._topic])
+        try:
+            async with self._opened(self._settings, self._log, self._assignment) as self._doing:
+                await self._assignment.run()
+        finally:
+            await self._log.close()
+            self._closed.set()
+
+    async def stop(self) -> None:
+        """Release the partitions. A host cancels `run` next, so give it time to leave the group."""
+        await self._assignment.stop()
+        if self._doing is not None:
+            await let_go(self._closed.wait)
+
+    @property
+    def joined(self) -> bool:
+        """Whether the group has assigned partitions to this process."""
+        return self._assignment.joined
+
+    @property
+    def waiting(self) -> str:
+        """What it waits for while it has no partitions."""
+        return self._assignment.waiting
+
+    def conditions(self) -> Sequence[PartitionHealth]:
+        """Return the state of each assigned partition."""
+        return sorted(self._conditions.values(), key=lambda condition: condition.partition)
+
+    async def lag(self, condition: PartitionHealth) -> int:
+        """Return how many offsets the work on a partition is behind its topic. Raises Unavailable."""
+        if self._topic == FACTS:
+            end = await self._log.end(condition.partition)
+        else:
+            _, end = await self._log.bounds(condition.partition, self._topic)
+        return max(end, condition.known_end, condition.at) - condition.at
+
+    def _list_positions(self) -> dict[int, int]:
+        """Return how far the work on each partition is, where that is known. The group's thread calls this."""
+        return {one.partition: one.at for one in list(self._conditions.values()) if one.at or not one.waiting}
+
+    async def _work(self, partition: int) -> None:
+        if self._doing is None:
+            return
+        condition = self._conditions[partition] = PartitionHealth(partition)
+        try:
+            while not await _attempt(self.name, self._doing, condition):  # noqa: ASYNC110 -- nothing tells of a repair
+                await asyncio.sleep(_STOPPED_SECONDS)
+        finally:
+            del self._conditions[partition]
+            await self._log.release(partition)
+
+
+async def _attempt(role: str, work: MonitoredWork, condition: PartitionHealth) -> bool:
+    """Work on a partition; return False if that fails. The failure stops this partition, and no other."""
+    try:
+        await work(condition)
+    except MnemologError as error:
+        reason = str(error).partition("\n")[0]
+    except Exception as error:  # noqa: BLE001 -- a damaged record can cause any error, whose text may quote it
+        reason = f"{type(error).__name__} at or after offset {condition.at}"
+        _log.error("%s", "".join(traceback.format_tb(error.__traceback__)))
+    else:
+        return True
+    condition.report_blocked(f"has stopped: {reason}")
+    _log.error("the %s has stopped on partition %d: %s", role, condition.partition, reason)
+    return False

@@ -1,0 +1,88 @@
+"""The role `router`: forward the inbox. A deployment need not have that topic; then the role idles until it has."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+from mnemolog.cluster.clients import cluster
+from mnemolog.cluster.role import MonitoredWork, WorkerRole
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import INBOX
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.server.command_signing import Signatory
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.inbox.offsets import has_inbox
+from mnemolog.workers.inbox.router import open_router
+
+_log = logging.getLogger("mnemolog.runtime.distributed.routing")
+_RETRY_SECONDS = 1.0
+_POLL_SECONDS = 10.0
+
+
+class RouterRole(WorkerRole):
+    """A role that starts once its topic exists."""
+
+    def __init__(self, settings: Settings, watch: Instrumentation) -> None:
+        """Does not connect yet."""
+        super().__init__(settings, "router", INBOX, partial(_open_work, watch))
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Wait for the topic, then work on the assigned partitions."""
+        while not self._stopping.is_set():
+            if await self._find_inbox():
+                await super().run()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_POLL_SECONDS):
+                    await self._stopping.wait()
+
+    async def stop(self) -> None:
+        """Stop waiting or working."""
+        self._stopping.set()
+        await super().stop()
+
+    @property
+    def joined(self) -> bool:
+        """Whether it has its share, which is empty without an inbox."""
+        return self.idle or super().joined
+
+    async def _find_inbox(self) -> bool:
+        try:
+            found = await has_inbox(cluster(self._settings))
+        except Unavailable as error:
+            _log.warning("the router waits: %s", error)
+            return False
+        if not found and not self.idle:
+            _log.info("the router idles: it sees no topic %s; mnemolog topics create makes it", INBOX)
+        self.idle = not found
+        return found
+
+
+@asynccontextmanager
+async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
+    where, encode = cluster(settings).for_followers(), Signatory(settings).encode
+
+    async def work(condition: PartitionHealth) -> None:
+        while True:
+            try:
+                async with open_router(where, condition.partition, settings.rules(), encode) as router:
+                    while True:
+                        condition.report_progress(router.position)
+                        refused = router.refused
+                        records = await router.step()
+                        condition.known_end = router.acknowledged_end
+                        # Behind an open transaction no record comes, and the lag grows from the last report.
+                        if records or condition.known_end <= router.position or condition.behind is None:
+                            condition.report_caught_up(records[-1].time if records else None)
+                        watch.metrics.dead_letters.inc(router.refused - refused)
+            except Unavailable as error:
+                condition.report_blocked(str(error))
+                _log.warning("%s", error)
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    yield work

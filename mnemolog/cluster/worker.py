@@ -1,0 +1,80 @@
+"""`mnemolog worker ROLE`: a process of the distributed runtime, hosted by Faust.
+
+Each role has its own connection to the log, because readers keep a place in each partition.
+
+Roles wait out an unavailable server, and say so on the health page. If data contradicts itself, its partition stops.
+"""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from functools import partial
+from pathlib import Path
+
+from mnemolog.cluster import projecting, sequencing
+from mnemolog.cluster.retention import RetainingRole
+from mnemolog.cluster.role import WorkerRole
+from mnemolog.cluster.routing import RouterRole
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.topics import FACTS
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.tracing import create_tracing
+from mnemolog.monitoring.worker_page import Health
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
+from mnemolog.settings.settings import BadConfiguration, Settings
+from mnemolog.workers.hosting.faust_host import PATIENCE_SECONDS, WorkerService, host
+
+
+def run(settings: Settings, role: str) -> None:
+    """Run one role, or all, until a signal or a failure. Never returns, but raises SystemExit."""
+    watch = Instrumentation(create_tracing(role))
+    roles = {
+        "sequencer": sequencing.create_role(settings, watch),
+        "router": RouterRole(settings, watch),
+        "projector": projecting.create_role(settings, watch),
+    }
+    if settings.qdrant:
+        from mnemolog.cluster.qdrant import group, open_index_work
+
+        roles["vectors"] = WorkerRole(settings, "vectors", FACTS, partial(open_index_work, watch), group(settings))
+    elif role == "vectors":
+        message = "MNEMOLOG_QDRANT must name the Qdrant server that this worker fills, like http://127.0.0.1:6333"
+        raise BadConfiguration(message)
+    if role == "extraction" and not settings.extract_url:
+        message = "MNEMOLOG_EXTRACT_URL must name the language model that this worker asks"
+        raise BadConfiguration(message)
+    if role in {"sequencer", "router", "retention", "extraction", "all"}:
+        Signatory(settings).ready()
+    chosen = list(roles.values()) if role == "all" else [roles[role]] if role in roles else []
+    hosted: list[WorkerService] = [*chosen]
+    if role in {"retention", "all"}:
+        hosted.append(RetainingRole(settings, watch))
+    if settings.extract_url and role in {"extraction", "all"}:
+        from mnemolog.cluster.extraction import ExtractionRole
+
+        hosted.append(ExtractionRole(settings))
+    if settings.health_port:
+        hosted.append(Health(settings, chosen, watch.metrics))
+    sequences = role in {"sequencer", "all"}
+    patience = PATIENCE_SECONDS + (settings.handover_seconds if sequences else 0)
+    try:
+        with _lock_snapshots(settings) if sequences else nullcontext():
+            host(f"mnemolog-{role}", hosted, _create_folder(settings.data / "faust"), patience)
+    finally:
+        watch.tracing.close()
+
+
+def _lock_snapshots(settings: Settings) -> SequencingLock:
+    """Return a lock on the snapshots: a second sequencer would overwrite them with older state."""
+    return SequencingLock(FolderFiles(settings.data), "sequencer", "snapshots.lock")
+
+
+def _create_folder(path: Path) -> Path:
+    """Create a folder if necessary. Raises Unavailable if that fails."""
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        message = f"the data folder {path} cannot be written: {error.strerror}; choose another with --data"
+        raise Unavailable(message) from error
+    return path

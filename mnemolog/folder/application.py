@@ -1,0 +1,302 @@
+"""Connect the parts of an embedded deployment: log, workers, views, search index, and the app that uses them.
+
+`mnemolog serve` puts an HTTP server in front of the app; a program that opens a folder calls the services. Both
+must first take the folder's sequencing lock.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from functools import cached_property, partial
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from mnemolog.domain.ports.audit import Receipts
+from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.ports.usage import UsageRecord
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder.deployment import FolderDeployment
+from mnemolog.folder.frozen_log import FrozenLog
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.folder.receipts import LazyReceipts
+from mnemolog.folder.scrubbing import is_quick, report_failure, scrub_vectors
+from mnemolog.folder.self_check import SelfCheck
+from mnemolog.monitoring.instrumentation import Instrumentation, WatchedSearch
+from mnemolog.monitoring.partitions import LocalRole, page
+from mnemolog.monitoring.tracing import create_tracing
+from mnemolog.process.clock import now
+from mnemolog.process.threads import HostedThread, run_blocking
+from mnemolog.projections.recall.attached_vectors import AttachedVectors
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.providers.embedding_model import WaitingEmbedder
+from mnemolog.server.bootstrap import Backend, build_services
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import IndexThread, make_lazy_index
+from mnemolog.server.retention.auditor_key import receipt_key
+from mnemolog.server.retention.loop import EmbeddedRetention, RetentionPorts
+from mnemolog.server.retention.people import PeopleUpkeep
+from mnemolog.server.retention.unpurged import vectors
+from mnemolog.server.retention.usage_log import UsageFlusher, show_usage
+from mnemolog.service.bus import propose_each
+from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.learner import Learner
+from mnemolog.service.ports import ServerPorts
+from mnemolog.service.read_counter import Recorder
+from mnemolog.settings.kept import apply_kept
+from mnemolog.settings.nightly import NightlySchedule
+from mnemolog.settings.settings import Settings
+
+if TYPE_CHECKING:
+    from starlette.types import ASGIApp
+
+
+class EmbeddedApplication:
+    """The parts, started and stopped by `with`. Within it, `services` and `app` answer."""
+
+    def __init__(self, settings: Settings, folder: FolderFiles, signatory: Signatory) -> None:
+        """Open the folder. Raises Unavailable or Corrupt.
+
+        A command names no `model`. Then only the log runs: nothing is indexed, checked, or deleted by its age.
+        """
+        self.settings = settings = apply_kept(settings)
+        """With the values that the folder keeps now."""
+        self._watch = watch = Instrumentation(create_tracing("embedded"))
+        # Also if the usage log is off here, because a guest may ask for its own reads to be recorded.
+        counted = Recorder(
+            now, secrets.token_bytes, counts=settings.usage != "off", queries=settings.usage == "queries"
+        )
+        self._folder = folder
+        self._recorder = counted
+        self._signatory = signatory
+        with folder.translate_errors():
+            self.core = core = self._open_log()
+        maintains = bool(settings.model) and isinstance(core, LogLoop)
+
+        @asynccontextmanager
+        async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
+            log = folder.log()
+            try:
+                yield log, core.store
+            finally:
+                await log.close()
+
+        self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
+        self._retention = self._make_retention() if maintains else None
+        deployment = FolderDeployment(settings, folder)
+        self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, deployment.usage))]
+        checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
+        if maintains:
+            self._beside.append(HostedThread("mnemolog-self-check", checking))
+        self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
+        open_search = partial(  # each event loop needs its own
+            ScopedSearch,
+            core.store,
+            self.index.loading,
+            self._asked,
+            self.index.wait_indexed,
+            wait=settings.search_wait,
+            cache_bytes=settings.search_cache_mib << 20,
+            message_vectors=AttachedVectors(core.store, self._asked),
+            behind=self.index.explain_lag,
+        )
+        self.search = open_search()
+        if settings.extract_url:
+            from mnemolog.server.learning_loop import ExtractionLoop, build_learner
+
+            learner = build_learner(settings, core.commands.propose, core.store, 1, open_search(), self._asked)
+            extraction = ExtractionLoop(settings, core.store, learner)
+            self._beside.append(HostedThread("mnemolog-extraction", extraction))
+        self._checking = checking
+        self._backend = Backend(
+            settings=settings,
+            deployment=deployment,
+            store=core.store,
+            propose=propose_each(core.commands.submit),
+            search=WatchedSearch(self.search, watch.metrics),
+            embedder=self._asked,
+            ready=self._check_readiness,
+            recorder=counted,
+        )
+        services = build_services(self._backend)
+        erasures = ErasureRecords(core.store, 1, services.ports.people, LazyReceipts(self._make_receipts))
+        self.services = services.with_server(ServerPorts(erasures=erasures))
+        self.interrupted = False
+        """Set by Ctrl-C in a command: closing leaves unfinished erasures to the next opening."""
+        self._stack = ExitStack()
+        self._people = PeopleUpkeep(core.commands.propose, core.store)
+
+    def _open_log(self) -> LogLoop | FrozenLog:
+        if self._folder.opened_frozen:
+            return FrozenLog(self._folder)
+        return LogLoop(
+            self._folder,
+            self.settings.rules(),
+            write_wait=self.settings.write_wait,
+            command_days=self.settings.command_days,
+            upkeep=bool(self.settings.model),
+            recorder=self._recorder,
+            watch=self._watch,
+            encode=self._signatory.encode,
+            night=lambda at: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(at),
+        )
+
+    @property
+    def _all(self) -> tuple[LogLoop | FrozenLog | HostedThread, ...]:
+        return (self.core, *self._list_threads())
+
+    def _list_threads(self) -> list[HostedThread]:
+        return self._beside if self._retention is None else [self._retention, *self._beside]
+
+    def _make_retention(self) -> HostedThread:
+        from mnemolog.projections.qdrant_edge_index.migration import drop_forgotten  # loads the vector engine
+
+        folder = self._folder
+        core = self.core
+        places = [vectors(folder.vectors), core.not_scrubbed]
+        ports = RetentionPorts(
+            core.commands.propose, core.store, folder.usage(), tidy=partial(drop_forgotten, folder.vectors)
+        )
+        loop = EmbeddedRetention(self.settings, ports, now, self._watch.metrics, places)
+        return HostedThread("mnemolog-retention", loop)
+
+    def _stop_retention(self) -> None:
+        """Stop the thread that runs now: new settings replace it."""
+        if self._retention is not None:
+            self._retention.stop()
+
+    def apply_kept_settings(self) -> None:
+        """Go on under the settings that the folder keeps now. Raises Corrupt, Unavailable."""
+        settings = apply_kept(self.settings)
+        if settings == self.settings:
+            return
+        self.settings = settings
+        self.core.change_policy(settings.rules(), settings.command_days)
+        if self._retention is None:
+            return
+        former, self._retention = self._retention, self._make_retention()
+        former.stop()
+        self._retention.on_failure = former.on_failure
+        self._retention.start()
+
+    def build_learner(self, settings: Settings) -> Learner:
+        """Return a learner with the language model of these settings, for the event loop that calls `services`."""
+        from mnemolog.server.learning_loop import build_learner
+
+        return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search, self._asked)
+
+    def write_usage(self, more: Sequence[UsageRecord]) -> None:
+        """Block until the reads so far and `more` are in the usage log. Raises Unavailable."""
+
+        async def write(records: Sequence[UsageRecord]) -> None:
+            async with self._backend.deployment.usage() as usage:
+                await usage.write(records)
+
+        with self._recorder.writing:
+            try:
+                if records := [*self._recorder.take(), *more]:
+                    run_blocking(write(records))
+            except BaseException:
+                self._recorder.put_back()
+                raise
+            self._recorder.mark_written()
+
+    def on_failure(self, end: Callable[[], None]) -> None:
+        """Set what to call if a part fails: the others cannot continue without it."""
+        for part in self._all:
+            part.on_failure = end
+
+    @property
+    def failed(self) -> bool:
+        """Whether a part has failed."""
+        return any(part.failed is not None for part in self._all)
+
+    def finish_erasures(self, *, indexing: bool = True) -> None:
+        """Block until no file has a trace of what was erased, or say on stderr why not. Any thread may call it."""
+        if self.failed or self.core.trouble or self.interrupted:
+            return
+        with report_failure(self._folder):
+            self.purge_erased(indexing=indexing)
+
+    def purge_erased(self, *, indexing: bool = True) -> None:
+        """Do the same, but raise what prevents it: a guest does not see this process's stderr."""
+        if trouble := self.core.trouble:
+            raise Unavailable(trouble)
+        run_blocking(self._people.resume_erasures())
+        end = self.core.finish_erasures()
+        run_blocking(scrub_vectors(self._folder, end, self.index.loading.purge if indexing else None))
+
+    def __enter__(self) -> Self:
+        """Start all parts, and wait until everything in the log is decided. Raises what prevents it."""
+        with ExitStack() as stack:  # stops all parts in reverse order, even after another interrupt
+            stack.callback(self._watch.tracing.close)
+            stack.callback(self.core.stop)
+            last_work = stack.enter_context(ExitStack())
+            for stop in (self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside)):
+                stack.callback(stop)
+            stack.callback(self._stop_retention)
+            self.core.start()
+            with report_failure(self._folder):  # before any call, so that none sees or changes what is to be erased
+                run_blocking(self._people.resume_erasures())
+            last_work.callback(self.finish_erasures, indexing=False)
+            if self.settings.model:
+                self.index.start()
+            for thread in self._list_threads():
+                thread.start()
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Stop all parts, and wait for them."""
+        self._stack.__exit__(kind, error, trace)
+
+    @cached_property
+    def app(self) -> ASGIApp:
+        """The ASGI app. A program that opens a folder needs none, and so imports no web framework."""
+        from mnemolog.gateway.middleware import MonitoringMiddleware
+        from mnemolog.server.http_app import build_app
+
+        app = build_app(
+            self._backend,
+            self.services,
+            commands=self.core.commands,
+            token_key=self._folder.token_key(),
+            signatory=self._signatory,
+            receipts=LazyReceipts(self._make_receipts),
+            metrics=self._render_metrics,
+            integrity=self._checking.integrity,
+        )
+        return MonitoringMiddleware(app, self._watch)
+
+    def _make_receipts(self) -> Receipts:
+        from mnemolog.server.receipts import ErasureReceipts
+
+        def hurry() -> None:
+            if is_quick(self._folder):
+                self.finish_erasures()
+
+        read_key = partial(receipt_key, self._backend.settings, self._folder.token_key())
+        return ErasureReceipts(self._backend.deployment, self.core.store, self.index.loading, read_key, hurry)
+
+    async def _check_readiness(self) -> Mapping[str, str]:
+        reasons = {"log": self.core.trouble} if self.core.trouble else {}
+        return reasons | self.index.check_health()
+
+    async def _render_metrics(self) -> bytes:
+        if self._backend.recorder is not None:
+            show_usage(self._watch.metrics, self._backend.recorder)
+        async with self._backend.deployment.log() as log:
+
+            async def commands(partition: int) -> int:
+                return (await log.bounds(partition))[1]
+
+            roles = [
+                LocalRole("sequencer", [self.core.sequencing], commands),
+                LocalRole("projector", [self.core.projecting], log.end),
+                LocalRole("vectors", self.index.conditions, log.end),
+            ]
+            return await page(self._watch.metrics, roles)

@@ -1,0 +1,163 @@
+"""Copy a data folder while its server runs.
+
+1. A backup has the state of one moment: its pages are copied within one read transaction. Writers continue meanwhile.
+2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, the settings that the folder keeps, and a
+   manifest. The manifest is written last, so a folder without one is incomplete.
+3. It contains no search index, which can be made from the log, and no keys. So a person who reads a backup cannot sign
+   access tokens or heads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import shutil
+import sqlite3
+import tarfile
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Self
+
+from mnemolog.audit.log_reader import Facts
+from mnemolog.audit.transfer.erasure_list import write
+from mnemolog.audit.transfer.export import manifest_text, parsed_manifest
+from mnemolog.audit.verification.chain_walk import verify_extent
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.domain.values.times import to_text
+from mnemolog.folder.working_folder import create_working_folder
+from mnemolog.process.clock import now
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.data_folder import FolderFiles, require_folder
+from mnemolog.settings.kept import KEPT_FILE, read_kept
+from mnemolog.settings.settings import Settings
+from mnemolog.version import read_version
+from mnemolog.workers.log.sqlite_packing import REMEDY
+
+FORMAT = "mnemolog/backup/1"
+DATABASE, ERASURES, MANIFEST = "mnemolog.db", "erasures.jsonl", "manifest.json"
+TAR = ".tar"
+_PAGES_PER_STEP = 2_000
+_BLOCK_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class BackupManifest:
+    """Describes a backup."""
+
+    created: str
+    version: str
+    facts: int
+    sha256: str
+
+    def text(self) -> bytes:
+        """Return the contents of the manifest file."""
+        return manifest_text(FORMAT, self) + b"\n"
+
+    @classmethod
+    def parse(cls, raw: bytes) -> Self:
+        """Read a manifest. Raises Malformed."""
+        return parsed_manifest(FORMAT, cls, raw)
+
+
+def create_backup(settings: Settings, target: Path, on_written: Callable[[], None]) -> tuple[BackupManifest, int]:
+    """Copy a data folder. Return the manifest, and the length of its list of erasures.
+
+    Raises Corrupt if the log is inconsistent. The backup is written nevertheless, because a repair can read it, and
+    `on_written` is called in both cases.
+    """
+    source = require_folder(settings)
+    if target.exists() and not (target.is_dir() and not any(target.iterdir())):
+        message = f"{target} is there already; name a new folder, or a new file that ends with {TAR}"
+        raise Unavailable(message)
+    try:
+        with create_working_folder(target) as work, ProgressBar(terminal_only=True) as bar:
+            manifest, erasures, inconsistency = _write_backup(source, work, bar.update)
+            _move_into_place(work, target)
+    except (OSError, sqlite3.OperationalError) as error:
+        message = f"the backup {target} cannot be written: {error}"
+        raise Unavailable(message) from error
+    on_written()
+    if inconsistency:
+        message = f"{target} is written, but {inconsistency}. Keep your older backups, and {REMEDY}"
+        raise Corrupt(message)
+    return manifest, erasures
+
+
+def _move_into_place(work: Path, target: Path) -> None:
+    """Move a finished backup to its place in one step."""
+    if target.suffix != TAR:
+        with suppress(FileNotFoundError):
+            target.rmdir()  # Windows does not replace an empty folder
+        work.replace(target)
+        return
+    packed = work / "packed"
+    with tarfile.open(packed, "w") as tar:
+        for name in (MANIFEST, ERASURES, DATABASE):
+            tar.add(work / name, name)
+        if (work / KEPT_FILE).exists():
+            tar.add(work / KEPT_FILE, KEPT_FILE)
+    packed.replace(target)
+
+
+def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:
+    """Fill a folder. Return the manifest, the length of the list, and what is inconsistent in the log, if anything."""
+    database = folder / DATABASE
+    created = _copy(source, database, on_progress)
+    with suppress(FileNotFoundError):
+        shutil.copyfile(source.path / KEPT_FILE, folder / KEPT_FILE)
+    kept = {name: entry.value for name, entry in read_kept(folder).items()}
+    log = FolderFiles(folder).log()  # opens the copy, so the source's write-ahead log is not touched
+    try:
+        asyncio.run(log.scrub())  # copied pages may contain remains of erased data
+        facts = asyncio.run(log.end(0))
+        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress, settings=kept))
+        inconsistency = asyncio.run(_find_inconsistency(log, on_progress))
+    finally:
+        asyncio.run(log.close())
+    manifest = BackupManifest(created, read_version(), facts, digest_of(database, on_progress))
+    (folder / MANIFEST).write_bytes(manifest.text())
+    return manifest, erasures, inconsistency
+
+
+async def _find_inconsistency(log: Facts, on_progress: OnProgress) -> str:
+    """Check the hash chains, since SQLite's own check does not notice a changed byte in a fact."""
+    try:
+        await verify_extent(log, 1, on_progress)
+    except Corrupt as error:
+        return str(error)
+    return ""
+
+
+def _copy(source: FolderFiles, target: Path, on_progress: OnProgress) -> str:
+    """Copy the database as it is at one moment, and return the time. Raises Corrupt if the copy is damaged."""
+    with closing(source.connection()) as database, closing(sqlite3.connect(target)) as copy:
+        database.execute("BEGIN")
+        database.execute("SELECT count(*) FROM sqlite_master").fetchone()  # the first read fixes the moment
+        created = to_text(now())
+
+        def step(_: int, left: int, whole: int) -> None:
+            on_progress("copying pages", whole - left, whole)
+
+        database.backup(copy, pages=_PAGES_PER_STEP, progress=step)
+        database.execute("COMMIT")
+        (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
+        if said != "ok":
+            message = f"the database file {source.database} is damaged ({said.splitlines()[-1]}); {REMEDY}"
+            raise Corrupt(message)
+    return created
+
+
+def digest_of(path: Path, on_progress: OnProgress) -> str:
+    """Return the SHA-256 of a file, as hex."""
+    digest = hashlib.sha256()
+    done = 0
+    whole = path.stat().st_size
+    with path.open("rb") as file:
+        while block := file.read(_BLOCK_BYTES):
+            digest.update(block)
+            done += len(block)
+            on_progress("reading bytes", done, whole)
+    return digest.hexdigest()

@@ -1,0 +1,93 @@
+"""The callers' side of the embedded log: pass commands to its thread, and wait for their outcomes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from mnemolog.domain.codec import Encode, Envelope
+from mnemolog.domain.ports.queries import PublishResult
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.folder.pending_commands import PendingCommand, PendingQueue
+
+_CHECK_RUNNING_SECONDS = 1.0
+
+
+class CommandQueue:
+    """Implements the port `Commands`, for any event loop."""
+
+    def __init__(
+        self, inbox: PendingQueue, encode: Encode, write_wait: float, require_running: Callable[[], None]
+    ) -> None:
+        """`require_running` raises Unavailable while the log's thread takes no commands."""
+        self._inbox = inbox
+        self._encode = encode
+        self._write_wait = write_wait
+        self._require_running = require_running
+
+    async def submit(self, envelope: Envelope) -> Outcome:
+        """Publish a command and return its outcome once reads show it."""
+        command = self._prepare(envelope)
+        self._inbox.put(command)
+        try:
+            async with asyncio.timeout(self._write_wait):
+                return await command.outcome
+        except TimeoutError:
+            message = "the command was not answered in time; it may still be accepted, and sending it again is safe"
+            raise Unavailable(message) from None
+
+    async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+        """Publish a worker's proposals; return their outcomes in order, once reads show them.
+
+        Users' commands go first. Each round takes only a few proposals, so that new commands do not wait long.
+        """
+        commands = [self._prepare(envelope) for envelope in envelopes]
+        self._inbox.propose(commands)
+        try:
+            async with asyncio.timeout(self._write_wait):
+                return await asyncio.gather(*(command.outcome for command in commands))
+        except TimeoutError:
+            message = "the proposals were not answered in time; making them again is safe"
+            raise Unavailable(message) from None
+
+    async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
+        """Append commands; return their offsets, and the outcomes that come within `wait` seconds."""
+        commands = [self._prepare(envelope, wants_offset=True) for envelope in envelopes]
+        for command in commands:
+            self._inbox.put(command)
+        try:
+            async with asyncio.timeout(self._write_wait):
+                offsets = await asyncio.gather(*(command.appended for command in commands if command.appended))
+            if wait:
+                await asyncio.wait([command.outcome for command in commands], timeout=wait)
+            outcomes = [command.outcome.result() if command.outcome.done() else None for command in commands]
+            return [PublishResult(0, offset, outcome) for offset, outcome in zip(offsets, outcomes, strict=True)]
+        except TimeoutError:
+            message = "the commands were not taken in time; sending them again with the same ids is safe"
+            raise Unavailable(message) from None
+        finally:
+            for command in commands:
+                if not command.outcome.cancel() and not command.outcome.cancelled():
+                    command.outcome.exception()  # marks it as retrieved, or asyncio logs a warning
+
+    async def decide_records(self, records: Sequence[CommandRecord]) -> Sequence[Outcome]:
+        """Append encoded commands, and return their outcomes however long that takes. Raises Unavailable."""
+        self._require_running()
+        loop = asyncio.get_running_loop()
+        commands = [PendingCommand(record, loop, None, loop.create_future()) for record in records]
+        for command in commands:
+            self._inbox.put(command)
+        outcomes = asyncio.gather(*(command.outcome for command in commands))
+        while not outcomes.done():
+            await asyncio.wait([outcomes], timeout=_CHECK_RUNNING_SECONDS)
+            if not outcomes.done():
+                self._require_running()
+        return outcomes.result()
+
+    def _prepare(self, envelope: Envelope, *, wants_offset: bool = False) -> PendingCommand:
+        self._require_running()
+        loop = asyncio.get_running_loop()
+        appended = loop.create_future() if wants_offset else None
+        return PendingCommand(self._encode(envelope), loop, appended, loop.create_future())

@@ -1,0 +1,188 @@
+"""The embedded deployment: everything in one data folder."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import sys
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, closing
+from functools import partial
+
+from mnemolog.audit.log_reader import Differences
+from mnemolog.audit.proof.slot_scan import Footprint
+from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
+from mnemolog.domain.codec import decode_outcome
+from mnemolog.domain.ports.audit import StoredVectors, StoredViews
+from mnemolog.domain.ports.storage import Log, PointKind
+from mnemolog.domain.ports.usage import Usage
+from mnemolog.domain.values.errors import Corrupt, Damaged, Unavailable
+from mnemolog.folder.erasure_remains import find_remains
+from mnemolog.folder.views import open_views, replace_views
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.data_folder import FolderFiles, SequencingLock, require_folder
+from mnemolog.server.ports import PartitionOutcome, PartitionProgress, progress
+from mnemolog.server.retention import unpurged
+from mnemolog.server.retention.unpurged import NotPurged, Remainder
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.sqlite import next_offset
+from mnemolog.workers.log.sqlite_packing import REMEDY
+
+_POLL_SECONDS = 0.2
+_PAGE_RECORDS = 1_000
+
+
+class FolderDeployment:
+    """The port `Deployment` for a data folder."""
+
+    partitions = 1
+
+    def __init__(self, settings: Settings, held: FolderFiles | None = None) -> None:
+        """A holder passes the folder as it has opened it, so that no usage is written beside a deleted log."""
+        self._settings = settings
+        self._held = held
+
+    @property
+    def address(self) -> tuple[str, ...]:
+        """The folder's path."""
+        return (str(self._settings.data.resolve()),)
+
+    @asynccontextmanager
+    async def log(self) -> AsyncIterator[Log]:
+        """Open the log. A server may run on the folder at the same time."""
+        log = require_folder(self._settings).log()
+        try:
+            yield log
+        except sqlite3.DatabaseError as error:
+            if type(error) is not sqlite3.DatabaseError:  # its subclasses are for locks, full disks and wrong SQL
+                raise
+            message = f"the log in mnemolog.db is damaged ({error}); {REMEDY}"
+            raise Damaged(message) from error
+        finally:
+            await log.close()
+
+    @asynccontextmanager
+    async def import_log(self) -> AsyncIterator[Log]:
+        """Open the log, created if necessary, with the lock that a server would need."""
+        folder = FolderFiles(self._settings.data)
+        with SequencingLock(folder):
+            log = folder.log()
+            try:
+                yield log
+            finally:
+                await log.close()
+
+    @asynccontextmanager
+    async def views(self) -> AsyncIterator[StoredViews]:
+        """Open the tables of the views."""
+        from mnemolog.projections.stores.sqlite_dump import SqliteDump
+
+        folder = require_folder(self._settings)
+        await (await open_views(folder)).close()
+        connection = folder.connection()
+        try:
+            yield SqliteDump(connection)
+        finally:
+            connection.close()
+
+    def vectors(self) -> StoredVectors:
+        """Open the index in the folder."""
+        from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
+
+        if self._settings.data.is_dir() and FolderFiles(self._settings.data).is_frozen():
+            message = "the vector index cannot be opened on a full or read-only disk"
+            raise Unavailable(message)
+        if self._settings.data.is_dir():
+            FolderFiles(self._settings.data).dismiss_lingering()
+        return EdgeDump(self._settings.data / "vectors")
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """The vectors of messages are in their rows, and not in the index."""
+        return ["memory"]
+
+    def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
+        """Return the index, and those that migrations have made beside it."""
+        from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
+        from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
+
+        return [
+            self.vectors,
+            *(partial(EdgeDump, made) for made in list_pending_indexes(self._settings.data / "vectors")),
+        ]
+
+    @asynccontextmanager
+    async def usage(self) -> AsyncIterator[Usage]:
+        """Open the tables of the usage log."""
+        usage = (self._held or require_folder(self._settings)).usage()
+        try:
+            yield usage
+        finally:
+            await usage.close()
+
+    async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
+        """Yield the newest outcomes, then new ones as they come."""
+        log = require_folder(self._settings).log()
+        try:
+            at = max(0, await log.outcomes_end(0) - last)
+            limit = last
+            while True:
+                found = await log.outcomes(0, at, limit)
+                yield [PartitionOutcome(0, decode_outcome(record)) for _, record in found]
+                at = found[-1][0] + 1 if found else at
+                limit = _PAGE_RECORDS
+                if not found:
+                    await asyncio.sleep(_POLL_SECONDS)
+        finally:
+            await log.close()
+
+    @property
+    def inbox(self) -> None:
+        """A folder has no inbox."""
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return the offset that the next command will get."""
+        with closing(require_folder(self._settings).connection()) as database:
+            return [next_offset(database, "commands")]
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure."""
+        return await asyncio.to_thread(find_remains, self._settings, found, commands)
+
+    async def find_unpurged(self) -> Sequence[NotPurged]:
+        """Return whether the vector index's files may contain erased data."""
+        return [await unpurged.vectors(require_folder(self._settings).vectors)()]
+
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
+        """Return how far the views are behind the log. A folder has only one version of them."""
+        folder = require_folder(self._settings)
+        views = await open_views(folder)
+        log = folder.log()
+        try:
+            return "1", await progress(log, views, 1)
+        finally:
+            await views.close()
+            await log.close()
+
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
+        """Replace the views. No server may run. Unless `accept`, an inconsistent log is refused. Raises Corrupt."""
+        del jobs
+        folder = require_folder(self._settings)
+        with SequencingLock(folder):
+            if not accept:
+                await self._require_consistent_log(bar)
+            end = await replace_views(folder, bar.update)
+        sys.stdout.write(f"the views were filled again from {end} facts\n")
+        return 0
+
+    async def _require_consistent_log(self, bar: ProgressBar) -> None:
+        """The views may have the only intact copy of what a damaged log has lost."""
+        async with self.log() as log:
+            differences = Differences()
+            await continue_check(log, ChainCheck(0, 1, differences), bar.update)
+        if differences.count:
+            message = (
+                f"the log is inconsistent, so the views stay as they are: {differences.said[0]}. Add --accept to"
+                f" rebuild them nevertheless, or {REMEDY}"
+            )
+            raise Corrupt(message)

@@ -1,0 +1,50 @@
+"""What a data folder still has of an erasure, why, and until when."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from contextlib import closing
+
+from mnemolog.audit.proof.slot_scan import Footprint
+from mnemolog.domain.aggregates.person import ClosePerson
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.ids import SLOTS
+from mnemolog.domain.values.times import DAY
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import require_folder
+from mnemolog.server.retention.unpurged import Remainder
+from mnemolog.settings.nightly import NightlySchedule
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.sqlite_packing import unpack_headers
+from mnemolog.workers.log.sqlite_scrub import DATABASE, VECTORS, read_mark
+
+_WITH_CONTENT = """
+SELECT id, headers FROM commands WHERE key IN (SELECT CAST(value AS TEXT) FROM json_each(?)) AND time <= ?
+    AND (instr(CAST(value AS TEXT), '"invoker"') OR NOT instr(CAST(value AS TEXT), '"parts":[]'))
+"""
+
+
+def find_remains(settings: Settings, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+    """Return what log, commands and files have."""
+    folder = require_folder(settings)
+    with closing(folder.connection()) as database:
+        commands = _count_commands(database, found) if commands is None else commands
+        files = int(read_mark(database, DATABASE) <= found.offset)
+        if read_mark(database, VECTORS) <= found.offset:
+            files += len(list(folder.path.glob("vectors*/soiled")))
+    night = NightlySchedule(settings.retention_at, settings.retention_zone).last(now() + DAY)
+    days = settings.command_days
+    return [
+        Remainder("log", found.values.total(), "what was not deleted stays, and a large erasure goes in steps"),
+        Remainder("commands", commands, f"MNEMOLOG_COMMAND_DAYS is {days}", found.time + days * DAY),
+        Remainder("files", files, "they are rewritten when the folder is closed, or at the latest at night", night),
+    ]
+
+
+def _count_commands(database: sqlite3.Connection, found: Footprint) -> int:
+    """Count the commands in an erasure's slots that have a text or a name, but no fact. Earlier versions kept such."""
+    slots = canonical_json.text(sorted(range(SLOTS) if found.slots is None else found.slots))
+    rows = database.execute(_WITH_CONTENT, (slots, found.time))
+    loose = [unpack_headers(headers, identifier) for identifier, headers in rows if identifier not in found.standing]
+    return sum(one.get("tenant") == found.tenant and one.get("ce_type") != ClosePerson.TYPE for one in loose)

@@ -1,0 +1,134 @@
+"""The first API token, which `mnemolog serve` prints, and the server's address, which it leaves in the data folder.
+
+1. If the log is empty, an API token is created and printed once. The same is done on a folder that only programs have
+   written to, as `Memory` does without a server. It is not done if users can log in otherwise.
+2. While the server runs, its address is in a file of the data folder, so that other commands can print it. The file is
+   locked; without the lock, it was left by a killed server and is ignored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import secrets
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from mnemolog.domain.aggregates.access import SECRET_BYTES, CreateToken, NewToken, NewTokenTarget, encode_secret
+from mnemolog.domain.ports.queries import Commands, Filter
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.streams import name_singleton
+from mnemolog.files import FileLock
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.operator import envelope_of, require_accepted
+from mnemolog.server.tenants import DEFAULT, LOCAL
+from mnemolog.settings.settings import Settings
+
+_ADDRESS = "server.url"
+_FIRST_NAME = "first-token"
+_PROGRAM = (
+    "from mnemolog import Memory; memory = Memory();"
+    ' memory.add("Ann prefers dark mode.", user="ann");'
+    ' print(memory.search("display preferences", user="ann")[0].text)'
+)
+
+
+# ---- a first credential ----------------------------------------------------------------------------------------------
+
+
+def needs_first_token(settings: Settings, folder: FolderFiles) -> bool:
+    """Return whether to create a first token: the log is empty, and there is no other way to log in."""
+    if not _allows_first_token(settings):
+        return False
+    log = folder.log()
+
+    async def empty() -> bool:
+        try:
+            return await log.end(0) == 0 and (await log.bounds(0))[1] == 0
+        finally:
+            await log.close()
+
+    return asyncio.run(empty())
+
+
+def _allows_first_token(settings: Settings) -> bool:
+    return settings.first_token and not settings.no_auth and not settings.oidc_issuer
+
+
+async def lacks_credentials(
+    settings: Settings, queries: StoreQueries, folder: FolderFiles, tenant: str = LOCAL
+) -> bool:
+    """Return whether programs have written to the folder without a server, and no credential ever opened it."""
+    if not _allows_first_token(settings) or await queries.all_tokens() or await queries.all_clients():
+        return False
+    log = folder.log()
+    try:
+        if await log.stream(name_singleton(tenant, "access")):  # there was one, and somebody revoked it
+            return False
+    finally:
+        await log.close()
+    return bool(await queries.memories(tenant, Filter(), 0, 1) or await queries.messages(tenant, Filter(), 0, 1))
+
+
+def first_token(commands: Commands, tenant: str = DEFAULT) -> str:
+    """Create an API token for programs of a tenant, and return it. Raises CommandRejected, Unavailable."""
+    secret = encode_secret(secrets.token_bytes(SECRET_BYTES))
+    target = NewTokenTarget(token=_FIRST_NAME, token_sha256=hashlib.sha256(secret.encode()).hexdigest())
+    command = CreateToken(target=target, parts=(NewToken(),))
+    require_accepted(asyncio.run(commands.submit(envelope_of(tenant, command))))
+    return secret
+
+
+def print_first_token(commands: Commands, url: str, tenant: str = DEFAULT) -> None:
+    """Create the first token and print it, with a command to paste. If that fails, say how to create one."""
+    try:
+        token = first_token(commands, tenant)
+    except MnemologError as error:
+        sys.stderr.write(f"mnemolog: no first token was made: {error}; `mnemolog tokens create` makes one\n")
+        return
+    sys.stdout.write(
+        f"This is the first start on this folder. An API token for the tenant {tenant}, shown only now:\n\n"
+        f"  export MNEMOLOG_URL={url} MNEMOLOG_TOKEN={token}\n\n"
+    )
+    if sys.stdout.isatty():
+        sys.stdout.write(
+            f"Paste it into another terminal; then this keeps a memory and finds it:\n\n  {_format_first_program()}\n\n"
+        )
+    sys.stdout.write(f"The API is described at {url}/docs\n")
+    sys.stdout.flush()
+
+
+def _format_first_program() -> str:
+    """Return a shell command for the first program, with the Python that has this package installed."""
+    python = Path(sys.executable)
+    on_path = shutil.which("python")
+    if on_path is not None and Path(on_path) == python:
+        name = "python"
+    else:
+        name = shlex.quote(str(python.relative_to(Path.cwd()) if python.is_relative_to(Path.cwd()) else python))
+    return f"{name} -c '{_PROGRAM}'"
+
+
+# ---- the address -----------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def publish_address(folder: Path, url: str) -> Iterator[None]:
+    """Write the server's address into its folder, where other commands find it, until the server ends."""
+    with FileLock(folder / _ADDRESS) as lock:
+        lock.write_note(url)
+        yield
+
+
+def address(folder: Path) -> str | None:
+    """Return the address of the server that runs on a data folder, or None if there is none."""
+    lock = FileLock(folder / _ADDRESS)
+    try:
+        return (lock.read_note() or None) if lock.is_locked() else None
+    except OSError:
+        return None

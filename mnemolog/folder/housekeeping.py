@@ -1,0 +1,111 @@
+"""What the log's thread does between rounds: save the state, delete old commands, and scrub erased data."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+
+from mnemolog.domain.values.times import DAY
+from mnemolog.folder.pipeline import Pipeline
+from mnemolog.folder.rewriting import NightlyRewrite
+from mnemolog.folder.scrubbing import scrub_database
+from mnemolog.process.clock import now
+from mnemolog.process.full_disk import DISK_ERRORS
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.workers.log.sqlite import SqliteLog
+
+_FLUSH_SECONDS = 5.0
+"""After so long, even a busy server removes the remains of erased data from the write-ahead log."""
+_TIDY_SECONDS = 60.0
+_EXPIRY_STEP_SECONDS = 0.01
+"""How long old commands are deleted at a time, while writes wait."""
+_OUTCOME_DAYS = 1
+
+
+class Housekeeping:
+    """Any thread may call `request_scrub` and set `command_days`; the log's thread calls the rest."""
+
+    def __init__(
+        self,
+        folder: FolderFiles,
+        log: SqliteLog,
+        pipeline: Pipeline,
+        *,
+        command_days: int,
+        night: Callable[[int], int],
+        upkeep: bool,
+    ) -> None:
+        """Without `upkeep`, old commands stay, and the file is only rewritten on request."""
+        self.command_days = command_days
+        self.unscrubbed_since: int | None = now()
+        """The time of the oldest erasure in the write-ahead log. At the start, a killed process may have left one."""
+        self._folder = folder
+        self._log = log
+        self._pipeline = pipeline
+        self._upkeep = upkeep
+        self._rewrite = NightlyRewrite(log, folder.database, night)
+        self._flushed_at = 0.0
+        self._tidied_at = 0.0
+        self._is_expiring = False
+        self._scrub_requests: deque[Future[int]] = deque()
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `step` has something to do."""
+        return self._is_expiring or self.unscrubbed_since is not None or self._is_tidying_due()
+
+    @property
+    def has_scrub_requests(self) -> bool:
+        """Whether somebody waits for `scrub`."""
+        return bool(self._scrub_requests)
+
+    def note_erasure(self) -> None:
+        """Remember that the write-ahead log may contain erased data."""
+        self.unscrubbed_since = self.unscrubbed_since or now()
+
+    async def step(self, *, busy: bool) -> None:
+        """Do what is due. While the log is `busy`, most of it waits."""
+        if not busy or time.monotonic() - self._flushed_at > _FLUSH_SECONDS:
+            await self._flush()
+            if self._is_tidying_due():
+                await self._tidy()
+        if self._is_expiring:
+            limits = (now() - self.command_days * DAY, now() - _OUTCOME_DAYS * DAY)
+            self._is_expiring = not await self._log.expire(*limits, _EXPIRY_STEP_SECONDS)
+            self.note_erasure()
+
+    async def _flush(self) -> None:
+        self._flushed_at = time.monotonic()
+        self._pipeline.sequencer.save()
+        if self.unscrubbed_since is not None and await self._log.cut_off():
+            self.unscrubbed_since = None
+
+    def _is_tidying_due(self) -> bool:
+        return time.monotonic() - self._tidied_at > _TIDY_SECONDS
+
+    async def _tidy(self) -> None:
+        self._tidied_at = time.monotonic()
+        self._pipeline.usage_eraser.keep()
+        self.note_erasure()  # retention may have deleted usage records, and a rewrite leaves the old pages
+        if self._upkeep:
+            self._is_expiring = True
+            await self._rewrite.step()
+
+    def request_scrub(self) -> Future[int]:
+        """Return a future for the end of the facts, set once the database has no trace of what was erased."""
+        request: Future[int] = Future()
+        self._scrub_requests.append(request)
+        return request
+
+    async def scrub(self) -> None:
+        """Answer the requests. The eraser must be done."""
+        self._pipeline.sequencer.save()
+        while self._scrub_requests:
+            request = self._scrub_requests.popleft()
+            try:
+                await scrub_database(self._folder, self._log)
+                request.set_result(await self._log.end(0))
+            except DISK_ERRORS as error:  # no room for a copy of the file, say: writes can go on
+                request.set_exception(error)

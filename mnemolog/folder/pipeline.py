@@ -1,0 +1,148 @@
+"""Turn the commands in a folder's log into facts and views, batch by batch."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Callable
+from functools import partial
+
+from mnemolog.domain.codec import Encode
+from mnemolog.domain.values.records import FactRecord, Transaction
+from mnemolog.domain.values.rules import Rules
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.process.watermark import Watermark
+from mnemolog.projections.projector import Projector
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.retention.usage_log import FollowedOffsets, UsageEraser
+from mnemolog.service.read_counter import Recorder
+from mnemolog.workers.log.sqlite import SqliteLog
+from mnemolog.workers.log.sqlite_checkpoint import CheckpointThread
+from mnemolog.workers.retention.eraser import proposals
+from mnemolog.workers.sequencer.loop import SequencerLoop
+from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+
+_log = logging.getLogger("mnemolog.runtime.embedded.pipeline")
+
+
+class Pipeline:
+    """The sequencer, the projector and the usage log's eraser of a folder. Only the log's thread runs it."""
+
+    def __init__(
+        self,
+        folder: FolderFiles,
+        log: SqliteLog,
+        store: SqliteStore,
+        rules: Rules,
+        *,
+        watch: Instrumentation,
+        recorder: Recorder | None,
+        on_decided: Callable[[Transaction], None],
+    ) -> None:
+        """`recorder` is told which counts to delete. `on_decided` gets each transaction once reads show it."""
+        self.sequencing = PartitionHealth(0)
+        self.projecting = PartitionHealth(0)
+        self.projected = Watermark()
+        self.checkpoints = CheckpointThread(folder.connection, folder.database)
+        self._folder = folder
+        self._log = log
+        self._on_decided = on_decided
+        self._snapshot_connection = folder.connection()
+        self._data_version = -1
+        self.sequencer = SequencerLoop(
+            log,
+            lambda: SqliteSnapshot(self._snapshot_connection, rules),
+            rules,
+            committed=partial(watch.record_commit, self.sequencing),
+            replayed=partial(watch.record_replay, self.sequencing),
+        )
+        self._projector = Projector(log, store, applied=partial(watch.record_batch, "projector", self.projecting))
+        store.on_attached = self.checkpoints.record_commit
+        self._usage = folder.usage()
+        forget = (lambda _: None) if recorder is None else recorder.forget
+        followed = FollowedOffsets(folder.usage_places)
+        self.usage_eraser = UsageEraser(log, self._usage, followed, forget=forget, store=store)
+
+    @property
+    def is_erasing(self) -> bool:
+        """Whether something is hidden, and waits for the eraser."""
+        return bool(self.sequencer.state.erasing)
+
+    async def recover(self) -> None:
+        """Make the state from the facts, then decide and project all that is left."""
+        replayed = await self.sequencer.start()
+        _log.log(logging.INFO if replayed else logging.DEBUG, "replayed %d facts after the snapshot", replayed)
+        await self.usage_eraser.step()  # before the eraser deletes the names that this needs
+        await self.drain()
+        self.sequencer.save()
+
+    async def drain(self, until: int | None = None) -> bool:
+        """Decide and project up to this command offset, or everything; return whether there was anything.
+
+        Commands that callers did not send are only handled without `until`. Looking for them after each round would
+        take a tenth of the time of an append.
+        """
+        worked = False
+        while until is None or self.sequencer.state.position.offset < until:
+            transaction = await self.sequencer.step()
+            if transaction is None:
+                break
+            self._folder.require_in_place()  # after the commit, before anybody hears of it
+            worked = True
+            await self.usage_eraser.take(transaction.facts)
+            wakes_index = any(map(_is_memory_fact, transaction.facts))
+            await self._project(self.sequencer.state.offset, wakes_index=wakes_index)
+            self._on_decided(transaction)
+            rows = len(transaction.facts) + len(transaction.outcomes)
+            self.checkpoints.record_commit(rows, len(transaction.tombstones))
+        if until is None and await self._project(None, wakes_index=True):
+            worked = True
+        self.report_progress()
+        return worked
+
+    async def _project(self, until: int | None, *, wakes_index: bool) -> int:
+        """Apply facts up to an offset, or all; return their number."""
+        applied = 0
+        while until is None or self._projector.checkpoint.offset < until:
+            count = await self._projector.step()
+            if not count:
+                break
+            applied += count
+            if until is None:
+                self.checkpoints.record_commit(count)
+        if wakes_index:  # the vector index also looks regularly, and when somebody searches
+            self.projected.advance(self._projector.checkpoint.offset)
+        self.usage_eraser.advance_to(self._projector.checkpoint.offset)
+        return applied
+
+    async def propose_erasures(self, encode: Encode, most_facts: int) -> None:
+        """Append the eraser's next commands, if it has any."""
+        if commands := proposals(self.sequencer.state, secrets.token_bytes, encode, most_facts):
+            await self._log.append(0, commands)
+
+    def may_have_work(self) -> bool:
+        """Return whether the state is unsaved, or the file has changed since the last call, by whichever process."""
+        (version,) = self._snapshot_connection.execute("PRAGMA data_version").fetchone()
+        before = self._data_version
+        self._data_version = version
+        return version != before or bool(self.sequencer.state.unsaved)
+
+    def report_progress(self) -> None:
+        """Report that everything has been decided and projected."""
+        state = self.sequencer.state
+        self.sequencing.report_progress(state.position.offset)
+        self.sequencing.erasing = len(state.erasing)
+        self.projecting.report_progress(self._projector.checkpoint.offset)
+        self.sequencing.report_caught_up()
+        self.projecting.report_caught_up()
+
+    async def close(self) -> None:
+        """Close its own connections."""
+        await self._usage.close()
+        self._snapshot_connection.close()
+
+
+def _is_memory_fact(fact: FactRecord) -> bool:
+    return "/memory/" in fact.headers["stream"]

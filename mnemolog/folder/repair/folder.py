@@ -1,0 +1,210 @@
+"""Repair a data folder into a new one. The original is only read.
+
+1. Read every record that the database's pages still have (`pages`), and keep the intact ones (`salvage`).
+2. Decide the commands of lost facts again (`replay`).
+3. Make up for the facts that are still lost from the views, and close the gaps (`mending`).
+4. Write the facts to a new log, check it, and make views and state from it.
+
+The new folder is built under another name, and moved into place when it is complete.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import shutil
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice
+from pathlib import Path
+from typing import BinaryIO
+
+from mnemolog.audit.verification.chain_walk import verify_extent
+from mnemolog.audit.verification.rederivation import candidates
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.ports.usage import LastUse
+from mnemolog.domain.values.errors import Corrupt, FolderInUse, Unavailable
+from mnemolog.domain.values.records import Position, Transaction, page_of
+from mnemolog.files import FileLock, fsync_path
+from mnemolog.folder.repair.mending import Mender, StreamLoss
+from mnemolog.folder.repair.pages import SCHEMA, PageFile, RecordReader
+from mnemolog.folder.repair.replay import replay_commands
+from mnemolog.folder.repair.salvage import TABLES, Salvage
+from mnemolog.folder.views import replace_views
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.lingering import dismiss_lingering
+from mnemolog.settings.kept import KEPT_FILE, apply_kept, read_kept
+from mnemolog.settings.settings import Settings
+
+_DATABASE = "mnemolog.db"
+_FILE_BYTES = {"token.key": 32, "tenant.sha256": 64}
+"""The small files that are copied beside the settings, each with the size that it has if it is intact."""
+_RECORDS_AT_ONCE = 1_000
+
+
+@dataclass(slots=True, kw_only=True)
+class RepairReport:
+    """What was damaged, and what the new folder has. It names ids and numbers, never a caller's text."""
+
+    damaged_pages: dict[int, str] = field(default_factory=dict)
+    damaged_frames: int = 0
+    damaged_files: list[str] = field(default_factory=list)
+    facts: int = 0
+    replayed_facts: int = 0
+    streams: list[StreamLoss] = field(default_factory=list)
+    unnamed_facts: int = 0
+    """Lost facts of which not even the stream is known."""
+    end_unknown: bool = False
+    """Whether the newest facts may be gone without a trace."""
+    lost_usage_records: int = 0
+
+
+def repair_folder(settings: Settings, target: Path, on_progress: OnProgress) -> RepairReport:
+    """Copy all that is readable in the settings' folder to `target`. Raises Corrupt, FolderInUse, Unavailable."""
+    source = settings.data
+    if not any((source / name).is_file() for name in (_DATABASE, f"{_DATABASE}-wal")):
+        message = f"there is no {_DATABASE} in {source}; name the data folder with --data, or restore it from a backup"
+        raise Unavailable(message)
+    if target.exists() and not (target.is_dir() and not any(target.iterdir())):
+        message = f"{target} is there already; name a new folder"
+        raise Unavailable(message)
+    if target.resolve().is_relative_to(source.resolve()):
+        message = f"{target} is inside the damaged folder, which a repair does not change; name a folder elsewhere"
+        raise Unavailable(message)
+    report = RepairReport()
+    try:
+        with _lock_out_writers(source), _build_folder(target) as work:
+            asyncio.run(FolderFiles(work).log().close())  # a folder with a key but no log would count as damaged
+            report.damaged_files = _copy_small_files(source, work)
+            with closing((salvage := Salvage(work / "salvage.db")).database):
+                _read_database(source, salvage, report, on_progress)
+                _recover_facts(apply_kept(replace(settings, data=work)), salvage, report)
+                report.facts = asyncio.run(_write_folder(FolderFiles(work), salvage, report, on_progress))
+            (work / "salvage.db").unlink()
+    except OSError as error:
+        message = f"{source} cannot be repaired into {target}: {error}"
+        raise Unavailable(message) from error
+    return report
+
+
+@contextmanager
+def _lock_out_writers(source: Path) -> Iterator[None]:
+    lock = FileLock(source / "sequencing.lock", create=False)
+    with suppress(FileNotFoundError):
+        if not (lock.acquire() or dismiss_lingering(lock, lock.acquire)):
+            message = f"{source} is in use; stop {lock.read_note() or 'the process that has it open'}, then repair it"
+            raise FolderInUse(message)
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+@contextmanager
+def _build_folder(target: Path) -> Iterator[Path]:
+    """Provide a working folder that becomes `target`. One that a killed repair has left is replaced."""
+    target = target.absolute()
+    work = target.with_name(f".{target.name}.repairing")
+    lock = FileLock(target.with_name(f"{work.name}.lock"))
+    target.parent.mkdir(parents=True, exist_ok=True)
+    if not lock.acquire():
+        message = f"another repair is writing {target}"
+        raise Unavailable(message)
+    try:
+        shutil.rmtree(work, ignore_errors=True)
+        work.mkdir(mode=0o700)
+        yield work
+        for path in [*work.iterdir(), work]:
+            fsync_path(path)
+        with suppress(FileNotFoundError):
+            target.rmdir()
+        work.rename(target)
+        fsync_path(target.parent)
+    finally:
+        shutil.rmtree(work, ignore_errors=True)
+        lock.release()
+        lock.path.unlink(missing_ok=True)
+
+
+def _copy_small_files(source: Path, work: Path) -> list[str]:
+    """Copy the key, the choice of a tenant and the settings; return the names of those that are damaged."""
+    damaged = []
+    for name in (*_FILE_BYTES, KEPT_FILE):
+        try:
+            content = (source / name).read_bytes()
+            if name == KEPT_FILE:
+                read_kept(source)
+        except FileNotFoundError:
+            continue
+        except (OSError, Corrupt, Unavailable):
+            content = b""
+        if any(content) and len(content) == _FILE_BYTES.get(name, len(content)):
+            (work / name).touch(mode=0o600)
+            (work / name).write_bytes(content)
+        else:
+            damaged.append(name)
+    return damaged
+
+
+def _read_database(source: Path, salvage: Salvage, report: RepairReport, on_progress: OnProgress) -> None:
+    with ExitStack() as stack:
+
+        def open_file(path: Path) -> BinaryIO:
+            return stack.enter_context(path.open("rb", buffering=0)) if path.exists() else io.BytesIO()
+
+        file = PageFile(open_file(source / _DATABASE), open_file(source / f"{_DATABASE}-wal"))
+        for count, record in enumerate(RecordReader(file).read(TABLES)):
+            salvage.take(record)
+            if not count % _RECORDS_AT_ONCE:
+                on_progress("reading records", count, 0)
+    salvage.discard_unsound_facts()
+    report.damaged_pages = dict(sorted(file.damage.pages.items()))
+    report.damaged_frames = file.damage.frames
+    report.lost_usage_records = salvage.count_lost_usage()
+
+
+def _recover_facts(settings: Settings, salvage: Salvage, report: RepairReport) -> None:
+    tables = set(report.damaged_pages.values())
+    index_damaged = tables >= {"facts", "facts_key"} or (SCHEMA in tables and salvage.has_lost_facts())
+    report.end_unknown = index_damaged or report.damaged_frames > 0
+    replayed = replay_commands(salvage, candidates(settings.rules()), index_damaged=index_damaged)
+    report.replayed_facts = len(replayed)
+    views_intact = not (salvage.altered_rows or report.damaged_frames or tables & {"view_rows", SCHEMA})
+    unnamed = sum(salvage.count_empty_ordinals().values())
+    mender = Mender(salvage, settings.rules(), now(), views_intact=views_intact)
+    # Without the index, the last facts of any stream may be gone. After a lost frame, its rows may be the older ones.
+    doubtful = mender.list_viewed_streams() if index_damaged and not report.damaged_frames else set()
+    report.streams = mender.mend(salvage.find_missing_versions(), doubtful.union(replayed))
+    report.unnamed_facts = max(0, unnamed - sum(len(loss.versions) or 1 for loss in report.streams))
+    mender.close_gaps()
+    if report.damaged_pages and next(chain(salvage.read_log(), salvage.read_commands()), None) is None:
+        message = f"no fact in {_DATABASE} is readable; restore the data folder from a backup"
+        raise Corrupt(message)
+
+
+async def _write_folder(folder: FolderFiles, salvage: Salvage, report: RepairReport, on_progress: OnProgress) -> int:
+    """Write and check the new log, and return its number of facts. Like an import, it begins a new epoch."""
+    async with AsyncExitStack() as stack:
+        log = folder.log()
+        stack.push_async_callback(log.close)
+        await log.take(0)
+        begun, facts = Position(salvage.decided.epoch + 1, 0), salvage.read_log()
+        while batch := page_of(facts, _RECORDS_AT_ONCE):
+            written = await log.commit(0, Transaction(begun, "", control=False, facts=tuple(batch)))
+            on_progress("writing facts", written, 0)
+        await log.commit(0, Transaction(begun, "", control=True))
+        if not report.streams:  # otherwise a command that seems undecided may have a stand-in already
+            commands = salvage.read_commands(salvage.decided.offset)
+            while undecided := page_of(commands, _RECORDS_AT_ONCE):
+                await log.append(0, undecided)
+        usage = folder.usage()
+        stack.push_async_callback(usage.close)
+        records = salvage.read_usage()
+        while some := list(islice(records, _RECORDS_AT_ONCE)):
+            await usage.write(some)
+        await usage.write_uses([LastUse(*use) for use in salvage.last_uses])
+        extent = await verify_extent(log, 1, on_progress)
+        await replace_views(folder, on_progress)
+        return extent.facts

@@ -1,0 +1,258 @@
+"""Make a consistent log of streams that have lost facts.
+
+1. Things that have lost their first fact get a stand-in from the views, at the place that the fact had.
+2. What else the views show differently is appended as a change.
+3. Each such stream is numbered and chained anew. Other streams keep their bytes.
+4. In each slot, one `Erased` by `ACTOR` accounts for the ordinals that stay empty. It is the log's record of the loss.
+"""
+
+from __future__ import annotations
+
+import secrets
+import uuid
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Any, Literal
+
+from mnemolog.domain.aggregates import message
+from mnemolog.domain.aggregates.memory import MemoryErased, MemoryUpdated
+from mnemolog.domain.aggregates.state import DecisionContext, Draft
+from mnemolog.domain.codec import decode_fact, link_of, seal
+from mnemolog.domain.erasure.ranges import Erased, Took
+from mnemolog.domain.integrity import canonical_json, hash_chain
+from mnemolog.domain.values import streams
+from mnemolog.domain.values.ids import make_id
+from mnemolog.domain.values.records import FactRecord, Position
+from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
+from mnemolog.domain.values.schema import Command, Target
+from mnemolog.domain.values.streams import SINGLETONS, fact_key, kind_of, own_id, tenant_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.folder.repair import stand_ins
+from mnemolog.folder.repair.salvage import Salvage, find_slot
+from mnemolog.folder.repair.stand_ins import Opening, Row
+from mnemolog.projections.views import keys
+
+ACTOR = "operator/repair"
+_NO_COMMAND = Command(target=Target(), parts=())
+_TEMPORARY_VERSIONS = 1 << 40
+"""Stand-ins have their ordinal plus this as their version, until their stream is numbered anew."""
+_STREAMS_AT_ONCE = 100_000
+Outcome = Literal["recovered", "incomplete", "lost", "erased"]
+
+
+@dataclass(frozen=True, slots=True)
+class StreamLoss:
+    """A stream that has lost facts, and what the new folder has of it.
+
+    `recovered`: its present state, from the views. `incomplete`: only what its other facts and rows say. `lost`:
+    nothing. `erased`: it was erased, wholly or in part, and the record of that is among the lost facts.
+    """
+
+    stream: str
+    versions: list[int]
+    outcome: Outcome
+
+
+class Mender:
+    """Mends the facts in a salvage."""
+
+    def __init__(self, salvage: Salvage, rules: Rules, now: int, *, views_intact: bool) -> None:
+        self._salvage = salvage
+        self._rules = rules
+        self._now = now
+        self._views_intact = views_intact
+        self._ordinals: dict[int, set[int]] = {}
+
+    def mend(self, missing: Mapping[str, set[int]], doubtful: set[str]) -> list[StreamLoss]:
+        """Mend streams that lack versions, that only the views know, or that are `doubtful` and differ from them."""
+        damaged = missing.keys() | self._find_orphaned_streams()
+        rows = self._collect_rows(damaged | set(self._select_differing(doubtful - damaged)))
+        openings: list[Opening] = []
+        for stream, own_rows in rows.items():
+            opened = stand_ins.list_opened(map(decode_fact, self._salvage.read_stream(stream)))
+            openings += stand_ins.make_openings(stream, opened, own_rows)
+        for opening in sorted(openings, key=lambda opening: (opening.ordinal is None, opening.time)):
+            self._insert(opening)
+        losses = []
+        for stream, own_rows in sorted(rows.items()):
+            records = _drop_unopened(stream, self._salvage.read_stream(stream))
+            for draft in list(stand_ins.make_changes(stream, map(decode_fact, records), own_rows)):
+                is_update = isinstance(draft.payload, MemoryUpdated)
+                records.append(self._append(draft, own_rows[stream]["updated"] if is_update else self._now))
+            versions = missing.get(stream, set())
+            losses.append(StreamLoss(stream, sorted(versions), self._judge(stream, versions, records, own_rows)))
+            self._salvage.remove_stream(stream)
+            for record in _renumber(stream, records):
+                self._salvage.put_fact(record)
+        return losses
+
+    def close_gaps(self) -> None:
+        """Account for the ordinals that no fact has."""
+        self._ordinals.clear()
+        for slot in self._salvage.count_empty_ordinals():
+            taken = self._salvage.list_ordinals(slot)
+            empty = [ordinal for ordinal in range(max(taken)) if ordinal not in taken]
+            tenant = next(self._salvage.read_slot(slot)).headers["tenant"]
+            for start in range(0, len(empty), ERASE_LIMIT):
+                identifier = make_id(self._now, slot, secrets.token_bytes(32), 0)
+                stream = streams.stream(tenant, "memory", identifier)
+                took = tuple(
+                    Took(version=version, ordinal=ordinal, link=secrets.token_hex(32), subject=identifier)
+                    for version, ordinal in enumerate(empty[start : start + ERASE_LIMIT])
+                )
+                record = self._append(Draft(stream, identifier, MemoryErased(took=took, ended=True)), self._now)
+                self._salvage.remove_stream(stream)
+                self._salvage.put_fact(*_renumber(stream, [record]))
+
+    def list_viewed_streams(self) -> set[str]:
+        """Return the streams that have a row in the views."""
+        return {stream for stream, _, _ in self._locate_rows()}
+
+    def _select_differing(self, doubtful: set[str]) -> Iterator[str]:
+        left = iter(doubtful)
+        while batch := set(islice(left, _STREAMS_AT_ONCE)):
+            for stream, rows in self._collect_rows(batch).items():
+                facts = map(decode_fact, self._salvage.read_stream(stream))
+                if rows and any(stand_ins.make_changes(stream, facts, rows)):
+                    yield stream
+
+    def _judge(self, stream: str, versions: set[int], records: list[FactRecord], rows: Mapping[str, Row]) -> Outcome:
+        if versions & self._salvage.find_erased_versions(stream):
+            return "erased"
+        if not records:
+            return "lost"
+        has_one_row = kind_of(stream) not in {"group", "session"}
+        known = bool(rows) if has_one_row else self._views_intact and self._salvage.is_projected(stream)
+        return "recovered" if known and kind_of(stream) != "access" else "incomplete"
+
+    # ---- the rows of the views ---------------------------------------------------------------------------------------
+
+    def _locate_rows(self) -> Iterable[tuple[str, str, Row]]:
+        """Yield each row with its stream. A message's row names its conversation, whose row has the stream as key."""
+
+        def name_conversation(key: str, row: Row) -> tuple[object, ...]:
+            return tenant_of(key), row.get("agent"), row.get("invoker"), row.get("group")
+
+        rows = self._salvage.read_view_rows
+        groups = {name_conversation(key, row): key for key, row in rows() if kind_of(key) == "group"}
+        for record in self._salvage.read_first_messages():
+            body = canonical_json.reread(record.value or b"")["body"]
+            groups.setdefault(name_conversation(record.headers["stream"], body), record.headers["stream"])
+        for key, row in rows():  # early releases had no such rows, but a stream is named after its first message
+            if kind_of(key) == "message" and row.get("number") == 0:
+                groups.setdefault(name_conversation(key, row), streams.stream(tenant_of(key), "group", own_id(key)))
+        for key, row in rows():
+            stream = groups.get(name_conversation(key, row)) if kind_of(key) == "message" else keys.stream_of(key)
+            if stream is not None and kind_of(key) != "trace":
+                yield stream, key, row
+
+    def _find_orphaned_streams(self) -> set[str]:
+        """Return the streams of rows that no fact explains, for the case that the log's index is damaged, too."""
+        return {
+            stream
+            for stream, key, _ in self._locate_rows()
+            if (subject := stand_ins.find_subject(stream, key)) and not self._salvage.has_subject(stream, subject)
+        }
+
+    def _collect_rows(self, damaged: set[str]) -> dict[str, dict[str, Row]]:
+        rows: dict[str, dict[str, Row]] = {stream: {} for stream in damaged}
+        trusted = set(filter(self._salvage.is_projected, damaged))
+        for stream, key, row in self._locate_rows():
+            if stream in trusted and not self._salvage.was_erased(stream, stand_ins.find_subject(stream, key)):
+                rows[stream][key] = row
+        return rows
+
+    # ---- places in a slot --------------------------------------------------------------------------------------------
+
+    def _insert(self, opening: Opening) -> None:
+        """Store an opening at its own ordinal, or else at the first free one after the facts that are older."""
+        slot = find_slot(opening.draft.stream)
+        database = self._salvage.database
+        ordinal = opening.ordinal
+        if ordinal is None:
+            sql = "SELECT coalesce(max(ordinal) + 1, 0) FROM facts WHERE slot = ? AND time < ?"
+            (ordinal,) = database.execute(sql, (slot, opening.time)).fetchone()
+        while ordinal in self._get_ordinals(slot):
+            ordinal += 1
+        sql = "SELECT source FROM facts WHERE slot = ? AND ordinal < ? ORDER BY ordinal DESC LIMIT 1"
+        (before,) = database.execute(sql, (slot, ordinal)).fetchone() or (0,)
+        sql = "SELECT source FROM facts WHERE slot = ? AND ordinal > ? ORDER BY ordinal LIMIT 1"
+        source = max(before, opening.source or 0)
+        (after,) = database.execute(sql, (slot, ordinal)).fetchone() or (source,)
+        self._store(opening.draft, opening.time, ordinal, min(source, after))
+
+    def _append(self, draft: Draft, time: int) -> FactRecord:
+        slot = find_slot(draft.stream)
+        sql = "SELECT time, source FROM facts WHERE slot = ? ORDER BY ordinal DESC LIMIT 1"
+        last_time, source = self._salvage.database.execute(sql, (slot,)).fetchone() or (0, 0)
+        return self._store(draft, max(time, last_time), max(self._get_ordinals(slot), default=-1) + 1, source)
+
+    def _store(self, draft: Draft, time: int, ordinal: int, source: int) -> FactRecord:
+        slot = find_slot(draft.stream)
+        secret = secrets.token_bytes(32)
+        tenant = tenant_of(draft.stream)
+        case = DecisionContext(str(uuid.uuid4()), tenant, ACTOR, slot, secret, _NO_COMMAND, time, self._rules)
+        _, record = seal(
+            draft, case, time=time, version=_TEMPORARY_VERSIONS + ordinal, ordinal=ordinal, index=0, count=1,
+            before=b"", source=Position(*divmod(source, 1 << 40)), trace="",
+        )  # fmt: skip
+        self._get_ordinals(slot).add(ordinal)
+        self._salvage.put_fact(record)
+        return record
+
+    def _get_ordinals(self, slot: int) -> set[int]:
+        if slot not in self._ordinals:
+            self._ordinals[slot] = self._salvage.list_ordinals(slot)
+        return self._ordinals[slot]
+
+
+def _drop_unopened(stream: str, records: list[FactRecord]) -> list[FactRecord]:
+    """Leave out the facts about things whose first fact is gone for good. Records of erasures stay."""
+    if kind_of(stream) in SINGLETONS:
+        return records
+    facts = [decode_fact(record) for record in records]
+    opened = stand_ins.list_opened(facts)
+    if kind_of(stream) != "group" and own_id(stream) not in opened:
+        opened = {}
+    return [
+        record
+        for fact, record in zip(facts, records, strict=True)
+        if fact.subject in opened or isinstance(fact.payload, Erased)
+    ]
+
+
+def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
+    """Return a stream's records with versions that have no gaps, times that rise, and a chain over them."""
+    facts = {fact.ordinal: (fact, record) for record in records for fact in [decode_fact(record)]}
+    erasures = [fact.payload for fact, _ in facts.values() if isinstance(fact.payload, Erased)]
+    links = {gone.ordinal: bytes.fromhex(gone.link) for erasure in erasures for gone in erasure.took}
+    versions = {ordinal: version for version, ordinal in enumerate(sorted(facts.keys() | links.keys()))}
+    chain = hash_chain.start(stream)
+    time = 0
+    messages = 0
+    renumbered = []
+    for ordinal, version in versions.items():
+        if ordinal not in facts:
+            chain = hash_chain.extend(chain, links[ordinal])
+            continue
+        fact, record = facts[ordinal]
+        messages += isinstance(fact.payload, message.MessageAdded)
+        if isinstance(fact.payload, Erased):
+            record = replace(record, value=_correct_erasure(record.value or b"", versions, messages))
+        key = fact_key(stream, version)
+        time = max(fact.time, time + 1)
+        headers = {**record.headers, "version": str(version), "ce_id": key, "ce_time": to_text(time)}
+        chain = hash_chain.extend(chain, link_of(FactRecord(key, headers, record.value)))
+        renumbered.append(FactRecord(key, headers | {"chain": chain.hex()}, record.value))
+    return renumbered
+
+
+def _correct_erasure(value: bytes, versions: Mapping[int, int], messages: int) -> bytes:
+    """Return an erasure with the new versions of what it took, and the number of messages that are left."""
+    parsed: dict[str, Any] = canonical_json.reread(value)
+    for gone in parsed["body"]["took"]:
+        gone["version"] = versions[gone["ordinal"]]
+    if "live" in parsed["body"]:
+        parsed["body"]["live"] = messages
+    return canonical_json.dumps(parsed)

@@ -1,0 +1,144 @@
+"""Bring lost facts back by deciding their commands again. A folder keeps its commands for some days.
+
+The same command on the same state gives the same bytes, so chains and signed heads still hold. A result is taken only
+if it fits into the gap. Nothing erased can come back this way, because an erasure empties the command, too.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from dataclasses import replace
+
+from mnemolog.domain.codec import decode_command, decode_fact
+from mnemolog.domain.decider import Sealed, decide
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.fold import evolve
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.records import CommandRecord, FactRecord, Position
+from mnemolog.domain.values.rules import Rules
+from mnemolog.folder.repair.salvage import Salvage, find_slot
+from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from mnemolog.workers.sequencer.state import State, empty_delta
+
+_SAVE_AT_CHANGES = 20_000
+_Version = tuple[str, int]
+
+
+def replay_commands(salvage: Salvage, rules: Sequence[Rules], *, index_damaged: bool) -> list[str]:
+    """Store the missing facts that commands give again; return the stream of each. `rules[0]` are the folder's.
+
+    If the log's index is damaged, too, any command may have lost its facts without a trace.
+    """
+    by_slot: dict[int, dict[_Version, int]] = {slot: {} for slot in salvage.list_command_slots() if index_damaged}
+    for stream, versions in salvage.find_missing_versions().items():
+        for version in versions - salvage.find_erased_versions(stream):
+            if (offset := salvage.find_offset(stream, version)) is not None:
+                by_slot.setdefault(find_slot(stream), {})[stream, version] = offset
+    recovered: list[FactRecord] = []
+    for slot, offsets in by_slot.items():
+        with closing(sqlite3.connect("", isolation_level=None)) as snapshot:
+            state = State(SqliteSnapshot(snapshot, rules[0]))
+            recovered += _SlotReplay(salvage, slot, offsets, state, rules, index_damaged=index_damaged).run()
+    for record in recovered:
+        salvage.put_fact(record)
+    # A decision can differ if facts that it saw were erased since. Then the stream's later facts do not chain to it.
+    broken = {stream for stream, _ in salvage.find_altered_facts()} if recovered else set()
+    for stream in broken:
+        salvage.remove_facts(stream, {record.key for record in recovered})
+    return [record.headers["stream"] for record in recovered if record.headers["stream"] not in broken]
+
+
+class _SlotReplay:
+    """Folds the facts of a slot, and decides each command whose facts are not all there."""
+
+    def __init__(
+        self,
+        salvage: Salvage,
+        slot: int,
+        missing: dict[_Version, int],
+        state: State,
+        rules: Sequence[Rules],
+        *,
+        index_damaged: bool,
+    ) -> None:
+        self._index_damaged = index_damaged
+        self._salvage = salvage
+        self._slot = slot
+        self._missing = missing
+        self._state = state
+        self._rules_by_hash = {candidate.hash: candidate for candidate in rules}
+        self._rules = rules[0]
+        self._taken = salvage.list_ordinals(slot)
+        self._erased = salvage.list_erased_ordinals(slot)
+        self._last: Fact | None = None
+
+    def run(self) -> list[FactRecord]:
+        recovered: list[FactRecord] = []
+        facts = map(decode_fact, self._salvage.read_slot(self._slot))
+        following = next(facts, None)
+        for command in self._salvage.read_commands(slot=self._slot):
+            source = Position(self._salvage.decided.epoch, command.offset)
+            if source >= self._salvage.decided and not self._missing:
+                break  # the new folder will decide these
+            own: list[Fact] = []
+            while following is not None and following.source <= source:
+                self._rules = self._rules_by_hash.get(following.rules, self._rules)
+                if following.source == source:
+                    own.append(following)
+                else:
+                    self._fold([following])
+                following = next(facts, None)
+            sealed = [] if own and len(own) == own[0].of else self._decide(command, source, own)
+            for fact, record in sealed:
+                if fact.ordinal not in self._taken:
+                    self._missing.pop((fact.stream, fact.version), None)
+                    recovered.append(record)
+                    self._taken.add(fact.ordinal)
+            self._fold([fact for fact, _ in sealed] or own)
+            if not (self._missing or self._index_damaged):
+                break
+        return recovered
+
+    def _decide(self, command: CommandRecord, source: Position, own: Sequence[Fact]) -> Sealed:
+        """Return the facts of a command if they are its readable ones, and missing ones at free places."""
+        counters = self._state.slot(self._slot)
+        ordinal = own[0].ordinal - own[0].nth if own else counters.ordinal
+        while not own and ordinal in self._erased:
+            ordinal += 1
+        if not own and ordinal in self._taken:
+            return []
+        self._state.apply(replace(empty_delta(), slots={self._slot: counters._replace(ordinal=ordinal)}))
+        try:
+            sealed = decide(self._state, decode_command(command), command.time, source, self._rules)
+        except Exception:  # noqa: BLE001 -- the sequencer made it a dead letter, for the same reason
+            return []
+        if not isinstance(sealed, list):
+            return []
+        readable = {fact.chain for fact in own}
+        new = [fact for fact, _ in sealed if fact.chain not in readable]
+        if not (new and all(map(self._fits, new)) and len(new) + len(own) == len(sealed)):
+            return []
+        return sealed if own or self._is_next(new[0]) else []
+
+    def _fits(self, fact: Fact) -> bool:
+        # The true record of an erasure names facts that are gone, so no decision can give it again.
+        if fact.ordinal in self._taken or isinstance(fact.payload, Erased):
+            return False
+        if (fact.stream, fact.version) in self._missing:
+            return True
+        return self._index_damaged and not self._salvage.is_known(fact.stream, fact.version)
+
+    def _is_next(self, fact: Fact) -> bool:
+        """Return whether no other missing fact lies between the last folded one and this; it would need the ordinal."""
+        last = self._salvage.find_offset(self._last.stream, self._last.version) if self._last else None
+        between = range(0 if last is None else last + 1, self._missing.get((fact.stream, fact.version), 0))
+        return not any(offset in between for offset in self._missing.values())
+
+    def _fold(self, facts: Iterable[Fact]) -> None:
+        for fact in facts:
+            self._state.apply(evolve(self._state, fact))
+            self._last = fact
+        if self._state.unsaved > _SAVE_AT_CHANGES:
+            self._state.save()

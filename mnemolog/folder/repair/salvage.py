@@ -1,0 +1,322 @@
+"""What could be read of a damaged folder, sorted into a working database, and what is known to be missing.
+
+A record is recognised by its shape, because a page that is cut off from its tree does not name its table. A fact is
+kept only if it continues its stream's hash chain and no erasure names it; a view's row only if its checksum is right,
+or if it is of the first release, which had none.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sqlite3
+from collections import defaultdict
+from collections.abc import Container, Iterator
+from contextlib import suppress
+from itertools import groupby
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, get_args
+
+from mnemolog.domain.aggregates.message import MessageAdded
+from mnemolog.domain.codec import decode_fact, link_of
+from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.domain.integrity import hash_chain
+from mnemolog.domain.ports.usage import UsageRecord, decode_usage
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
+from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position
+from mnemolog.domain.values.streams import SINGLETONS, StreamKind, fact_key, own_id, tenant_of
+from mnemolog.folder.repair.pages import Record
+from mnemolog.projections.stores.sqlite_batch import checksum
+from mnemolog.workers.log.sqlite_packing import unpack_headers
+
+TABLES = frozenset({"facts", "facts_key", "commands", "view_rows", "view_meta", "usage", "usage_time", "last_uses"})
+"""The tables and indexes that are read. All others can be made again from the facts."""
+_SCHEMA = """
+PRAGMA journal_mode=OFF;
+PRAGMA synchronous=OFF;
+CREATE TABLE facts (stream, version, slot, ordinal, time, source, subject, link, headers, value,
+    PRIMARY KEY (stream, version));
+CREATE INDEX facts_slot ON facts (slot, ordinal);
+CREATE INDEX facts_subject ON facts (stream, subject);
+CREATE TABLE erased (stream, version, slot, ordinal, link, subject, PRIMARY KEY (stream, version));
+CREATE INDEX erased_subject ON erased (stream, subject);
+CREATE TABLE records ("offset" INTEGER PRIMARY KEY, stream, version, state);
+CREATE INDEX records_stream ON records (stream, version);
+CREATE TABLE commands ("offset" INTEGER PRIMARY KEY, slot, headers, value, time);
+CREATE INDEX commands_slot ON commands (slot);
+CREATE TABLE view_rows (key PRIMARY KEY, fields);
+CREATE TABLE usage (key PRIMARY KEY, value);
+"""
+_LISTED, _TOMBSTONE, _READ = "listed", "tombstone", "read"
+"""What is known of a record of the log: only its entry in the index, that it erases a fact, or the fact itself."""
+_STREAM_ENDS = (rf"(?:{'|'.join(get_args(StreamKind))})/[0-9a-f-]{{36}}", *SINGLETONS)
+_FACT_KEY = re.compile(rf"(.+/(?:{'|'.join(_STREAM_ENDS)}))@([0-9]{{1,9}})")
+_UNREADABLE = (MnemologError, ValueError, KeyError, TypeError, AttributeError, OverflowError)
+_PRESENT = "SELECT stream, version FROM facts UNION ALL SELECT stream, version FROM erased"
+
+
+class Salvage:
+    """The working database of a repair."""
+
+    def __init__(self, path: Path) -> None:
+        self.database = sqlite3.connect(path)
+        self.database.executescript(_SCHEMA)
+        self.decided = START
+        """The position up to which commands were decided."""
+        self.projected = 0
+        """The offset up to which the views include the log; 0 if that is not known."""
+        self.altered_rows = 0
+        self.last_uses: list[tuple[str, str, int]] = []
+
+    # ---- filling it --------------------------------------------------------------------------------------------------
+
+    def take(self, record: Record) -> None:
+        """Keep a record if it is of use, and intact as far as it shows by itself."""
+        with suppress(*_UNREADABLE):
+            if record.rowid is None:
+                self._take_entry(record.values)
+            else:
+                self._take_row(record.rowid - 1, record.values)
+
+    def _take_row(self, offset: int, values: tuple[Any, ...]) -> None:
+        match values:
+            case (None, str() as key, None, bytes() | str() as headers, bytes()) if key == CONTROL_KEY:
+                self._advance(Position.parse(unpack_headers(headers, key)["position"]))
+            case (None, str() as key, None, _, None):
+                self._note_record(offset, key, _TOMBSTONE)
+            case (None, str() as key, str(), bytes() | str() as headers, bytes() as value):
+                self._note_record(offset, key, _LISTED)
+                fact = self.put_fact(FactRecord(key, unpack_headers(headers, key), value))
+                self._note_record(offset, fact_key(fact.stream, fact.version), _READ)
+            case (None, str() as name, str() as slot, bytes() | str() as headers, bytes() as value, int() as time):
+                row = (offset, slot, json.dumps(unpack_headers(headers, name)), value, time)
+                self.database.execute("INSERT OR IGNORE INTO commands VALUES (?, ?, ?, ?, ?)", row)
+            case (None, str() as key, str() as fields, stated):
+                if stated == checksum(key, fields):
+                    self.database.execute("INSERT OR IGNORE INTO view_rows VALUES (?, ?)", (key, fields))
+                else:
+                    self.altered_rows += 1
+            case (None, str() as key, str() as fields) if fields.startswith("{"):  # the first release had no checksum
+                self.altered_rows += not self._take_unchecked_row(key, fields)
+            case _:
+                pass
+
+    def _take_unchecked_row(self, key: str, fields: str) -> bool:
+        sql = "INSERT OR IGNORE INTO view_rows SELECT ?1, ?2 WHERE json_valid(?2)"
+        return bool(self.database.execute(sql, (key, fields)).rowcount)
+
+    def _take_entry(self, values: tuple[Any, ...]) -> None:
+        match values:
+            case (str() as key, int() as rowid):
+                self._note_record(rowid - 1, key, _LISTED)
+            case ("checkpoint", str() as text):
+                offset, position = text.split(" ")
+                self.projected = int(offset)
+                self._advance(Position.parse(position))
+            case (str() as key, str(), int(), _, _, _, str(), bytes() as value):
+                self.database.execute("INSERT OR IGNORE INTO usage VALUES (?, NULL)", (key,))
+                decode_usage(key, value)
+                self.database.execute("UPDATE usage SET value = ? WHERE key = ?", (value, key))
+            case (str(), int(), str() as key):  # an entry of the usage log's index by time
+                self.database.execute("INSERT OR IGNORE INTO usage VALUES (?, NULL)", (key,))
+            case (str() as tenant, str() as actor, int() as time):
+                self.last_uses.append((tenant, actor, time))
+            case _:
+                pass
+
+    def _note_record(self, offset: int, key: str, state: str) -> None:
+        if match := _FACT_KEY.fullmatch(key):
+            conflict = "IGNORE" if state == _LISTED else "REPLACE"
+            row = (offset, match[1], int(match[2]), state)
+            self.database.execute(f"INSERT OR {conflict} INTO records VALUES (?, ?, ?, ?)", row)  # noqa: S608
+
+    def _advance(self, position: Position) -> None:
+        self.decided = max(self.decided, position)
+
+    def put_fact(self, record: FactRecord) -> Fact:
+        """Store a fact, and what it keeps of those that it has erased. Raises Malformed."""
+        fact = decode_fact(record)
+        place = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.time, fact.source.packed, fact.subject)
+        row = (*place, link_of(record), json.dumps(dict(record.headers)), record.value)
+        self.database.execute("INSERT OR REPLACE INTO facts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
+        for gone in fact.payload.took if isinstance(fact.payload, Erased) else ():
+            trace = (fact.stream, gone.version, fact.slot, gone.ordinal, bytes.fromhex(gone.link), gone.subject)
+            self.database.execute("INSERT OR REPLACE INTO erased VALUES (?, ?, ?, ?, ?, ?)", trace)
+        self._advance(record.completed)
+        return fact
+
+    def remove_stream(self, stream: str) -> None:
+        """Forget the facts of a stream, so that it can be stored anew."""
+        self.database.execute("DELETE FROM facts WHERE stream = ?", (stream,))
+        self.database.execute("DELETE FROM erased WHERE stream = ?", (stream,))
+
+    def discard_unsound_facts(self) -> None:
+        """Remove facts that were erased, of which stale pages may have copies, and facts whose bytes have changed."""
+        self.database.execute(
+            "DELETE FROM facts WHERE (stream, version) IN"
+            " (SELECT stream, version FROM erased UNION SELECT stream, version FROM records WHERE state = ?)",
+            (_TOMBSTONE,),
+        )
+        for stream, version in list(self.find_altered_facts()):
+            self.remove_facts(stream, {fact_key(stream, version)})
+
+    def remove_facts(self, stream: str, keys: Container[str]) -> None:
+        """Forget some facts of a stream."""
+        others = [record for record in self.read_stream(stream) if record.key not in keys]
+        self.remove_stream(stream)
+        for record in others:
+            self.put_fact(record)
+
+    def find_altered_facts(self) -> Iterator[tuple[str, int]]:
+        """Yield the stream and version of each fact that does not continue its chain."""
+        rows = self.database.execute(
+            "SELECT stream, version, link, json_extract(headers, '$.chain') FROM facts"
+            " UNION ALL SELECT stream, version, link, NULL FROM erased ORDER BY 1, 2"
+        )
+        for stream, links in groupby(rows, itemgetter(0)):
+            # After an altered fact, either its stated chain or the computed one is right. After a gap, none is known.
+            chains = {hash_chain.start(stream)}
+            following = 0
+            for _, version, link, stated in links:
+                chains = {hash_chain.extend(chain, link) for chain in chains} if version == following else set()
+                following = version + 1
+                if stated is None:
+                    continue
+                if not chains or bytes.fromhex(stated) in chains:
+                    chains = {bytes.fromhex(stated)}
+                else:
+                    chains = {bytes.fromhex(stated), *list(chains)[:2]}
+                    yield stream, version
+
+    # ---- what is missing ---------------------------------------------------------------------------------------------
+
+    def find_missing_versions(self) -> dict[str, set[int]]:
+        """Return, by stream, the versions that the log had, and that are neither readable nor known as erased."""
+        missing: dict[str, set[int]] = defaultdict(set)
+        for stream, version in self.database.execute(
+            f"SELECT stream, version FROM records EXCEPT SELECT * FROM ({_PRESENT})"  # noqa: S608 -- ours
+        ):
+            missing[stream].add(version)
+        for stream, listed in self.database.execute(
+            f"SELECT stream, group_concat(version) FROM ({_PRESENT}) GROUP BY stream HAVING max(version) >= count(*)"  # noqa: S608
+        ):
+            versions = set(map(int, listed.split(",")))
+            missing[stream] |= set(range(max(versions))) - versions
+        return dict(missing)
+
+    def has_lost_facts(self) -> bool:
+        """Return whether gaps, or the views' checkpoint, show that facts are missing."""
+        (last,) = self.database.execute('SELECT max("offset") FROM records').fetchone()
+        # The control record may be the last one, and is not listed.
+        return (last or 0) + 2 < self.projected or bool(self.count_empty_ordinals() or self.find_missing_versions())
+
+    def find_erased_versions(self, stream: str) -> set[int]:
+        """Return the versions whose null records show, also in the index alone: they come after a later version."""
+        sql = """SELECT version FROM records AS this WHERE stream = ? AND (state = ? OR EXISTS
+            (SELECT 1 FROM records WHERE stream = this.stream AND version > this.version
+                AND "offset" < this."offset"))"""
+        return {version for (version,) in self.database.execute(sql, (stream, _TOMBSTONE))}
+
+    def find_offset(self, stream: str, version: int) -> int | None:
+        """Return where a fact was in the log, if that is known."""
+        sql = 'SELECT min("offset") FROM records WHERE stream = ? AND version = ?'
+        offset: int | None = self.database.execute(sql, (stream, version)).fetchone()[0]
+        return offset
+
+    def is_known(self, stream: str, version: int) -> bool:
+        """Return whether the log or its index has a record of a fact, or an erasure names it."""
+        erased = self.database.execute("SELECT 1 FROM erased WHERE stream = ? AND version = ?", (stream, version))
+        return bool(erased.fetchone()) or self.find_offset(stream, version) is not None
+
+    def list_command_slots(self) -> list[int]:
+        """Return the slots that have commands."""
+        return [
+            int(slot) for (slot,) in self.database.execute("SELECT DISTINCT slot FROM commands") if slot.isdecimal()
+        ]
+
+    def is_projected(self, stream: str) -> bool:
+        """Return whether the views had seen all of a stream. Otherwise they may show what was changed or erased."""
+        (last,) = self.database.execute('SELECT max("offset") FROM records WHERE stream = ?', (stream,)).fetchone()
+        return (last or 0) < self.projected
+
+    def list_ordinals(self, slot: int) -> set[int]:
+        """Return the ordinals of a slot that a fact, or an erased one, has."""
+        sql = "SELECT ordinal FROM facts WHERE slot = ?1 UNION SELECT ordinal FROM erased WHERE slot = ?1"
+        return {ordinal for (ordinal,) in self.database.execute(sql, (slot,))}
+
+    def list_erased_ordinals(self, slot: int) -> set[int]:
+        """Return the ordinals of a slot's erased facts."""
+        return {ordinal for (ordinal,) in self.database.execute("SELECT ordinal FROM erased WHERE slot = ?", (slot,))}
+
+    def count_empty_ordinals(self) -> dict[int, int]:
+        """Return the slots in which ordinals are missing, each with their number."""
+        sql = """SELECT slot, max(ordinal) + 1 - count(*) FROM
+            (SELECT slot, ordinal FROM facts UNION SELECT slot, ordinal FROM erased)
+            GROUP BY slot HAVING max(ordinal) >= count(*)"""
+        return dict(self.database.execute(sql))
+
+    # ---- reading it --------------------------------------------------------------------------------------------------
+
+    def read_stream(self, stream: str) -> list[FactRecord]:
+        """Return the facts of a stream, in order."""
+        return list(self._select_facts("WHERE stream = ? ORDER BY ordinal", stream))
+
+    def read_slot(self, slot: int) -> Iterator[FactRecord]:
+        """Yield the facts of a slot, in order."""
+        return self._select_facts("WHERE slot = ? ORDER BY ordinal", slot)
+
+    def read_log(self) -> Iterator[FactRecord]:
+        """Yield all facts in the order of their commands."""
+        return self._select_facts("ORDER BY source, slot, ordinal")
+
+    def read_first_messages(self) -> Iterator[FactRecord]:
+        """Yield a fact of each conversation that adds a message to it."""
+        added = "json_extract(headers, '$.ce_type') = ?"
+        return self._select_facts(f"WHERE subject LIKE 'message/%' AND {added} GROUP BY stream", MessageAdded.TYPE)
+
+    def _select_facts(self, selection: str, *values: object) -> Iterator[FactRecord]:
+        sql = f"SELECT stream, version, headers, value FROM facts {selection}"  # noqa: S608 -- ours
+        for stream, version, headers, value in self.database.execute(sql, values):
+            yield FactRecord(fact_key(stream, version), json.loads(headers), value)
+
+    def read_commands(self, start: int = 0, slot: int | None = None) -> Iterator[CommandRecord]:
+        """Yield the commands that still have their value: from an offset on, or those of a slot."""
+        if slot is None:
+            rows = self.database.execute('SELECT * FROM commands WHERE "offset" >= ? ORDER BY 1', (start,))
+        else:
+            rows = self.database.execute("SELECT * FROM commands WHERE slot = ? ORDER BY 1", (str(slot),))
+        for offset, key, headers, value, time in rows:
+            yield CommandRecord(key, json.loads(headers), value, offset, time)
+
+    def read_view_rows(self) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the key and the fields of each intact row of the views."""
+        for key, fields in self.database.execute("SELECT key, fields FROM view_rows"):
+            yield key, json.loads(fields)
+
+    def read_usage(self) -> Iterator[UsageRecord]:
+        """Yield the readable records of the usage log."""
+        for key, value in self.database.execute("SELECT key, value FROM usage WHERE value IS NOT NULL"):
+            yield decode_usage(key, value)
+
+    def count_lost_usage(self) -> int:
+        """Return how many records of the usage log only its index still names."""
+        return int(self.database.execute("SELECT count(*) FROM usage WHERE value IS NULL").fetchone()[0])
+
+    def has_subject(self, stream: str, subject: str) -> bool:
+        """Return whether a fact about a stream, or about an entry of it, is readable."""
+        sql = "SELECT 1 FROM facts WHERE stream = ? AND subject = ?"
+        return bool(self.database.execute(sql, (stream, subject)).fetchone())
+
+    def was_erased(self, stream: str, subject: str | None) -> bool:
+        """Return whether an erasure names a stream, or an entry of it."""
+        sql = "SELECT 1 FROM erased WHERE stream = ? AND subject = ?"
+        return bool(self.database.execute(sql, (stream, subject)).fetchone())
+
+
+def find_slot(stream: str) -> int:
+    """Return the slot of a stream, from its name."""
+    identifier = own_id(stream)
+    return slot_in(identifier) if parse_id(identifier) else slot_of(tenant_of(stream))

@@ -1,0 +1,174 @@
+"""Restore a backup into a new data folder.
+
+1. The database is first checked against the manifest.
+2. The work is done on a copy beside the target, which no server uses. The sequencer applies the list of erasures, also
+   to the views, and the freed bytes are overwritten.
+3. The finished copy is moved to the target. After an interruption, the restore starts again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sqlite3
+import tarfile
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from mnemolog.audit.transfer.list_file import Erasures
+from mnemolog.domain.codec import Envelope, decode_outcome
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.ports.usage import UsageFilter
+from mnemolog.domain.values.errors import Malformed, MnemologError, Unavailable
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.domain.values.times import from_text
+from mnemolog.files import fsync_path
+from mnemolog.folder.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
+from mnemolog.folder.deciding import decide_all
+from mnemolog.folder.views import open_views
+from mnemolog.folder.working_folder import create_working_folder
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.ports import AuditLog
+from mnemolog.server.retention.erasure_list import Reapplied, apply
+from mnemolog.server.retention.people import PeopleUpkeep
+from mnemolog.settings.kept import KEPT_FILE, apply_kept, keep_settings
+from mnemolog.settings.settings import Settings
+
+
+class NoNewerList(MnemologError):
+    """A restore would bring back what was erased after its backup."""
+
+
+_WITHOUT = (
+    "a backup brings back what was erased after it. Give the newest list with --erasures FILE: `mnemolog erasures list`"
+    " writes it from the live folder, and every backup holds the one of its time. If none is newer than this backup,"
+    " --force restores without"
+)
+
+
+def restore_backup(
+    settings: Settings, backup: Path, erasures: Erasures | None, *, force: bool, named: Mapping[str, Any] | None = None
+) -> tuple[BackupManifest, Reapplied]:
+    """Restore into a new or empty data folder. Return the manifest, and what the list has changed.
+
+    The folder keeps the settings of the backup, unless the list has newer ones, or the caller has `named` others.
+    """
+    if erasures is None and not force:
+        raise NoNewerList(_WITHOUT)
+    target = settings.data
+    if target.exists() and not (target.is_dir() and not any(target.iterdir())):
+        message = f"{target} is not empty: restore into a new folder, or move what is there away"
+        raise Unavailable(message)
+    try:
+        with create_working_folder(target) as work, ProgressBar() as bar:
+            manifest = _unpack_backup(backup, work, bar.update)
+            if erasures is not None:
+                _check_list_is_newer(manifest, erasures, force=force)
+            as_backed_up = apply_kept(replace(settings, data=work))
+            done = asyncio.run(_apply_erasures(as_backed_up, erasures, bar.update, force=force))
+            if erasures is not None and _is_newer(erasures, manifest) and not done.foreign:
+                keep_settings(work, erasures.settings)
+            keep_settings(work, named or {})
+            _fsync_tree(work)
+            with suppress(FileNotFoundError):
+                target.rmdir()
+            work.rename(target)
+    except (OSError, sqlite3.OperationalError) as error:
+        message = f"{backup} cannot be restored into {target}: {error}"
+        raise Unavailable(message) from error
+    return manifest, done
+
+
+def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupManifest:
+    """Copy the database out of a backup, and check it. Raises Malformed."""
+    try:
+        if backup.suffix == TAR:
+            with tarfile.open(backup) as tar:
+                for name in (MANIFEST, DATABASE):
+                    _extract_member(tar, name, work / name)
+                with suppress(KeyError):
+                    _extract_member(tar, KEPT_FILE, work / KEPT_FILE)
+        else:
+            for name in (MANIFEST, DATABASE):
+                shutil.copyfile(backup / name, work / name)
+            with suppress(FileNotFoundError):
+                shutil.copyfile(backup / KEPT_FILE, work / KEPT_FILE)
+    except (FileNotFoundError, KeyError, tarfile.TarError) as error:
+        message = f"{backup} is not a complete backup: {error}"
+        raise Malformed(message) from error
+    manifest = BackupManifest.parse((work / MANIFEST).read_bytes())
+    if digest_of(work / DATABASE, on_progress) != manifest.sha256:
+        message = f"the {DATABASE} in {backup} does not match its manifest; take another backup"
+        if FolderFiles(backup).sequencing_lock.exists():
+            message += (
+                ". This one has been opened as a data folder, which has changed it. To use it nevertheless, copy it"
+                " with `mnemolog repair`, and give the copy your newest list with `mnemolog erasures apply`"
+            )
+        raise Malformed(message)
+    (work / MANIFEST).unlink()
+    return manifest
+
+
+def _extract_member(tar: tarfile.TarFile, name: str, target: Path) -> None:
+    packed = tar.extractfile(name)
+    if packed is None:
+        raise KeyError(name)
+    with packed, target.open("wb") as file:
+        shutil.copyfileobj(packed, file)
+
+
+def _is_newer(erasures: Erasures, manifest: BackupManifest) -> bool:
+    """The list of a longer log is newer, whatever the clock said."""
+    return erasures.end > manifest.facts or from_text(erasures.created) > from_text(manifest.created)
+
+
+def _check_list_is_newer(manifest: BackupManifest, erasures: Erasures, *, force: bool) -> None:
+    if not _is_newer(erasures, manifest) and not force:
+        message = (
+            f"the list of erasures is of {erasures.created}, the backup of {manifest.created}: it knows nothing of what"
+            f" was erased since. {_WITHOUT[0].upper()}{_WITHOUT[1:]}"
+        )
+        raise NoNewerList(message)
+
+
+async def _apply_erasures(
+    settings: Settings, erasures: Erasures | None, on_progress: OnProgress, *, force: bool
+) -> Reapplied:
+    """Apply the list of erasures, and remove all traces of erased data from the file.
+
+    The whole usage log is deleted: it has names and search texts, and no list says which of them were erased since.
+    """
+    folder, rules, encode = FolderFiles(settings.data), settings.rules(), Signatory(settings).encode
+    async with AsyncExitStack() as stack:
+        store = await open_views(folder)
+        stack.push_async_callback(store.close)
+        log = folder.log()
+        stack.push_async_callback(log.close)
+        usage = folder.usage()
+        stack.push_async_callback(usage.close)
+        await usage.remove(UsageFilter())
+
+        async def decide(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+            await log.append(0, [encode(envelope) for envelope in envelopes])
+            await decide_all(folder, log, store, rules, encode)
+            outcomes = [await log.outcome(0, envelope.id) for envelope in envelopes]
+            return [decode_outcome(outcome) for outcome in outcomes if outcome is not None]
+
+        result = Reapplied()
+        if erasures is not None:
+            await decide([])  # a command that was waiting during the backup may store what was erased later
+            result = await apply(AuditLog(log, 1), decide, store, erasures, on_progress, force=force)
+            await PeopleUpkeep(decide, store).resume_erasures()
+        await log.scrub()
+    return result
+
+
+def _fsync_tree(folder: Path) -> None:
+    """Flush everything in a folder to disk, so that it is complete even after a power loss."""
+    for path in [*folder.iterdir(), folder]:
+        fsync_path(path)

@@ -1,0 +1,53 @@
+"""Decide when to rewrite a data folder's database without the remains of erased rows. Writes have to wait for it."""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from mnemolog.process.clock import now
+from mnemolog.settings.nightly import LastRunFile
+from mnemolog.workers.log.sqlite import SqliteLog
+
+_log = logging.getLogger("mnemolog.runtime.embedded.rewriting")
+
+
+class NightlyRewrite:
+    """Rewrites a small file soon after an erasure, a large one at night."""
+
+    def __init__(self, log: SqliteLog, database: Path, night: Callable[[int], int]) -> None:
+        """Given a time, `night` returns the last night before it."""
+        self._log = log
+        self._path = database
+        self._night = night
+        self._done = LastRunFile(database.with_name("last-rewrite"))
+
+    async def step(self) -> bool:
+        """Rewrite the file if rows were erased and it is time for that; return whether it was done."""
+        if not await self._log.copies():
+            return False
+        night = self._night(now())
+        done = self._done.read()
+        if done is None:  # after the first start, wait for the next night
+            self._done.write(night)
+            done = night
+        if not (self._log.small or night > done or done > now()):
+            return False
+        self._done.write(night)  # even if it fails: the next night is early enough to try again
+        begun = time.monotonic()
+        try:
+            await self._log.rewrite()
+        except sqlite3.OperationalError as error:
+            _log.warning(
+                "copies of erased rows stay in %s: it cannot be rewritten (%s), which takes as much free space as it"
+                " has, there and in the folder for temporary files (SQLITE_TMPDIR)",
+                self._path,
+                error,
+            )
+            return False
+        level = logging.DEBUG if self._log.small else logging.INFO  # a small file is rewritten at each start
+        _log.log(level, "rewritten without what was erased, in %.1f s", time.monotonic() - begun)
+        return True

@@ -1,0 +1,109 @@
+"""Remove the last traces of erased facts from a folder now, instead of waiting for the background work.
+
+A running server leaves the costly steps for later: rewriting the database, and the vector engine's log. A program or a
+command may never run again, so it does them before it ends. If nothing was erased since, they cost one query each.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from mnemolog.domain.values.errors import MnemologError, Unavailable
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.process.full_disk import DISK_ERRORS
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.workers.log import sqlite_scrub
+from mnemolog.workers.log.sqlite import SqliteLog
+
+LONG_WAIT_SECONDS = 2.0
+"""Seconds of waiting that are worth a message."""
+_PATIENCE_SECONDS = 5.0
+"""Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
+_PAUSE_SECONDS = 0.02
+PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
+"""Removes memories from the folder's index if this process has it open; returns whether it has."""
+
+
+def announce_wait(folder: FolderFiles, what: str) -> None:
+    """Say why a program or a command does not end yet."""
+    sys.stderr.write(f"mnemolog: {what} in {folder.path}; if this is interrupted, the next opening goes on with it\n")
+
+
+@contextmanager
+def report_failure(folder: FolderFiles) -> Iterator[None]:
+    """Say on stderr that erased data remains, instead of raising: the folder must be closed nevertheless."""
+    try:
+        yield
+    except (*DISK_ERRORS, MnemologError) as error:
+        sys.stderr.write(f"mnemolog: erased data may stay in the files of {folder.path} for now: {error}\n")
+
+
+def is_dirty(folder: FolderFiles) -> bool:
+    """Tell whether facts were erased since the database or the vectors were last scrubbed."""
+    with closing(folder.connection()) as database:
+        places = (sqlite_scrub.DATABASE, sqlite_scrub.VECTORS)
+        return any(sqlite_scrub.list_unscrubbed(database, place, 1) for place in places)
+
+
+def is_quick(folder: FolderFiles) -> bool:
+    """Tell whether the database can be rewritten without a long pause of writes."""
+    return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG_WAIT_SECONDS
+
+
+async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
+    """Rewrite the database if facts were erased. State and views must be up to date. Raises Unavailable."""
+    with closing(folder.connection()) as database:
+        if not sqlite_scrub.list_unscrubbed(database, sqlite_scrub.DATABASE, 1):
+            return
+    if not is_quick(folder):
+        announce_wait(
+            folder,
+            f"overwriting erased data takes about {sqlite_scrub.estimate_rewrite_seconds(folder.database):.0f} s",
+        )
+    done = await log.rewrite()
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while not done:
+        if time.monotonic() > deadline:
+            message = "another connection is reading the database"
+            raise Unavailable(message)
+        await asyncio.sleep(_PAUSE_SECONDS)
+        done = await log.cut_off()
+
+
+async def scrub_vectors(folder: FolderFiles, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
+    """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable."""
+    with closing(folder.connection()) as database:
+        streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
+        if gone := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
+            from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
+
+            await _purge_index(folder.vectors, gone, purge_open)
+            for path in list_pending_indexes(folder.vectors):
+                await _purge_index(path, gone, None)
+        if streams:
+            sqlite_scrub.write_mark(database, sqlite_scrub.VECTORS, end)
+
+
+async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
+    from mnemolog.projections.qdrant_edge_index.folder import identity_in
+    from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while (identity := identity_in(path)) and not (purge_open and await purge_open(gone)):
+        try:
+            index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
+        except Unavailable:
+            if time.monotonic() > deadline:
+                raise
+            await asyncio.sleep(_PAUSE_SECONDS)
+            continue
+        try:
+            await index.purge(gone)
+        finally:
+            await index.close()
+        return

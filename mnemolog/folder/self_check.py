@@ -1,0 +1,237 @@
+"""While a server runs, compare its views with its log in small steps, and report when both were last intact.
+
+1. A round checks each stream with its rows, then each row's checksum, then each index's size.
+2. A step takes some milliseconds. The pauses are so long that the check uses at most half a percent of a core. A
+   million facts take some hours, a small folder a moment. Then it waits for a minute, and until the file has changed.
+3. A step reads one state of the file in which the views include the whole log. Others can write at the same time.
+4. Everybody may read the result, so it has only numbers; the process's log names the places. Damaged views are rebuilt
+   at the next start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from mnemolog.audit.verification.some_streams import StreamSubset
+from mnemolog.domain.ports.audit import Integrity
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.process.threads import run_until_stopped
+from mnemolog.projections.projector import project
+from mnemolog.projections.stores.sqlite import SqliteStore, distrust
+from mnemolog.projections.stores.sqlite_batch import checksum
+from mnemolog.projections.stores.sqlite_dump import SqliteDump
+from mnemolog.projections.views.keys import stream_of
+from mnemolog.settings.nightly import LastRunFile
+from mnemolog.workers.log.sqlite_packing import unpack_headers
+
+_log = logging.getLogger("mnemolog.runtime.embedded.self_check")
+SHARE = 0.005
+"""Share of a core that the check may use."""
+_STEP_RECORDS = 50
+"""Facts or rows in one step."""
+_MAX_PAUSE_SECONDS = 60.0
+_FIRST_PAUSE_SECONDS = 1.0
+_RECHECK_SECONDS = 86_400.0
+"""Seconds until an unchanged file is checked again, because disks can fail."""
+_POLL_SECONDS = 0.05
+_SAID = 20
+_ALL = -1
+_MEND = "Start the server again: it makes all of that anew from the log."
+_FACTS = """
+SELECT "offset" - 1, key, headers, value FROM facts INDEXED BY facts_stream
+    WHERE stream = ? AND "offset" > ? ORDER BY "offset" LIMIT ?
+"""
+_BEHIND = 'SELECT 1 FROM facts WHERE "offset" > ? LIMIT 1'
+
+
+class SelfCheck:
+    """Runs the check. A host calls `run`, and `stop` to end it. `integrity` is thread-safe."""
+
+    def __init__(
+        self,
+        connect: Callable[[], sqlite3.Connection],
+        store: SqliteStore,
+        kept: Path,
+        clock: Callable[[], int],
+        *,
+        share: float = SHARE,
+        between: float = 60.0,
+    ) -> None:
+        """`kept` is the file for the time of the last success; `share` and `between` determine the pauses."""
+        self._connect = connect
+        self._store = store
+        self._done = LastRunFile(kept)
+        self._clock = clock
+        self._share = share
+        self._between = between
+        self._stopping = asyncio.Event()
+        self._views: dict[str, str] = {}
+        self._facts: set[str] = set()
+        self._whole = self._done.read()
+
+    async def integrity(self) -> Integrity:
+        """Return when everything was last intact, and what differs now."""
+        return Integrity(self._whole, len(self._views) or len(self._store.altered), len(self._facts), _MEND)
+
+    async def run(self) -> None:
+        """Check again and again until stopped. If the file cannot be read, try again later."""
+        await run_until_stopped(self._run_forever(), self._stopping)
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _run_forever(self) -> None:
+        with ExitStack() as stack:
+            database = None
+            checked = -1
+            at = 0.0
+            while True:
+                # A server has other work right after its start.
+                await asyncio.sleep(min(_FIRST_PAUSE_SECONDS, self._between))
+                try:
+                    database = database or stack.enter_context(closing(self._connect()))
+                    (version,) = database.execute("PRAGMA data_version").fetchone()  # changes with each write by others
+                    if version != checked or self._views or self._facts or time.monotonic() - at > _RECHECK_SECONDS:
+                        await self.round()
+                        checked, at = version, time.monotonic()
+                    else:
+                        self._whole = self._clock()
+                except (OSError, sqlite3.OperationalError) as error:
+                    _log.warning("the views could not be compared with the log: %s", error)
+                await asyncio.sleep(self._between)
+
+    async def round(self) -> None:
+        """Check everything once."""
+        views = dict[str, str]()
+        facts = set[str]()
+        begun = self._clock()
+        database = self._connect()
+        try:
+            used = time.thread_time()
+            async for of_views, of_facts in _round(database):
+                self._record_differences(database, of_views, of_facts)
+                views |= of_views
+                facts.update(of_facts)
+                await asyncio.sleep(min(_MAX_PAUSE_SECONDS, (time.thread_time() - used) / self._share))
+                used = time.thread_time()
+        finally:
+            database.close()
+        self._views = views
+        self._facts = facts
+        if not (views or facts or self._store.altered):
+            self._whole = begun
+            self._done.write(begun)
+
+    def _record_differences(
+        self, database: sqlite3.Connection, of_views: Mapping[str, str], of_facts: Sequence[str]
+    ) -> None:
+        fresh = [text for place, text in of_views.items() if place not in self._views]
+        fresh += [text for text in of_facts if text not in self._facts]
+        if len(self._views) + len(self._facts) < _SAID:
+            for text in fresh[:_SAID]:
+                _log.error("edited without the server, or damaged: %s", text)
+        self._views |= of_views
+        self._facts.update(of_facts)
+        if of_views and not of_facts:
+            distrust(database)
+
+
+Found = tuple[Mapping[str, str], Sequence[str]]
+"""What a step has found: differences in the views, by place, and in the log."""
+
+
+async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
+    """Yield the results of each step."""
+    views = SqliteDump(database)
+    name = ""
+    while names := _list_next_streams(database, name):
+        name = names[-1]
+        async for found in _check_streams(database, views, names):
+            yield found
+    at = 0
+    while rows := database.execute(
+        "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (at, _STEP_RECORDS)
+    ).fetchall():
+        at = rows[-1][0]
+        edited = {key: f"row {key} was edited" for _, key, text, said in rows if said != checksum(key, text or "")}
+        yield edited, [f"the facts of row {key} are gone" for _, key, *_ in rows if _is_orphan(database, key)]
+    at = 0
+    counted = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
+    while sizes := database.execute(
+        f"SELECT id, size, {counted} FROM view_indexes i WHERE id > ? ORDER BY id LIMIT ?",  # noqa: S608 -- ours
+        (at, _STEP_RECORDS),
+    ).fetchall():
+        at = sizes[-1][0]
+        wrong = [(f"index {index}", size, there) for index, size, there in sizes if size != there]
+        yield {index: f"{index} says it has {size} rows, not {there}" for index, size, there in wrong}, []
+
+
+def _list_next_streams(database: sqlite3.Connection, name: str) -> list[str]:
+    """Return the names of the next streams to check: several small ones, or a large one."""
+    names: list[str] = []
+    room = _STEP_RECORDS
+    while room > 0:
+        found = database.execute(
+            "SELECT stream FROM facts WHERE stream > ? ORDER BY stream LIMIT 1", (name,)
+        ).fetchone()
+        if found is None:
+            break
+        (name,) = found
+        sql = "SELECT count(*) FROM (SELECT 1 FROM facts WHERE stream = ? LIMIT ?)"
+        (size,) = database.execute(sql, (name, _STEP_RECORDS + 1)).fetchone()
+        if size > room and names:
+            break
+        names.append(name)
+        room -= size
+    return names
+
+
+def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
+    """Return whether a row's stream has no facts. For messages, this is unknown: their rows do not name the stream."""
+    name = stream_of(key)
+    return name is not None and not database.execute("SELECT 1 FROM facts WHERE stream = ?", (name,)).fetchone()
+
+
+async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
+    """Read the facts of these streams, then compare their rows. Each step also reads new facts."""
+    some = StreamSubset(project)
+    limit = _STEP_RECORDS if len(names) == 1 else _ALL
+    while len(records := _select_facts(database, names, some.offset, limit)) == limit:
+        some.take(records)
+        yield {}, []
+    rows: Sequence[str] | None = None
+    while rows is None or rows:
+        await _begin(database, views)
+        try:
+            some.take(_select_facts(database, names, some.offset, _ALL))
+            if rows is None:
+                some.finish()
+                rows = some.rows
+            await some.compare(views, rows[:_STEP_RECORDS])
+        finally:
+            database.execute("COMMIT")
+        rows = rows[_STEP_RECORDS:]
+        yield some.of_views, some.of_log.said
+
+
+def _select_facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
+    found = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
+    return [FactRecord(key, unpack_headers(text, key), value, at) for at, key, text, value in sorted(found)]
+
+
+async def _begin(database: sqlite3.Connection, views: SqliteDump) -> None:
+    """Start a read transaction at a moment when the views include the whole log."""
+    while True:
+        database.execute("BEGIN")
+        at = await views.checkpoint(0)
+        if not database.execute(_BEHIND, (at.offset if at else 0,)).fetchone():
+            return
+        database.execute("COMMIT")
+        await asyncio.sleep(_POLL_SECONDS)

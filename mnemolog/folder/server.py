@@ -1,0 +1,72 @@
+"""`mnemolog serve`: the whole service in one process, on one data folder."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable
+
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.folder.first_start import (
+    lacks_credentials,
+    needs_first_token,
+    print_first_token,
+    publish_address,
+)
+from mnemolog.folder.sharing.holder import Dispatcher, claim_for_server, create_event_loop
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.console_links import print_link
+from mnemolog.server.data_folder import FolderFiles, check_clock
+from mnemolog.server.http_server import allow_origins, announce, announce_search_ready, bind_socket, http_server
+from mnemolog.server.tenants import DEFAULT, choose_tenant
+from mnemolog.settings.settings import Settings
+
+
+def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> int:
+    """Run the embedded server until it is stopped; return the exit code.
+
+    With `on_start`, which gets its URL, it is temporary: it makes no token, and ends when another server starts.
+    """
+    folder = FolderFiles(settings.data)
+    signatory = Signatory(settings)
+    signatory.ready()
+    with folder.translate_damage(), claim_for_server(settings, folder), bind_socket(settings) as listening:
+        check_clock(folder)
+        first = needs_first_token(settings, folder)
+        parts = EmbeddedApplication(settings, folder, signatory)
+        server = http_server(allow_origins(parts.app, settings))
+
+        def end() -> None:
+            server.should_exit = True
+
+        async def answer_requests() -> None:
+            async with Dispatcher(settings, folder, parts, hand_over=end if on_start else None):
+                await server.serve(sockets=[listening])
+
+        parts.on_failure(end)
+        with parts:
+            # A temporary server has no token, so its bare address would only lead to a sign-in page.
+            url = announce(settings, listening, None if on_start else str(settings.data.resolve()))
+            with publish_address(folder.path, url), announce_search_ready(parts.index.check_health):
+                if on_start:
+                    on_start(url)
+                else:
+                    _print_access(settings, folder, parts, url, first=first)
+                with asyncio.Runner(loop_factory=create_event_loop) as runner:
+                    runner.run(answer_requests())
+    return 1 if parts.failed else 0
+
+
+def _print_access(
+    settings: Settings, folder: FolderFiles, parts: EmbeddedApplication, url: str, *, first: bool
+) -> None:
+    """Print a link to the console, and a token if nobody could come in otherwise."""
+    queries = StoreQueries(parts.core.store)
+    tenant = choose_tenant(folder, DEFAULT)
+    needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
+    if needs_token:
+        print_first_token(parts.core.commands, url, tenant)
+    # Others may read a log, so it gets a link only together with the first token.
+    if settings.console == "on" and not settings.no_auth and (needs_token or sys.stdout.isatty()):
+        print_link(folder.path, url, queries, tenant)

@@ -1,0 +1,81 @@
+"""What the operator's commands and a holder send each other.
+
+A program gets the answers of a server. The operator gets whole results and the real cause of an error, and may also
+append commands that are encoded and signed already.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import astuple
+from http import HTTPStatus
+
+from mnemolog.domain.codec import decode_outcome, encode_outcome
+from mnemolog.domain.ports.usage import UsageRecord, UsageScope
+from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
+from mnemolog.domain.values.outcomes import Outcome, Reason
+from mnemolog.domain.values.records import CommandRecord, OutcomeRecord
+from mnemolog.folder.sharing.protocol import Reply
+from mnemolog.service.errors import STATUS, Failure, ServiceError
+from mnemolog.settings.settings import BadConfiguration
+
+_REASONS: dict[str, Reason | Failure] = {reason.value: reason for reason in STATUS}
+_ERRORS: dict[str, type[MnemologError]] = {"configuration": BadConfiguration, "corrupt": Corrupt}
+
+
+def dump_error(error: MnemologError) -> Reply:
+    """Return the reply from which `require_result` raises an equal error."""
+    if isinstance(error, ServiceError):
+        document = {"reason": error.reason.value, "detail": error.detail, "fields": error.fields}
+        return Reply(STATUS[error.reason], json.dumps(document).encode())
+    kind = next((name for name, kind in _ERRORS.items() if isinstance(error, kind)), "")
+    return Reply(HTTPStatus.SERVICE_UNAVAILABLE, json.dumps({"kind": kind, "detail": str(error)}).encode())
+
+
+def require_result(reply: Reply) -> bytes:
+    """Return the body of a reply. Raises the error that it has instead."""
+    if reply.status == HTTPStatus.OK:
+        return reply.body
+    try:
+        error = json.loads(reply.body)
+    except ValueError:  # the holder's own operations fail with a plain text
+        raise Unavailable(reply.body.decode()) from None
+    if "reason" in error:
+        raise ServiceError(_REASONS[error["reason"]], error["detail"], fields=error["fields"])
+    raise _ERRORS.get(error["kind"], Unavailable)(error["detail"])
+
+
+def dump_commands(records: Sequence[CommandRecord]) -> bytes:
+    """Return commands as JSON."""
+    return json.dumps(
+        [(record.key, dict(record.headers), (record.value or b"").decode()) for record in records]
+    ).encode()
+
+
+def parse_commands(body: bytes) -> list[CommandRecord]:
+    """Read what `dump_commands` has written."""
+    return [CommandRecord(key, headers, value.encode()) for key, headers, value in json.loads(body)]
+
+
+def dump_outcomes(outcomes: Sequence[Outcome]) -> bytes:
+    """Return outcomes as JSON."""
+    return json.dumps([(record.key, record.value.decode()) for record in map(encode_outcome, outcomes)]).encode()
+
+
+def parse_outcomes(body: bytes) -> list[Outcome]:
+    """Read what `dump_outcomes` has written."""
+    return [decode_outcome(OutcomeRecord(key, value.encode())) for key, value in json.loads(body)]
+
+
+def dump_reads(records: Sequence[UsageRecord]) -> bytes:
+    """Return records of the usage log as JSON."""
+    return json.dumps([astuple(record) for record in records]).encode()
+
+
+def parse_reads(body: bytes) -> list[UsageRecord]:
+    """Read what `dump_reads` has written. The operator's reads have no queries."""
+    return [
+        UsageRecord(key, tenant, actor, action, UsageScope(*scope), first, last, calls, found)
+        for key, tenant, actor, action, scope, first, last, calls, found, *_ in json.loads(body or b"[]")
+    ]

@@ -1,0 +1,188 @@
+"""A guest's end of the channel. It needs no thread, and nothing of the service."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from mnemolog.domain.values.errors import FolderInUse
+from mnemolog.files import FileLock
+from mnemolog.folder.sharing.protocol import (
+    ADDRESS,
+    CHANNEL,
+    HAND_OVER,
+    LOOPBACK,
+    Call,
+    Connection,
+    Greeting,
+    HolderGone,
+    Reply,
+    get_version,
+    locate_socket,
+)
+from mnemolog.server.lingering import dismiss_lingering
+
+MAX_SILENCE_SECONDS = 15.0
+"""Seconds without a heartbeat after which a holder counts as suspended."""
+MIN_PATIENCE_SECONDS = 3.0
+ANY_MODEL = "*"
+"""The model of a guest that searches with whichever its holder has."""
+_POLL_SECONDS = 0.05
+
+
+class Guest:
+    """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
+
+    def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False, endpoint: str = "") -> None:
+        """The operator's commands do not search, and have no `model`."""
+        self.lock = FileLock(folder / "sequencing.lock")
+        """The holder's lock, to look at."""
+        self._folder = folder
+        self._model = model
+        self._exclusive = exclusive
+        self._endpoint = endpoint
+        self._idle: deque[Connection] = deque()
+        self._busy: set[Connection] = set()
+        self._aborted = False
+
+    def call(self, call: Call, silence: float = MAX_SILENCE_SECONDS) -> Reply:
+        """Return the holder's reply. Raises HolderGone, or FolderInUse if the holder cannot serve this guest."""
+        try:
+            connection = self._take_idle() or self._connect(silence)
+            with _close_on_error(connection):
+                connection.socket.settimeout(silence)
+                reply = self._exchange(connection, call)
+        except OSError as error:
+            self.disconnect()
+            if isinstance(error, TimeoutError) and self.lock.is_locked():
+                reason = (
+                    f"has not answered for {silence:g} s: if it is suspended or in a debugger, continue or end it;"
+                    " a write that it had begun may still be stored, but is not doubled if this memory repeats it next"
+                )
+                raise self._explain(reason) from None
+            raise HolderGone from error
+        self._idle.append(connection)
+        return reply
+
+    def _exchange(self, connection: Connection, call: Call) -> Reply:
+        self._busy.add(connection)
+        try:
+            if self._aborted:
+                raise ConnectionAbortedError
+            return _make_call(connection, call)
+        finally:
+            self._busy.discard(connection)
+
+    def abort(self) -> None:
+        """Make all present and future calls raise HolderGone, from any thread."""
+        self._aborted = True
+        for connection in self._busy.copy():
+            with suppress(OSError):
+                connection.socket.shutdown(socket.SHUT_RDWR)
+
+    def disconnect(self) -> None:
+        """Close the connections that no call uses."""
+        while connection := self._take_idle():
+            connection.close()
+
+    def pause(self, since: float, patience: float) -> None:
+        """Wait a moment for a holder that starts or ends. Raises FolderInUse if waiting longer is of no use."""
+        waited = time.monotonic() - since
+        if waited > MIN_PATIENCE_SECONDS and self._is_held_by_first_version():
+            reason = "runs an earlier mnemolog that cannot share a folder: restart it with this version"
+        elif waited > patience:
+            reason = f"has served no other program for {patience:g} s: wait until it is done, or end it"
+        else:
+            time.sleep(_POLL_SECONDS)
+            return
+        raise self._explain(reason)
+
+    def _is_held_by_first_version(self) -> bool:
+        with suppress(OSError):
+            return self.lock.path.read_bytes().startswith(b"process")  # see `FileLock.read_note`
+        return False
+
+    def _explain(self, reason: str) -> FolderInUse:
+        """Return the error that names the holder, and says why it does not serve this guest."""
+        return FolderInUse(f"{self._folder} is open in {self.lock.read_note() or 'another process'}, which {reason}")
+
+    def _take_idle(self) -> Connection | None:
+        with suppress(IndexError):
+            return self._idle.pop()
+        return None
+
+    def _connect(self, silence: float) -> Connection:
+        try:
+            address = json.loads((self._folder / CHANNEL / ADDRESS).read_bytes())
+            port, secret = address["port"], bytes.fromhex(address["secret"])
+            family = socket.AF_INET if port else socket.AF_UNIX
+        except (ValueError, LookupError, TypeError, AttributeError) as error:  # half written, or on another system
+            raise HolderGone from error
+        with _close_on_error(Connection(socket.socket(family))) as connection:
+            connection.socket.settimeout(silence)
+            with locate_socket(self._folder / CHANNEL) as path:
+                connection.socket.connect((LOOPBACK, port) if port else path)
+            connection.authenticate(secret, as_holder=False)
+            self._accept_greeting(connection)
+        return connection
+
+    def _accept_greeting(self, connection: Connection) -> None:
+        header, _ = connection.receive()
+        if header["version"] != get_version():
+            reason = f"runs mnemolog {header['version']}, not {get_version()}: restart both with one version"
+            raise self._refuse_holder(reason)
+        greeting = Greeting(**header)
+        if self._model is None:  # the operator's commands work beside any holder
+            return
+        if not greeting.model:  # a command holds the folder, and cannot search
+            _make_call(connection, Call(HAND_OVER))
+            raise HolderGone
+        if greeting.reserved_for not in {None, os.getpid()}:
+            reason = "has asked to be alone (exclusive=True): close the memory there"
+        elif self._exclusive and greeting.reserved_for is None:
+            reason = "shares it, so this memory cannot be alone (exclusive=True): close the other one"
+        elif self._model != ANY_MODEL and not _is_same_model(greeting.model, self._model):
+            reason = f"uses the embedding model {greeting.model}, not {self._model}: give both the same MNEMOLOG_MODEL"
+        elif self._endpoint and greeting.endpoint != self._endpoint:
+            reason = "embeds texts elsewhere, or in another form: give both the same MNEMOLOG_EMBED_* settings"
+        else:
+            return
+        raise self._refuse_holder(reason)
+
+    def _refuse_holder(self, reason: str) -> Exception:
+        """Return the error for a holder that cannot serve this guest. One that only lingers is ended instead."""
+        return HolderGone() if dismiss_lingering(self.lock) else self._explain(reason)
+
+
+def _make_call(connection: Connection, call: Call) -> Reply:
+    header = call._asdict()
+    del header["on_progress"]
+    connection.send(header, header.pop("arguments"))
+    while True:
+        header, body = connection.receive()
+        if "progress" not in header:
+            return Reply(**header, body=body)
+        if call.on_progress is not None:
+            call.on_progress(*header["progress"])
+
+
+def _is_same_model(one: str, other: str) -> bool:
+    """Return whether two names are equal, but for a revision that only one of them has."""
+    shorter, longer = sorted((one, other), key=len)
+    return f"{longer}@".startswith(f"{shorter}@")
+
+
+@contextmanager
+def _close_on_error(connection: Connection) -> Iterator[Connection]:
+    """Close an interrupted connection: its next reply would be that of an earlier call."""
+    try:
+        yield connection
+    except BaseException:
+        connection.close()
+        raise

@@ -1,0 +1,321 @@
+"""The holder of a folder: it runs the service, for its own process and for guests."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, InvalidStateError
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Self
+
+from mnemolog.domain.ports.storage import NOT_LOADED
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.files import FileLock
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.folder.scrubbing import is_dirty, is_quick
+from mnemolog.folder.sharing.command_calls import dump_error, dump_outcomes, parse_commands, parse_reads
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.listener import Listener
+from mnemolog.folder.sharing.programs import Program
+from mnemolog.folder.sharing.protocol import (
+    APPEND,
+    DESCRIBE_MODEL,
+    EXPLAIN_MODEL_FAILURE,
+    FINISH_ERASURES,
+    HAND_OVER,
+    LEARN_WHEN_IDLE,
+    OPEN,
+    RECORD_READS,
+    Call,
+    Greeting,
+    HolderGone,
+    Reply,
+    get_version,
+)
+from mnemolog.process.threads import open_runner
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.data_folder import FolderFiles, SequencingLock, check_clock
+from mnemolog.server.lingering import HANDOVER_LOCK
+from mnemolog.server.tenants import choose_tenant
+from mnemolog.service.context import OPERATOR
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.rpc import answer_call
+from mnemolog.service.services import find_signature
+from mnemolog.settings.settings import OF_EMBEDDING, Settings
+
+_log = logging.getLogger("mnemolog.runtime.sharing.holder")
+_HANDOVER_SECONDS = 60.0
+_UPKEEP_SECONDS = 5.0
+_TOO_LARGE = "it is in use and too large to be rewritten now; that is done at night, or when it is closed"
+
+
+class Dispatcher:
+    """Runs calls from any thread or process on the event loop in which it is entered."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        folder: FolderFiles,
+        parts: EmbeddedApplication,
+        *,
+        hand_over: Callable[[], None] | None,
+        reserved_for: int | None = None,
+    ) -> None:
+        """`hand_over` makes way for a server; a server itself has none."""
+        self._greeting = Greeting(get_version(), settings.model, reserved_for, settings.describe_embedding_endpoint())
+        self._settings = settings
+        self._folder = folder
+        self._parts = parts
+        self._hand_over = hand_over
+        self._lock = threading.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._endless: set[asyncio.Task[Any]] = set()
+        """The tasks that closing does not wait for."""
+        self._programs: dict[str, Program] = {}
+        self._stack = ExitStack()
+        self._calls_in_flight = 0
+        self._answered_at = time.monotonic()
+
+    async def __aenter__(self) -> Self:
+        self._loop = asyncio.get_running_loop()
+        self._endless.add(asyncio.create_task(self._keep_up()))
+        if self._folder.opened_frozen:  # every program reads it by itself
+            return self
+        try:
+            listener = Listener(self._folder.path, self._greeting, self.submit)
+            # Somebody may be in the middle of deleting a removed folder, or have made a new one at its path.
+            self._stack.callback(lambda: listener.close(remove_files=not self._folder.is_removed()))
+        except OSError as error:  # on a full disk, say, where reading and erasing must still work
+            _log.warning("other programs cannot use %s while it is open here: %s", self._folder.path, error)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Refuse new calls, and finish those that have begun."""
+        with self._lock:
+            self._loop = None
+        with self._stack:
+            await asyncio.sleep(0)  # lets the last submitted ones become tasks
+            for task in self._endless:
+                task.cancel()
+            await asyncio.gather(*self._tasks, *self._endless, return_exceptions=True)
+
+    def submit(self, call: Call) -> Future[Reply]:
+        """Begin a call; see `_ends_with_caller` for cancelling. This, or the future, may raise HolderGone."""
+        pending: Future[Reply] = Future()
+        if not _ends_with_caller(call):
+            pending.set_running_or_notify_cancel()
+        removed = self._folder.is_removed()
+        with self._lock:
+            if self._loop is None or removed:
+                raise HolderGone
+            self._loop.call_soon_threadsafe(self._begin, call, pending)
+        return pending
+
+    def measure_idle_seconds(self) -> float:
+        """Return how long no call has been in flight, from any thread."""
+        return 0.0 if self._calls_in_flight else time.monotonic() - self._answered_at
+
+    def _end_call(self, _: object) -> None:
+        self._answered_at = time.monotonic()
+        self._calls_in_flight -= 1
+
+    def _begin(self, call: Call, pending: Future[Reply]) -> None:
+        task = asyncio.create_task(self._answer_call(call))
+        self._calls_in_flight += 1
+        task.add_done_callback(self._end_call)
+        tasks = self._endless if _ends_with_caller(call) else self._tasks
+        tasks.add(task)
+        task.add_done_callback(tasks.discard)
+        task.add_done_callback(partial(_pass_reply, pending))
+        if tasks is self._endless:
+            pending.add_done_callback(lambda _: _cancel_from_any_thread(task))
+
+    async def _keep_up(self) -> None:
+        """Notice settings that were kept without a call, and forget programs that have ended."""
+        while True:
+            await asyncio.sleep(_UPKEEP_SECONDS)
+            with suppress(MnemologError):  # the present values go on holding, and the next opening reports it
+                self._parts.apply_kept_settings()
+            self._programs = {named: program for named, program in self._programs.items() if not program.is_unused()}
+
+    def _find_program(self, call: Call) -> Program:
+        if call.program not in self._programs:
+            default_usage = "off" if self._hand_over else None
+            self._programs[call.program] = Program(self._parts, call.program, default_usage)
+        program = self._programs[call.program]
+        program.used_at = time.monotonic()
+        return program
+
+    async def _answer_call(self, call: Call) -> Reply:
+        if call.operation == OPEN:
+            self._parts.apply_kept_settings()
+            tenant = call.tenant or ("" if call.actor == OPERATOR else choose_tenant(self._folder))
+            return Reply(HTTPStatus.OK, tenant.encode())
+        if call.operation == RECORD_READS:
+            await asyncio.to_thread(self._parts.write_usage, parse_reads(call.arguments))
+            return Reply(HTTPStatus.OK)
+        if call.operation == FINISH_ERASURES:
+            return await self._finish_erasures(call)
+        if call.operation == HAND_OVER:
+            return self._make_way()
+        if call.operation == EXPLAIN_MODEL_FAILURE:
+            fault = (await self._parts.services.health.find_faults()).get("search", "")
+            return Reply(HTTPStatus.OK, fault.encode() if fault.startswith(NOT_LOADED) else b"")
+        if call.operation == DESCRIBE_MODEL:
+            embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING if self._settings.model}
+            return Reply(HTTPStatus.OK, json.dumps(embedding).encode())
+        return await (self._answer_command(call) if call.actor == OPERATOR else self._answer_program(call))
+
+    async def _answer_command(self, call: Call) -> Reply:
+        try:
+            with self._folder.translate_damage():
+                if call.operation == APPEND:
+                    outcomes = await self._parts.core.commands.decide_records(parse_commands(call.arguments))
+                    return Reply(HTTPStatus.OK, dump_outcomes(outcomes))
+                ctx = self._find_program(call).make_context(call)
+                result = await self._parts.services.call(ctx, call.operation, json.loads(call.arguments))
+        except MnemologError as error:
+            return dump_error(error)
+        body = b"" if result is None else result.model_dump_json(exclude_unset=True).encode()
+        return Reply(HTTPStatus.OK, body, erased=find_signature(call.operation).erases)
+
+    async def _answer_program(self, call: Call) -> Reply:
+        program = self._find_program(call)
+        if call.operation == LEARN_WHEN_IDLE:
+            await program.learn_when_idle()
+        reply = await answer_call(program.services, program.make_context(call), call.operation, call.arguments)
+        refused = HTTPStatus.BAD_REQUEST <= reply.status < HTTPStatus.INTERNAL_SERVER_ERROR
+        return Reply(*reply, erased=not refused and find_signature(call.operation).erases)
+
+    async def _finish_erasures(self, call: Call) -> Reply:
+        """Scrub the files. That pauses all writes, which no caller may ask of a server for long, nor a command."""
+        spared = self._hand_over is None or (call.actor == OPERATOR and bool(self._settings.model))
+        if spared and not is_quick(self._folder):
+            remains = self._parts.core.sequencing.erasing or is_dirty(self._folder)
+            return Reply(HTTPStatus.CONFLICT, _TOO_LARGE.encode()) if remains else Reply(HTTPStatus.OK)
+        await asyncio.to_thread(self._parts.purge_erased)
+        return Reply(HTTPStatus.OK)
+
+    def _make_way(self) -> Reply:
+        if self._hand_over is None:
+            return Reply(HTTPStatus.CONFLICT)
+        self._hand_over()
+        return Reply(HTTPStatus.OK)
+
+
+def _ends_with_caller(call: Call) -> bool:
+    """Tell whether a call is cancelled when its caller or its holder ends.
+
+    An operator's erasure may take long, and can be interrupted and repeated at any point.
+    """
+    if call.actor == OPERATOR:
+        with suppress(ServiceError):  # the holder's own operations are no use cases
+            return find_signature(call.operation).erases
+    return call.operation == LEARN_WHEN_IDLE
+
+
+def _pass_reply(pending: Future[Reply], task: asyncio.Task[Reply]) -> None:
+    with suppress(InvalidStateError):  # the caller has cancelled it
+        if task.cancelled():
+            pending.set_exception(HolderGone())
+        elif error := task.exception():  # of the holder's own operations; the caller raises it
+            pending.set_result(Reply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
+        else:
+            pending.set_result(task.result())
+
+
+def _cancel_from_any_thread(task: asyncio.Task[Reply]) -> None:
+    with suppress(RuntimeError):  # its loop has ended
+        task.get_loop().call_soon_threadsafe(task.cancel)
+
+
+class HolderThread(threading.Thread):
+    """Holds a folder within a program, until it is stopped, a server asks for the folder, or a part fails."""
+
+    def __init__(self, settings: Settings, folder: FolderFiles, lock: SequencingLock, reserved_for: int | None) -> None:
+        """The caller has taken `lock`; the thread releases it."""
+        super().__init__(name="mnemolog-memory", daemon=True)
+        self.folder = folder
+        self.dispatcher: Future[Dispatcher] = Future()
+        """Done once the folder is open, or with the reason why it is not."""
+        self._settings = settings
+        self._lock = lock
+        self._reserved_for = reserved_for
+        self._loop = create_event_loop()
+        self._stopping = asyncio.Event()
+        self.interrupted = False
+
+    def stop(self) -> None:
+        """Tell the thread to close the folder, from any thread."""
+        with suppress(RuntimeError):  # the loop has ended already
+            self._loop.call_soon_threadsafe(self._stopping.set)
+
+    def run(self) -> None:
+        """Open the folder, answer calls, and close it."""
+        try:
+            signatory = Signatory(self._settings)
+            # A command may only read, and says so itself if it cannot sign.
+            if self._settings.model and not self.folder.opened_frozen:
+                check_clock(self.folder)
+                self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
+            parts = EmbeddedApplication(self._settings, self.folder, signatory)
+            parts.on_failure(self.stop)
+            with parts, open_runner(lambda: self._loop) as runner:
+                runner.run(self._serve(parts))
+        except BaseException as error:
+            if self.dispatcher.done():
+                raise
+            self.dispatcher.set_exception(error)
+        finally:
+            self._lock.release()
+            self._loop.close()
+
+    async def _serve(self, parts: EmbeddedApplication) -> None:
+        async with Dispatcher(
+            self._settings, self.folder, parts, hand_over=self.stop, reserved_for=self._reserved_for
+        ) as dispatcher:
+            self.dispatcher.set_result(dispatcher)
+            await self._stopping.wait()
+            if not self.interrupted and not parts.failed:
+                await parts.search.wind_down()
+        parts.interrupted = self.interrupted
+
+
+@contextmanager
+def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
+    """Take the sequencing lock. A program that has it becomes a guest. Raises FolderInUse, Unavailable."""
+    lock = SequencingLock(folder)
+    precedence = FileLock(folder.path / HANDOVER_LOCK)
+    guest = Guest(folder.path, settings.model)
+    since = time.monotonic()
+    try:
+        with folder.translate_errors():
+            precedence.acquire(timeout=1)
+        while not lock.acquire():
+            with suppress(HolderGone):
+                if guest.call(Call(HAND_OVER)).status != HTTPStatus.OK:
+                    raise lock.explain()
+            guest.pause(since, _HANDOVER_SECONDS)
+    finally:
+        precedence.release()
+        guest.disconnect()
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def create_event_loop() -> asyncio.AbstractEventLoop:
+    """Return the fastest event loop that this system has."""
+    try:
+        import uvloop
+    except ImportError:
+        return asyncio.new_event_loop()
+    return uvloop.new_event_loop()

@@ -1,0 +1,60 @@
+"""A program's request that the holder learns from its idle conversations.
+
+The request is a call that never returns. The holder learns while its connection lasts, so learning ends with the
+program, however that ends. If the holder ends first, the call is made to the next one.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+
+from mnemolog.domain.values.errors import MemoryClosed, MnemologError
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.protocol import LEARN_WHEN_IDLE, Call, HolderGone
+
+_log = logging.getLogger("mnemolog.runtime.sharing.idle")
+_RECONNECT_SECONDS = 0.5
+_RETRY_SECONDS = 30.0
+
+
+class IdleLearningRequest(threading.Thread):
+    """Keeps the call open until it is stopped."""
+
+    def __init__(self, guest: Guest, program: str, find_holder: Callable[[], object]) -> None:
+        """The `guest` is used by this thread alone. `find_holder` returns once the folder has a holder."""
+        super().__init__(name="mnemolog-idle-learning", daemon=True)
+        self._guest = guest
+        self._call = Call(LEARN_WHEN_IDLE, program=program)
+        self._find_holder = find_holder
+        self._stopping = threading.Event()
+
+    def stop(self) -> None:
+        """End the call, from any thread."""
+        self._stopping.set()
+        self._guest.abort()
+
+    def run(self) -> None:
+        """Make the call again whenever it ends."""
+        with suppress(MemoryClosed):
+            while not self._stopping.is_set():
+                try:
+                    self._request_learning()
+                except MemoryClosed:
+                    raise
+                except MnemologError as error:
+                    self._rest(error)
+        self._guest.disconnect()
+
+    def _request_learning(self) -> None:
+        try:
+            self._rest(self._guest.call(self._call).body.decode())
+        except HolderGone:
+            if not self._stopping.wait(_RECONNECT_SECONDS):
+                self._find_holder()
+
+    def _rest(self, reason: object) -> None:
+        _log.warning("learning from idle conversations waits: %s", reason)
+        self._stopping.wait(_RETRY_SECONDS)

@@ -1,0 +1,467 @@
+"""Open a data folder within a program: as its holder if it has none, else as a guest.
+
+1. Leases of one process with the same embedding model share their way to the folder. The last one closes it.
+2. A holder is looked for when a call needs one, so an idle guest costs nothing.
+3. A command holds a folder without an embedding model, and so makes way as soon as a program or a server comes.
+4. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
+   is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
+5. With the setting `linger`, a program starts a helper in any case, and leaves it running for the next program.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import atexit
+import inspect
+import json
+import logging
+import os
+import shutil
+import tempfile
+import threading
+import time
+import weakref
+from collections.abc import Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from http import HTTPStatus
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from mnemolog.domain.values.errors import MemoryClosed, MnemologError, Unavailable
+from mnemolog.files import FileLock, call_after_fork, detach_descriptors
+from mnemolog.folder.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
+from mnemolog.folder.sharing.helper import HelperProcess
+from mnemolog.folder.sharing.idle import IdleLearningRequest
+from mnemolog.folder.sharing.protocol import (
+    FINISH_ERASURES,
+    OPEN,
+    PROGRAM_ACTOR,
+    RECORD_READS,
+    Call,
+    HolderGone,
+    Reply,
+)
+from mnemolog.process.threads import finish_loading
+from mnemolog.server.lingering import HANDOVER_LOCK
+from mnemolog.settings.kept import keep_settings
+from mnemolog.settings.settings import OF_EMBEDDING, OF_PROGRAM, Settings
+
+if TYPE_CHECKING:
+    from mnemolog.folder.sharing.holder import HolderThread
+
+_log = logging.getLogger("mnemolog.runtime.sharing.lease")
+_THREADS = 16
+_FINALIZER_WAIT_SECONDS = 3.0
+_YIELD_SECONDS = 1.0
+"""How long a command that has made way for a program leaves the folder to it."""
+_STARTING_LOCK = "starting.lock"
+_CLOSED = "this memory has been closed; open it again"
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Who uses a lease: the settings that it has `named`, its tenant if it names one, and its actor in the log."""
+
+    named: Mapping[str, Any]
+    tenant: str | None = None
+    actor: str = PROGRAM_ACTOR
+
+
+def open_for_program(path: Path | None, caller: Caller, patience: float, *, exclusive: bool) -> FolderLease:
+    """Open a folder for a program. Without a `path` it is a temporary one, which ends with the lease."""
+    data = (path.expanduser() if path else Path(tempfile.mkdtemp(prefix="mnemolog-"))).resolve()
+    embedding = {name: value for name, value in caller.named.items() if name in OF_EMBEDDING}
+    linger = caller.named.get("linger", 0) if path and not exclusive else 0
+    settings = Settings(data=data, no_auth=True, tenant_rate=0, usage="off", linger=linger, **embedding)
+    return FolderLease(settings, caller, patience, exclusive=exclusive, temporary=path is None)
+
+
+class FolderLease:
+    """One caller's access to a folder. Thread-safe, and usable after a fork."""
+
+    def __init__(
+        self, settings: Settings, caller: Caller, patience: float, *, exclusive: bool = False, temporary: bool = False
+    ) -> None:
+        """Open the folder, and create it if necessary. This process uses `settings` if it becomes the holder.
+
+        Raises FolderInUse, Unavailable, Corrupt, ImportError.
+        """
+        own = {name: value for name, value in caller.named.items() if name in OF_PROGRAM}
+        self.has_erased = False
+        self._path = settings.data
+        self._deleted_by = os.getpid() if temporary else None
+        self._actor = caller.actor
+        self._program = json.dumps(own, sort_keys=True) if own else ""
+        self._records_reads = False
+        self._learns_when_idle = bool(own.get("learn_after"))
+        self._idle_learning: IdleLearningRequest | None = None
+        self._patience = max(patience, MIN_PATIENCE_SECONDS)
+        with _process.lock:
+            self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
+        try:
+            self._folder.add(self)
+            keep_settings(self._path, caller.named)  # first, or a holder could erase something under the former values
+            reply = self._folder.call(Call(OPEN, caller.tenant or "", actor=self._actor), self._patience, create=True)
+            self._tenant = _require_success(reply).decode()
+            self._records_reads = own.get("usage", "off") != "off"
+            self._request_idle_learning()
+        except BaseException:
+            self.release()
+            raise
+
+    def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+        """Run a use case for the caller's tenant. Raises FolderInUse, MemoryClosed, and what opening raises."""
+        return self.send(Call(operation, self._tenant, key, arguments))
+
+    async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+        """Do the same without blocking the event loop."""
+        return await self.asend(Call(operation, self._tenant, key, arguments))
+
+    def send(self, call: Call) -> Reply:
+        """Make any call as this lease's caller."""
+        return self._note_erasure(self._folder.call(self._prepare(call), self._patience))
+
+    async def asend(self, call: Call) -> Reply:
+        """Do the same without blocking the event loop."""
+        return self._note_erasure(await self._folder.acall(self._prepare(call), self._patience))
+
+    def interrupt(self) -> None:
+        """Give up the calls in flight, and all that `release` would wait for."""
+        self.has_erased = self._records_reads = False
+        self._folder.interrupt(self)
+
+    def _stop_idle_learning(self) -> None:
+        """End the learning from this program's idle conversations."""
+        self._learns_when_idle = False
+        if self._idle_learning is not None:
+            self._idle_learning.stop()
+
+    def require_erasures_finished(self) -> None:
+        """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
+        erased = self.has_erased
+        self.has_erased = False
+        if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
+            _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
+
+    def finish(self, *, closing: bool = False) -> None:
+        """End idle learning, have this lease's reads recorded, and its erasures finished or the reason logged.
+
+        If this process is `closing` the folder as its holder, that does the last two, and needs no new thread for them.
+        """
+        self._stop_idle_learning()
+        if closing:
+            self.has_erased = self._records_reads = False
+        if self._records_reads:
+            self._records_reads = False
+            self._folder.tell_holder(Call(RECORD_READS))
+        try:
+            self.require_erasures_finished()
+        except MnemologError as error:
+            if self._folder.exists():
+                _log.warning("erased data may stay in the folder's files for now: %s", error)
+
+    def release(self) -> None:
+        """End the access."""
+        try:
+            self.finish()
+        finally:
+            self._folder.remove(self)
+            self.delete_if_temporary()
+
+    def delete_if_temporary(self) -> None:
+        """Delete a temporary folder, unless this process is a fork of the one that has made it."""
+        if self._deleted_by == os.getpid():
+            shutil.rmtree(self._path, ignore_errors=True)
+
+    def abandon(self) -> None:
+        """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
+        done = _thread.allocate_lock()
+        done.acquire()
+
+        def release() -> None:
+            try:
+                self.release()
+            finally:
+                done.release()
+
+        with suppress(RuntimeError):  # Python is ending, which closes all folders
+            _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
+            done.acquire(timeout=_FINALIZER_WAIT_SECONDS)
+
+    def _prepare(self, call: Call) -> Call:
+        if self not in self._folder.leases:
+            raise MemoryClosed(_CLOSED)
+        self._request_idle_learning()
+        return call._replace(actor=self._actor, program=self._program)
+
+    def _note_erasure(self, reply: Reply) -> Reply:
+        if reply.erased:
+            self.has_erased = True
+        return reply
+
+    def _request_idle_learning(self) -> None:
+        """Start the request unless it runs. A forked process has lost its thread."""
+        if not self._learns_when_idle:
+            return
+        with _process.lock, suppress(RuntimeError):  # Python is ending
+            if self._idle_learning is None or not self._idle_learning.is_alive():
+                find_holder = partial(self._folder.call, Call(OPEN, self._tenant), self._patience)
+                self._idle_learning = IdleLearningRequest(self._folder.make_guest(), self._program, find_holder)
+                self._idle_learning.start()
+
+
+def _require_success(reply: Reply) -> bytes:
+    if reply.status != HTTPStatus.OK:
+        raise Unavailable(reply.body.decode())
+    return reply.body
+
+
+class _SharedFolder:
+    """A process's way to the holder of a folder, which may be one of its own threads."""
+
+    def __init__(self, settings: Settings, *, exclusive: bool) -> None:
+        self.leases: set[FolderLease] = set()
+        self._settings = settings
+        self._exclusive = exclusive
+        self._guest = self.make_guest()
+        self._reset()
+
+    def _reset(self) -> None:
+        self._threads = ThreadPoolExecutor(_THREADS, "mnemolog-client")
+        self._lock = threading.RLock()
+        self._holder: HolderThread | None = None
+        self._helper: HelperProcess | None = None
+
+    def make_guest(self) -> Guest:
+        """Return a guest with connections of its own."""
+        settings = self._settings
+        return Guest(
+            settings.data,
+            settings.model or None,
+            exclusive=self._exclusive,
+            endpoint=settings.describe_embedding_endpoint(),
+        )
+
+    def exists(self) -> bool:
+        """Return whether there is a log at the folder's path."""
+        return (self._settings.data / "mnemolog.db").exists()
+
+    def add(self, lease: FolderLease) -> None:
+        """Add a lease, after the closing by an earlier one has ended."""
+        with self._lock:
+            self.leases.add(lease)
+
+    def remove(self, lease: FolderLease) -> None:
+        """Remove a lease, and let go of the folder if it was the last."""
+        with self._lock:
+            self.leases.discard(lease)
+            if not self.leases:
+                self.let_go()
+
+    def is_closed_with(self, lease: FolderLease) -> bool:
+        """Return whether a command holds the folder here, and releasing this lease closes it."""
+        return not self._settings.model and self.is_held_here() and self.leases == {lease}
+
+    def is_held_here(self) -> bool:
+        """Return whether a thread of this process is the holder."""
+        holder = self._holder
+        return holder is not None and holder.is_alive()
+
+    def interrupt(self, lease: FolderLease) -> None:
+        """If this lease is the only one, end its calls for good, and have the folder closed without more work."""
+        if self.leases == {lease}:
+            self.leases.clear()
+            if self._holder is not None:
+                self._holder.interrupted = True
+            guest, self._guest = self._guest, self.make_guest()
+            guest.abort()
+            guest.disconnect()
+
+    def tell_holder(self, call: Call) -> None:
+        """Make a call that is not worth a wait, or a new holder. An error in the reply is logged."""
+        with suppress(HolderGone, MnemologError):
+            pending = self.submit_here(call)
+            reply = pending.result() if pending else self._guest.call(call, MIN_PATIENCE_SECONDS)
+            if reply.status != HTTPStatus.OK:
+                _log.warning("%s", reply.body.decode())
+
+    def let_go(self) -> None:
+        """Stop holding the folder, or being its guest, until the next call."""
+        with self._lock:
+            self._guest.disconnect()
+            for holder in (self._holder, self._helper):
+                if holder is not None:
+                    holder.stop()
+                    holder.join()
+            self._holder = self._helper = None
+
+    def submit_here(self, call: Call) -> Future[Reply] | None:
+        """Begin a call if this process is the holder. Raises HolderGone if it has just ceased to be."""
+        holder = self._holder
+        if holder is None or not holder.dispatcher.done() or not holder.is_alive():
+            return None
+        return holder.dispatcher.result().submit(call)
+
+    def call(self, call: Call, patience: float, *, create: bool = False) -> Reply:
+        """Repeat a call until a holder answers it."""
+        since = None
+        while True:
+            with suppress(HolderGone):
+                pending = self.submit_here(call)
+                return pending.result() if pending else self._guest.call(call, min(patience, MAX_SILENCE_SECONDS))
+            if since is None:
+                since = time.monotonic()
+            else:
+                self._guest.pause(since, patience)
+            try:
+                with self._lock:
+                    self._take_over(create=create)
+            except OSError as error:
+                message = f"the data folder {self._settings.data} cannot be opened ({error}); check its path and owner"
+                raise Unavailable(message) from error
+            except ImportError as error:
+                if create:
+                    raise
+                message = f"this program cannot take the folder over ({error}); restart it if mnemolog was upgraded"
+                raise MemoryClosed(message) from error
+
+    async def acall(self, call: Call, patience: float) -> Reply:
+        """Do the same without blocking the event loop."""
+        with suppress(HolderGone):
+            if pending := self.submit_here(call):
+                return await asyncio.wrap_future(pending)
+        try:
+            pending = self._threads.submit(self.call, call, patience)
+        except RuntimeError:  # the main thread has ended, and executors with it
+            return self.call(call, patience)
+        return await asyncio.wrap_future(pending)
+
+    def _take_over(self, *, create: bool) -> None:
+        """Become the holder, unless there is one, or a server is about to be it."""
+        path = self._settings.data
+        if not self.leases:
+            raise MemoryClosed(_CLOSED)
+        if self._holder is not None and self._holder.folder.is_removed():
+            self.let_go()
+        if not create and not self.exists():
+            message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
+            raise MemoryClosed(message)
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
+            return
+        made_way = self._holder is not None or self._helper is not None
+        self.let_go()
+        if made_way and not self._settings.model:
+            time.sleep(_YIELD_SECONDS)
+            return
+        reserved_for = os.getpid() if self._exclusive else None
+        if self._settings.linger and not self._is_frozen():
+            self._start_lingering()
+        elif _process.needs_helper or not inspect.isbuiltin(_thread.start_new_thread):  # gevent has replaced it
+            self._helper = HelperProcess()
+            self._helper.open(self._settings, reserved_for)
+        else:
+            self._hold_here(self._settings, reserved_for)
+
+    def _is_frozen(self) -> bool:
+        from mnemolog.server.data_folder import FolderFiles
+
+        return FolderFiles(self._settings.data).is_frozen()
+
+    def _start_lingering(self) -> None:
+        """Start a holder that outlives this process, unless another program is doing so."""
+        starting = FileLock(self._settings.data / _STARTING_LOCK)
+        try:
+            if starting.acquire() and not self._guest.lock.is_locked():
+                helper = HelperProcess(lingers=True)
+                try:
+                    helper.open(self._settings, None)
+                finally:
+                    helper.leave_running()
+        finally:
+            starting.release()
+
+    def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
+        from mnemolog.server.data_folder import FolderFiles, SequencingLock
+
+        folder = FolderFiles(settings.data)
+        lock = SequencingLock(folder)
+        try:
+            if not (folder.open_frozen() or lock.acquire()):
+                return
+            _process.has_held = True
+            from mnemolog.folder.sharing.holder import HolderThread  # large, so only the winner loads it
+
+            holder = HolderThread(settings, folder, lock, reserved_for)
+        except BaseException:
+            lock.release()
+            raise
+        try:
+            holder.start()
+        finally:
+            self._holder = holder
+        holder.dispatcher.result()
+
+    def reset_after_fork(self) -> None:
+        """Leave the folder to the parent, and become its guest."""
+        if self._holder is not None:
+            detach_descriptors(self._settings.data.glob("*/qdrant/wal"))  # the vector engine's own lock
+        if self._helper is not None:
+            self._helper.stop()
+        _inherited.append((self._holder, self._helper))
+        self._guest.disconnect()
+        self._reset()
+
+
+# ---- the end of the process, and its forks ---------------------------------------------------------------------------
+
+
+@dataclass
+class _ProcessState:
+    has_held: bool = False
+    needs_helper: bool = False
+    lock: threading.Lock = field(default_factory=threading.Lock)
+
+
+_process = _ProcessState()
+_folders: weakref.WeakValueDictionary[tuple[Settings, bool], _SharedFolder] = weakref.WeakValueDictionary()
+_inherited: list[object] = []
+"""The parent's objects. Freeing them would close its files."""
+
+
+def _let_go_of_all() -> None:
+    _process.needs_helper = True
+    with _process.lock:
+        folders = list(_folders.values())
+    for folder in folders:
+        for lease in folder.leases.copy():
+            lease.finish(closing=folder.is_held_here())
+        folder.let_go()
+    finish_loading()
+
+
+def _close_at_exit() -> None:
+    _let_go_of_all()
+    for folder in list(_folders.values()):
+        for lease in folder.leases.copy():
+            lease.delete_if_temporary()
+
+
+def _reset_after_fork() -> None:
+    _process.lock = threading.Lock()
+    _process.needs_helper |= _process.has_held
+    for folder in list(_folders.values()):
+        folder.reset_after_fork()
+
+
+call_after_fork(_reset_after_fork)
+atexit.register(_close_at_exit)
+try:
+    # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
+    threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001
+except RuntimeError:
+    _process.needs_helper = True

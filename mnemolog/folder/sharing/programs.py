@@ -1,0 +1,70 @@
+"""What a holder does differently for each program: its language model, its idle learning, the record of its reads.
+
+A program sends these settings with each call, so they work with any holder, and are never stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from dataclasses import replace
+from functools import cached_property
+
+from mnemolog.domain.aggregates.access import RIGHTS
+from mnemolog.domain.aggregates.message import OwnLearner
+from mnemolog.folder.application import EmbeddedApplication
+from mnemolog.folder.sharing.protocol import Call
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.learner import Learner
+from mnemolog.service.services import Services
+from mnemolog.settings.settings import Settings
+
+_UNUSED_SECONDS = 600.0
+"""After this time without a call, a program's settings and key are dropped."""
+
+
+class Program:
+    """All callers with the same settings. They share one learner, so that none pays for what another is learning."""
+
+    def __init__(self, parts: EmbeddedApplication, named: str, default_usage: str | None) -> None:
+        """`named` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""
+        values = json.loads(named or "{}")
+        self.used_at = time.monotonic()
+        self._parts = parts
+        self._usage = values.get("usage", default_usage)
+        self._settings = replace(Settings(), **values)
+        endpoint = self._settings.tag_extract_url()
+        self._own_learner = (
+            OwnLearner(endpoint=endpoint, when_idle=self._settings.learn_after > 0) if endpoint else None
+        )
+        self._idle_turn = asyncio.Lock()
+
+    @cached_property
+    def services(self) -> Services:
+        """The use cases, with this program's language model."""
+        services = self._parts.services
+        return services.with_learner(self._learner) if self._settings.extract_url else services
+
+    def make_context(self, call: Call) -> Context:
+        """Return the context of one of the program's calls."""
+        ctx = Context(Principal(call.tenant, call.actor, rights=RIGHTS), call.key, usage=self._usage)
+        ctx.own_learner = self._own_learner
+        if call.on_progress is not None:
+            ctx.on_progress = call.on_progress
+        return ctx
+
+    async def learn_when_idle(self) -> None:
+        """Learn from the idle conversations that were written for this program's endpoint, until cancelled."""
+        from mnemolog.server.learning_loop import learn_idle_conversations
+
+        async with self._idle_turn:
+            await learn_idle_conversations(self._settings, self._parts.core.store, self._learner)
+
+    def is_unused(self) -> bool:
+        """Return whether the program has probably ended."""
+        return not self._idle_turn.locked() and time.monotonic() - self.used_at > _UNUSED_SECONDS
+
+    @cached_property
+    def _learner(self) -> Learner:
+        return self._parts.build_learner(self._settings)

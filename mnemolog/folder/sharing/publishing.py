@@ -1,0 +1,96 @@
+"""A publisher's transport into a data folder, for `mnemolog publish`. The folder's holder decides each batch."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.codec import command_headers, command_value
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import command_id
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.topics import COMMANDS
+from mnemolog.folder.sharing.command_guest import CommandGuest
+from mnemolog.producers import Away, Receipt
+from mnemolog.producers.over_kafka import Signs
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
+from mnemolog.producers.receipt import Placed
+from mnemolog.server.command_signing import Signatory
+from mnemolog.settings.settings import Settings
+
+_BATCH_COMMANDS = 500
+_BATCH_BYTES = 8 << 20
+
+
+class _QueuedCommand:
+    """A command, and its offset once it has been decided."""
+
+    def __init__(self, transport: FolderPublishing, record: CommandRecord) -> None:
+        self.record = record
+        self.offset: int | None = None
+        self._transport = transport
+
+    def placed(self) -> Placed:
+        """Return the command's place in the log, after sending it if necessary."""
+        if self.offset is None:
+            self._transport.flush()
+        return Placed(self.record.headers["ce_id"], COMMANDS, 0, self.offset or 0, int(self.record.key))
+
+    def settled(self, seconds: float) -> bool:
+        """Send the command, which returns only with its outcome."""
+        del seconds
+        self.placed()
+        return True
+
+
+class FolderPublishing:
+    """Implements the publishers' port `Transport`. Not thread-safe."""
+
+    def __init__(self, settings: Settings, tenant: str, actor: str, signs: Signs | None = None) -> None:
+        """Open the folder, or create it. Without `signs`, commands are signed as the settings require."""
+        self._signs = signs or Signatory(settings).headers
+        self._tenant = tenant
+        self._actor = actor
+        self._entropy = Entropy()
+        self._batch: list[tuple[_QueuedCommand, Receipt]] = []
+        self._batch_bytes = 0
+        self._guest = CommandGuest(settings)
+
+    def send(self, wish: PreparedCommand) -> Receipt:
+        """Add a command to the batch that is sent next."""
+        identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
+        slot = slot_for(self._tenant, identifier, wish.command)
+        secret = self._entropy.take(32)
+        value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
+        headers = command_headers(identifier, wish.command.TYPE, self._tenant, self._actor, wish.trace)
+        queued = _QueuedCommand(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
+        receipt = Receipt(identifier, queued)
+        self._batch.append((queued, receipt))
+        self._batch_bytes += len(value)
+        if len(self._batch) >= _BATCH_COMMANDS or self._batch_bytes >= _BATCH_BYTES:
+            self.flush()
+        return receipt
+
+    def flush(self) -> Sequence[Receipt]:
+        """Have the batch decided. None is given up silently, so the returned list is empty. Raises Away."""
+        batch = self._batch
+        self._batch = []
+        self._batch_bytes = 0
+        try:
+            outcomes = self._guest.append([queued.record for queued, _ in batch]) if batch else []
+        except Unavailable as error:
+            raise Away(str(error)) from error
+        for (queued, receipt), outcome in zip(batch, outcomes, strict=True):
+            queued.offset = -1 if outcome.source is None else outcome.source.offset
+            receipt.tell(outcome)
+        return []
+
+    def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
+        """Send the batch, if one of these commands is in it."""
+        del deadline
+        if any(not receipt.heard for receipt in receipts):
+            self.flush()
+
+    def close(self) -> None:
+        """Send the batch, and leave the folder."""
+        with self._guest:
+            self.flush()

@@ -1,0 +1,111 @@
+"""Call use cases from a hook. A folder's running holder is reached without loading the client."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.folder.sharing.guest import ANY_MODEL, Guest
+from mnemolog.folder.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, Call, HolderGone, Reply
+
+if TYPE_CHECKING:
+    from mnemolog.client.transport import Transport
+
+_LINGER_SECONDS = 300
+_OK, _REFUSED = 200, 300
+_BUSY = frozenset({429, 502, 503})
+_PAUSE_SECONDS = 0.2
+_PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
+"""Any other name is left to the client, which checks it."""
+
+
+class Refused(MnemologError):
+    """A call was answered with an error. `reason` is that of its problem."""
+
+    def __init__(self, reply: Reply) -> None:
+        problem: dict[str, str] = {}
+        with suppress(ValueError, TypeError):
+            problem.update(json.loads(reply.body))
+        super().__init__(problem.get("detail") or f"the answer has the status {reply.status}")
+        self.reason = problem.get("reason")
+        self.is_temporary = reply.status in _BUSY
+
+
+class Caller:
+    """The way to a memory for one hook."""
+
+    def __init__(self, memory: Path | str, tenant: str | None, deadline: float) -> None:
+        """`deadline` is the monotonic time at which the hook gives up."""
+        self._memory = memory
+        self._tenant = tenant
+        self._deadline = deadline
+        self._guest = Guest(memory, ANY_MODEL) if isinstance(memory, Path) else None
+        self._transport: Transport | None = None
+
+    def call(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
+        """Return the result of a use case. Raises Refused, and what opening a memory raises."""
+        arguments = {name: value for name, value in arguments.items() if value is not None}
+        reply = self._ask_holder(operation, arguments, key) or self._ask_client(operation, arguments, key)
+        if reply.status >= _REFUSED:
+            raise Refused(reply)
+        return json.loads(reply.body)
+
+    def call_patiently(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
+        """Do the same, and repeat the call once if the service is busy for a moment."""
+        try:
+            return self.call(operation, arguments, key)
+        except Refused as error:
+            if not error.is_temporary or time.monotonic() + _PAUSE_SECONDS > self._deadline:
+                raise
+        time.sleep(_PAUSE_SECONDS)
+        return self.call(operation, arguments, key)
+
+    def explain_model_failure(self) -> str:
+        """Return why a folder is searched only by words, or "". A server tells that to its operator."""
+        with suppress(HolderGone):
+            if self._guest is not None and (reply := self._guest.call(Call(EXPLAIN_MODEL_FAILURE))).status == _OK:
+                return reply.body.decode()
+        return ""
+
+    def close(self) -> None:
+        """Close the folder, if this process has had to hold it."""
+        if self._transport is not None:
+            self._transport.close()
+
+    def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply | None:
+        """Return the reply of the folder's holder, or None if there is none."""
+        if self._guest is None or self._transport is not None or not _PLAIN_TENANT.fullmatch(self._tenant or ""):
+            return None
+        with suppress(HolderGone):
+            if self._tenant is None:
+                if (opened := self._guest.call(Call(OPEN))).status != _OK:
+                    return None
+                self._tenant = opened.body.decode()
+            body = json.dumps(arguments, ensure_ascii=False).encode()
+            return self._guest.call(Call(operation, self._tenant, key, body))
+        return None
+
+    def _ask_client(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply:
+        from mnemolog.client.requests import make_request, set_key
+
+        self._transport = self._transport or self._open_transport()
+        answer = self._transport.send(set_key(make_request(operation, dict, **arguments), key))
+        return Reply(answer.status, answer.body)
+
+    def _open_transport(self) -> Transport:
+        from mnemolog.client.transport import FolderOptions, FolderTransport, open_transport
+
+        if isinstance(self._memory, str):
+            if "://" not in self._memory:
+                message = "--to needs the URL of a server, which begins with http:// or https://"
+                raise MnemologError(message)
+            return open_transport(self._memory, None)
+        settings = {} if os.environ.get("MNEMOLOG_LINGER") else {"linger": _LINGER_SECONDS}
+        patience = self._deadline - time.monotonic()
+        return FolderTransport(self._memory, FolderOptions(self._tenant, patience=patience, settings=settings))

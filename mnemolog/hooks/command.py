@@ -1,0 +1,134 @@
+"""`mnemolog hook`: answer one event of a coding agent, with JSON on standard input and output.
+
+A hook is never in the way. It exits with 0, since other codes can block the person's prompt. It gives up before the
+agent would kill it. It says once in a conversation that memory is off, and why.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NoReturn
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.hooks.caller import Caller
+from mnemolog.hooks.events import EVENTS, PROMPT, Conversation
+from mnemolog.hooks.notes import Notes
+from mnemolog.hooks.places import locate_memory
+
+TIMEOUT_SECONDS = 10
+_REQUIRED_FIELDS = ("hook_event_name", "session_id")
+_USED_SHARE = 0.8
+"""The rest of the agent's timeout is for starting and ending this process."""
+
+
+def add_hook_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options of `mnemolog hook`, which `mnemolog hooks install` passes on."""
+    where = parser.add_mutually_exclusive_group()
+    where.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
+    where.add_argument("--to", metavar="URL", help="a server; its token is read from MNEMOLOG_TOKEN")
+    parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
+    parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
+    parser.add_argument(
+        "--timeout",
+        type=_parse_seconds,
+        metavar="SECONDS",
+        help=f"how long the coding agent waits for a hook (default {TIMEOUT_SECONDS})",
+    )
+
+
+def _parse_seconds(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        message = "must be a whole number from 1 on"
+        raise argparse.ArgumentTypeError(message)
+    return int(text)
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        raise MnemologError(message)
+
+
+class _Hook(threading.Thread):
+    """Handles the event. It is a thread, so that the process can end while it waits for anything."""
+
+    def __init__(self, arguments: Sequence[str]) -> None:
+        super().__init__(daemon=True)
+        self.output: dict[str, Any] | None = None
+        self._notes: Notes | None = None
+        self._mistake: MnemologError | None = None
+        parser = _Parser(add_help=False)
+        add_hook_options(parser)
+        self._options = parser.parse_args([])
+        try:
+            parser.parse_args(arguments, self._options)
+        except MnemologError as error:
+            self._mistake = error
+        self.patience_seconds = (self._options.timeout or TIMEOUT_SECONDS) * _USED_SHARE
+
+    def run(self) -> None:
+        try:
+            self._answer_event()
+        except (MnemologError, OSError) as error:
+            self.output = self.output or self.warn(str(error))
+        except Exception as error:  # noqa: BLE001 -- only its type is named, as its text may have the prompt
+            self.output = self.output or self.warn(f"a hook has failed with {type(error).__name__}")
+
+    def warn(self, reason: str) -> dict[str, Any]:
+        """Return the output that tells the person why memory is off, unless they have been told."""
+        is_first = self._notes is None or self._notes.mark_warned("off")
+        return {"systemMessage": f"mnemolog: memory is off: {reason}"} if is_first else {}
+
+    def _answer_event(self) -> None:
+        options = self._options
+        event = _read_event()
+        name = event["hook_event_name"]
+        if name not in EVENTS or event.get("agent_id"):  # The prompts of a subagent are not the person's.
+            self.output = {}
+            return
+        memory = locate_memory(options.data, options.to)
+        self._notes = Notes(memory, event["session_id"])
+        if self._mistake:
+            raise self._mistake
+        user = options.user or ("local" if isinstance(memory, Path) else None)
+        caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds)
+        try:
+            text = Conversation(event, caller, self._notes, user, options.agent).handle_event()
+            self.output = {"hookSpecificOutput": {"hookEventName": name, "additionalContext": text}} if text else {}
+            if name == PROMPT and (failure := caller.explain_model_failure()) and self._notes.mark_warned("words"):
+                self.output |= {"systemMessage": f"mnemolog: recall is by words only, as {failure}"}
+        finally:
+            caller.close()
+
+
+def _read_event() -> dict[str, Any]:
+    with suppress(ValueError, RecursionError):
+        event = json.loads(sys.stdin.buffer.read().decode(errors="replace"))
+        if isinstance(event, dict) and all(isinstance(event.get(name), str) for name in _REQUIRED_FIELDS):
+            return event
+    message = "standard input is no event of Claude Code or Codex: JSON with hook_event_name and session_id"
+    raise MnemologError(message)
+
+
+def run_hook(arguments: Sequence[str]) -> NoReturn:
+    """Answer the event, and end the process. A write that is under way is stored whole or not at all."""
+    try:
+        os.umask(0o077)
+        hook = _Hook(arguments)
+        hook.start()
+        hook.join(hook.patience_seconds)
+        output = hook.output
+        if output is None:
+            output = hook.warn(f"there was no answer in {hook.patience_seconds:g} s; the next prompt tries again")
+        sys.stdout.write(f"{json.dumps(output)}\n")
+        sys.stdout.flush()
+    finally:
+        os._exit(0)

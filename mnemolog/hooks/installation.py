@@ -1,0 +1,158 @@
+"""Add the hooks to the settings of a coding agent, and remove them. All else in those files stays."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.files import WINDOWS, fsync_path
+from mnemolog.hooks.events import EVENTS
+
+_OURS = re.compile(
+    r"""(?:'[^']*?|"[^"]*?|\S*?)(?:(?<![\w.-])mnemolog(?:\.exe)?['"]?|['"]? (?:-P )?-m mnemolog\.runtime\.cli) +hook"""
+    r"""(?: +(?:'[^']*+'|"[^"]*+"|[^\s'"&|;])++)*+ *"""
+)
+"""A command that only runs our hook. One in which the person does more belongs to the person."""
+_INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
+
+
+class CodingAgent(NamedTuple):
+    """Where a program has its hooks: in `file` of `folder`, at home or in a project, or of the folder in `variable`."""
+
+    folder: str
+    file: str
+    variable: str
+    next_step: str
+
+    def locate_settings(self, project: Path | None) -> Path:
+        """Return the file for a project, or else for all projects of the user."""
+        if project is not None:
+            return project / self.folder / self.file
+        return Path(os.environ.get(self.variable) or Path.home() / self.folder).absolute() / self.file
+
+
+CODING_AGENTS = {
+    "claude-code": CodingAgent(".claude", "settings.json", "CLAUDE_CONFIG_DIR", "Start Claude Code again."),
+    "codex": CodingAgent(".codex", "hooks.json", "CODEX_HOME", "Start Codex, and approve the hooks with /hooks."),
+}
+
+
+def format_command(arguments: Sequence[str]) -> str:
+    """Return the shell's command for a hook, with the full path of this program: an agent has another PATH."""
+    program = Path(sys.argv[0]).absolute()
+    is_script = program.stem == "mnemolog" and shutil.which(program)
+    words = [str(program)] if is_script else [sys.executable, "-P", "-m", "mnemolog.runtime.cli"]
+    words += ["hook", *arguments]
+    return subprocess.list2cmdline(word.replace("\\", "/") for word in words) if WINDOWS else shlex.join(words)
+
+
+def install_hooks(path: Path, command: str, timeout_seconds: int) -> bool:
+    """Give each event one hook of ours, and return whether the file has changed. Raises MnemologError, OSError."""
+    text, settings = _read_settings(path)
+    hook = {"type": "command", "command": command, "timeout": timeout_seconds}
+    for event in EVENTS:
+        groups = settings.setdefault("hooks", {}).setdefault(event, [])
+        # An earlier one keeps its place, by which Codex knows the hooks that the person has approved.
+        if earlier := _find_ours(groups):
+            earlier[0].update(hook)
+            _remove_hooks(groups, earlier[1:])
+        else:
+            groups.append({"hooks": [hook]})
+    return _write_settings(path, settings, text)
+
+
+def uninstall_hooks(path: Path) -> bool:
+    """Remove our hooks, and return whether there were any. Raises MnemologError, OSError."""
+    text, settings = _read_settings(path)
+    events = settings.get("hooks", {})
+    ours = {event: hooks for event in EVENTS if (hooks := _find_ours(events.get(event, [])))}
+    for event, hooks in ours.items():
+        _remove_hooks(events[event], hooks)
+        if not events[event]:
+            del events[event]
+    if ours and not events:
+        del settings["hooks"]
+    return bool(ours) and _write_settings(path, settings, text)
+
+
+def has_hooks(path: Path) -> bool:
+    """Return whether a file has hooks of ours. A file that cannot be read has none."""
+    with suppress(MnemologError, OSError):
+        events = _read_settings(path)[1].get("hooks", {})
+        return any(_find_ours(events.get(event, [])) for event in EVENTS)
+    return False
+
+
+def _find_ours(groups: list[Any]) -> list[dict[str, Any]]:
+    return [hook for group in groups for hook in group.get("hooks", []) if _OURS.fullmatch(str(hook.get("command")))]
+
+
+def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:
+    """Remove these very hooks, and the groups that they leave empty."""
+    unwanted = set(map(id, hooks))
+    for group in groups.copy():
+        if not unwanted.isdisjoint(map(id, group.get("hooks", []))):
+            group["hooks"] = [hook for hook in group["hooks"] if id(hook) not in unwanted]
+            groups[:] = [other for other in groups if other is not group or group["hooks"]]
+
+
+def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
+    """Return the text of a file and its settings; both are empty if there is no file."""
+    try:
+        text = path.read_bytes().decode("utf-8-sig") if path.exists() else ""
+        settings = json.loads(text, object_pairs_hook=_make_object) if text.strip() else {}
+        _check_shape(settings)
+    except (ValueError, RecursionError) as error:
+        message = f"{path} is left as it is, because it cannot be parsed: {error}"
+        raise MnemologError(message) from None
+    return text, settings
+
+
+def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(members := dict(pairs)) < len(pairs):
+        message = "an object has the same name twice"
+        raise ValueError(message)
+    return members
+
+
+def _check_shape(settings: object) -> None:
+    def is_objects(value: object) -> bool:
+        return isinstance(value, list) and all(isinstance(item, dict) for item in value)
+
+    events = settings.get("hooks", {}) if isinstance(settings, dict) else None
+    if not isinstance(events, dict) or not all(
+        is_objects(groups) and all(is_objects(group.get("hooks", [])) for group in groups)
+        for groups in (events.get(event, []) for event in EVENTS)
+    ):
+        message = 'it does not have the form {"hooks": {"EVENT": [{"hooks": [{…}]}]}}'
+        raise ValueError(message)
+
+
+def _write_settings(path: Path, settings: dict[str, Any], former_text: str) -> bool:
+    """Replace a file in one step if its settings differ. It keeps its indentation and mode, and a link its target."""
+    if former_text.strip() and json.loads(former_text) == settings:
+        return False
+    indent = _INDENT.search(former_text)
+    text = json.dumps(settings, indent=indent[0] if indent else 2, ensure_ascii=False) + "\n"
+    path = path.resolve()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draft = path.with_name(f".{path.name}.{os.getpid()}")
+    try:
+        draft.write_text(text, "utf-8", "backslashreplace", "\r\n" if "\r\n" in former_text else "\n")
+        fsync_path(draft)
+        if path.exists():
+            shutil.copymode(path, draft)
+        draft.replace(path)
+    finally:
+        draft.unlink(missing_ok=True)
+    return True

@@ -1,0 +1,181 @@
+"""Record metrics, traces and log lines about a process's work.
+
+Each process has one `Instrumentation`. The core does not know it, but calls the hooks that it is given.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+
+from mnemolog.domain.codec import trace_of
+from mnemolog.domain.ports.search import (
+    FoundMemory,
+    IndexProgress,
+    MessageAnswer,
+    MessageQuestion,
+    PastMoment,
+    SearchAnswer,
+    SearchQuestion,
+)
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.values.records import CommandRecord, FactRecord, Transaction
+from mnemolog.domain.values.times import from_text
+from mnemolog.monitoring.logs import bind_trace_id
+from mnemolog.monitoring.metrics import Metrics, list_decisions, result_of
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.monitoring.tracing import NullTracing, OpenSpan, Tracing
+from mnemolog.projections.search import ScopedSearch
+
+_requests = logging.getLogger("mnemolog.requests")
+_SERVER_ERROR = 500
+
+
+class Instrumentation:
+    """The metrics and traces of one process."""
+
+    def __init__(self, tracing: Tracing | None = None) -> None:
+        """`tracing` receives the traces; without it, there are none."""
+        self.metrics = Metrics()
+        self.tracing: Tracing = tracing or NullTracing()
+
+    # ---- the hooks of the workers ------------------------------------------------------------------------------------
+
+    def record_commit(
+        self, condition: PartitionHealth, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float
+    ) -> None:
+        """Record a decided batch."""
+        self.metrics.record_commit(taken, transaction, seconds)
+        if not taken:
+            return
+        condition.report_caught_up(taken[-1].time)
+        traced = [record for record in taken if record.headers.get("ce_id")]
+        for record, (kind, outcome) in zip(traced, list_decisions(taken, transaction), strict=True):
+            if trace := trace_of(record.headers.get("traceparent", "")):
+                attributes: dict[str, str | int | float] = {
+                    "messaging.destination.partition.id": str(condition.partition),
+                    "messaging.kafka.offset": record.offset,
+                    "mnemolog.command": outcome.key,
+                    "mnemolog.result": result_of(outcome),
+                }
+                self.tracing.record(f"decide {kind}", trace, seconds, attributes)
+
+    def record_replay(self, condition: PartitionHealth, offset: int, end: int) -> None:
+        """Record the progress of a replay."""
+        self.metrics.replayed.labels(str(condition.partition)).set(offset)
+        self.metrics.replay_end.labels(str(condition.partition)).set(end)
+
+    def record_batch(
+        self, role: str, condition: PartitionHealth, records: Sequence[FactRecord], seconds: float
+    ) -> None:
+        """Record that a role has applied a batch of facts."""
+        self.metrics.batches.labels(role).observe(seconds)
+        newest = next((r.headers["ce_time"] for r in reversed(records) if "ce_time" in r.headers), None)
+        if newest is not None:
+            condition.report_caught_up(from_text(newest))
+        for record in records:
+            if trace := trace_of(record.headers.get("traceparent", "")):
+                attributes: dict[str, str | int | float] = {
+                    "messaging.destination.partition.id": str(condition.partition),
+                    "messaging.kafka.offset": record.offset,
+                    "mnemolog.command": record.headers.get("command", ""),
+                }
+                self.tracing.record(f"{role} {record.headers['ce_type']}", trace, seconds, attributes)
+
+    # ---- the HTTP interface ------------------------------------------------------------------------------------------
+
+    def start_request(self, trace: str, *, traced: bool) -> MeasuredRequest:
+        """Record the start of a request."""
+        self.metrics.under_way.inc()
+        span = self.tracing.begin(trace_of(trace)) if traced else None
+        return MeasuredRequest(self.metrics, span, trace_of(trace))
+
+
+class MeasuredRequest:
+    """A request in progress."""
+
+    def __init__(self, metrics: Metrics, span: OpenSpan | None, brought: str) -> None:
+        """`brought` is the caller's traceparent. Until the response, log lines contain the trace's id."""
+        self._metrics = metrics
+        self._span = span
+        self._begun = time.perf_counter()
+        self.trace = span.trace if span else ""
+        trace = (self.trace or brought)[3:35]
+        self._logging: AbstractContextManager[None] = bind_trace_id(trace=trace) if trace else nullcontext()
+        self._logging.__enter__()
+
+    def record_response(self, method: str, route: str, status: int, command: str) -> None:
+        """Record the response."""
+        seconds = time.perf_counter() - self._begun
+        self._metrics.under_way.dec()
+        self._metrics.record_response(method, route, status, seconds)
+        level = logging.WARNING if status >= _SERVER_ERROR else logging.DEBUG
+        if _requests.isEnabledFor(level):
+            ids = {"method": method, "route": route, "status": status, "ms": round(seconds * 1_000, 3)}
+            extra = {"ids": ids | ({"command": command} if command else {})}
+            _requests.log(level, "%s %s answered %d in %.1f ms", method, route, status, seconds * 1_000, extra=extra)
+        if self._span:
+            attributes: dict[str, str | int | float] = {
+                "http.request.method": method,
+                "http.route": route,
+                "http.response.status_code": status,
+            }
+            if command:
+                attributes["mnemolog.command"] = command
+            self._span.end(f"{method} {route}", attributes, failed=status >= _SERVER_ERROR)
+        self._logging.__exit__(None, None, None)
+
+
+class WatchedSearch:
+    """The port `Search`, with measurement of its time."""
+
+    def __init__(self, search: ScopedSearch, metrics: Metrics) -> None:
+        """`search` does the searching."""
+        self._search = search
+        self._metrics = metrics
+        metrics.search_cache.set_function(search.measure_cache)
+        metrics.message_backlog.set_function(search.count_backlog)
+
+    async def search(self, scope: Scope, query: str, threshold: float, top: int) -> Sequence[FoundMemory]:
+        """Search, and measure the time."""
+        with self._time_search():
+            return await self._search.search(scope, query, threshold, top)
+
+    async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
+        """Answer a question, and measure the time."""
+        with self._time_search():
+            return await self._search.find(scope, question)
+
+    async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
+        """Search the past, which is not measured."""
+        return await self._search.find_past(scope, question, past)
+
+    async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
+        """Search messages, and measure the time."""
+        with self._time_search():
+            return await self._search.find_messages(scope, question)
+
+    async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
+        """Search memories and messages, and measure the time."""
+        with self._time_search():
+            return await self._search.find_both(scope, question)
+
+    async def advance_index(self, scope: Scope) -> IndexProgress:
+        """Wait for the index, which is not measured."""
+        return await self._search.advance_index(scope)
+
+    def explain_lag(self) -> str:
+        """Return why some memories cannot be searched by meaning yet."""
+        return self._search.explain_lag()
+
+    @contextmanager
+    def _time_search(self) -> Iterator[None]:
+        begun = time.perf_counter()
+        result = "refused"
+        try:
+            yield
+            result = "found"
+        finally:
+            self._metrics.searches.labels(result).observe(time.perf_counter() - begun)

@@ -1,0 +1,181 @@
+"""The state of a process's work on its partitions, and the whole page of metrics.
+
+The task that works on a partition updates its `PartitionHealth`. The page of metrics reads it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from prometheus_client import CollectorRegistry, Gauge, generate_latest
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import SECOND
+from mnemolog.monitoring.metrics import Metrics
+
+_SILENCE_SECONDS = 20.0
+"""Seconds without a report after which a task counts as hanging. A step takes milliseconds; idle tasks report, too."""
+
+
+@dataclass(slots=True)
+class PartitionHealth:
+    """The state of the work on a partition, written by its task. `at` is the first offset that is not handled yet.
+
+    `erasing` is the number of streams that are hidden and being erased. `known_end` is an offset that the topic has
+    reached, even if an open transaction hides it from readers.
+    """
+
+    partition: int
+    at: int = 0
+    erasing: int = 0
+    known_end: int = 0
+    waiting: str = "it has only just been assigned"
+    _told: float = field(default_factory=time.monotonic)
+    _as_of: float | None = None
+
+    @property
+    def trouble(self) -> str:
+        """Why the work has stopped; empty if it has not."""
+        silent = time.monotonic() - self._told
+        if not self.waiting and silent > _SILENCE_SECONDS:
+            return f"nothing has answered for {silent:.0f} s"
+        return self.waiting
+
+    @property
+    def behind(self) -> float | None:
+        """How many seconds the work is behind; None if unknown."""
+        return None if self._as_of is None else max(0.0, time.time() - self._as_of)
+
+    def report_progress(self, at: int) -> None:
+        """Report that everything before an offset has been handled, and that the work continues."""
+        self.at = at
+        self.report_blocked("")
+
+    def report_caught_up(self, newest: int | None = None) -> None:
+        """Report that nothing more is there now, or the time (µs) of the newest handled record."""
+        self._as_of = time.time() if newest is None else newest / SECOND
+
+    def report_blocked(self, reason: str) -> None:
+        """Report why the work has stopped."""
+        self.waiting = reason
+        self._told = time.monotonic()
+
+
+_ASK_SECONDS = 2.0
+_LABELS = ("role", "partition")
+MEDIA_TYPE = "text/plain; version=0.0.4"
+
+
+class MonitoredRole(Protocol):
+    """What the metrics need to know about a role."""
+
+    @property
+    def name(self) -> str:
+        """The role's name."""
+        ...
+
+    @property
+    def joined(self) -> bool:
+        """Whether partitions have been assigned."""
+        ...
+
+    @property
+    def idle(self) -> bool:
+        """Whether the deployment has no work for it, so that its lack of partitions must raise no alert."""
+        ...
+
+    @property
+    def waiting(self) -> str:
+        """What it waits for while it has no partitions."""
+        ...
+
+    def conditions(self) -> Sequence[PartitionHealth]:
+        """Return the state of each assigned partition."""
+        ...
+
+    async def lag(self, condition: PartitionHealth) -> int:
+        """Return how many offsets the work on a partition is behind. Raises Unavailable."""
+        ...
+
+
+class LocalRole:
+    """A role within a server. Its partitions are always assigned."""
+
+    joined = True
+    idle = False
+    waiting = ""
+
+    def __init__(self, name: str, conditions: Sequence[PartitionHealth], end: Callable[[int], Awaitable[int]]) -> None:
+        """`end` returns the end of a partition's topic."""
+        self.name = name
+        self._conditions = conditions
+        self._end = end
+
+    def conditions(self) -> Sequence[PartitionHealth]:
+        """Return the state of each partition."""
+        return self._conditions
+
+    async def lag(self, condition: PartitionHealth) -> int:
+        """Return how many offsets the work is behind."""
+        return max(0, await self._end(condition.partition) - condition.at)
+
+
+class PartitionMetrics:
+    """The metrics about partitions, made anew for each request."""
+
+    def __init__(self) -> None:
+        """Create the metrics."""
+        self.registry = registry = CollectorRegistry()
+        self._shares = Gauge("mnemolog_partitions", "Partitions in this process's share.", ["role"], registry=registry)
+        self._working = Gauge(
+            "mnemolog_partition_works", "1 while it is worked on, else 0.", _LABELS, registry=registry
+        )
+        self._gaps = Gauge(
+            "mnemolog_gap_records",
+            "Offsets of its topic not taken yet: of commands for the sequencer, of facts for projector and vectors.",
+            _LABELS,
+            registry=registry,
+        )
+        self._lags = Gauge(
+            "mnemolog_lag_seconds", "How old what it shows is: 0 at the topic's end.", _LABELS, registry=registry
+        )
+
+    async def look(self, roles: Sequence[MonitoredRole]) -> None:
+        """Read the state of all roles. If the length of a topic is unknown, the gap is left out.
+
+        A transaction marker of a publisher at the end of the command topic counts as one offset.
+        """
+        for role in roles:
+            if role.idle:
+                continue
+            conditions = role.conditions()
+            self._shares.labels(role.name).set(len(conditions))
+            gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
+            for condition, gap in zip(conditions, gaps, strict=True):
+                at = (role.name, str(condition.partition))
+                self._working.labels(*at).set(not condition.trouble)
+                if gap is not None:
+                    self._gaps.labels(*at).set(gap)
+                if condition.behind is not None:
+                    self._lags.labels(*at).set(condition.behind)
+
+
+async def page(metrics: Metrics, roles: Sequence[MonitoredRole]) -> bytes:
+    """Return all metrics of a process in Prometheus' text format."""
+    standing = PartitionMetrics()
+    await standing.look(roles)
+    erasing = sum(condition.erasing for role in roles for condition in role.conditions())
+    metrics.not_gone.labels("erasing").set(erasing)
+    return generate_latest(standing.registry) + generate_latest(metrics.registry)
+
+
+async def _measure_gap(role: MonitoredRole, condition: PartitionHealth) -> int | None:
+    try:
+        async with asyncio.timeout(_ASK_SECONDS):
+            return await role.lag(condition)
+    except (Unavailable, TimeoutError):
+        return None

@@ -1,0 +1,78 @@
+"""A worker's health page: whether it runs, whether it works, and how far it is behind.
+
+Faust's own page always reports success, so this one asks the roles.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from aiohttp import web
+
+from mnemolog.gateway.health import has_metrics_token
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.monitoring.partitions import MEDIA_TYPE, MonitoredRole, page
+from mnemolog.settings.settings import Settings
+
+
+class Health:
+    """`/health/live`, `/health/ready` and `/metrics` on their own port. A host calls `run`, and `stop` to end it."""
+
+    def __init__(self, settings: Settings, roles: Sequence[MonitoredRole], metrics: Metrics) -> None:
+        """Take where to listen, whom to ask, and what is counted."""
+        self._where = (settings.host, settings.health_port)
+        self._token = settings.metrics_token
+        self._roles = roles
+        self._figures = metrics
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Serve until stopped."""
+        app = web.Application()
+        app.add_routes(
+            [
+                web.get("/health/live", self._answer_live),
+                web.get("/health/ready", self._answer_ready),
+                web.get("/metrics", self._answer_metrics),
+            ]
+        )
+        runner = web.AppRunner(app, access_log=None)
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, *self._where).start()
+            await self._stopping.wait()
+        finally:
+            await runner.cleanup()
+
+    async def stop(self) -> None:
+        """Stop serving."""
+        self._stopping.set()
+
+    async def _answer_live(self, request: web.Request) -> web.Response:
+        """Answer while the event loop works. If a role fails, the process ends, and this page with it."""
+        del request
+        return web.json_response({"status": "live"})
+
+    async def _answer_ready(self, request: web.Request) -> web.Response:
+        """Return the state of each role and partition; 503 if one does not work, or a role has not joined its group.
+
+        A role without partitions is a spare, which is no failure.
+        """
+        del request
+        ready = all(role.joined and not any(c.trouble for c in role.conditions()) for role in self._roles)
+        shown = {
+            role.name: {str(c.partition): c.trouble or "works" for c in role.conditions()}
+            if role.joined
+            else role.waiting
+            for role in self._roles
+        }
+        return web.json_response({"status": "ready" if ready else "not ready", **shown}, status=200 if ready else 503)
+
+    async def _answer_metrics(self, request: web.Request) -> web.Response:
+        """Return the metrics in Prometheus' text format, if the request has the token for them."""
+        if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
+            message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"
+            return web.Response(text=message, status=401, headers={"WWW-Authenticate": "Bearer"})
+        shown = await page(self._figures, self._roles)
+        return web.Response(body=shown, headers={"Content-Type": MEDIA_TYPE})

@@ -1,0 +1,97 @@
+"""Distribute work to parallel processes of this program, which report their progress."""
+
+from __future__ import annotations
+
+import asyncio
+import multiprocessing
+import os
+import queue
+import threading
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from contextlib import contextmanager
+from dataclasses import dataclass
+from multiprocessing.managers import SyncManager
+from typing import Any, TypeVar
+
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.process import setup
+
+SHARED_FROM = 20_000
+"""With fewer records, one process is faster: starting others takes a second."""
+_POLL_SECONDS = 0.1
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class _ProgressSender:
+    """Reports the progress of a process."""
+
+    said: Any
+
+    def __call__(self, what: str, done: int, whole: int) -> None:
+        """Send the progress to the main process."""
+        self.said.put((what, done, whole))
+
+
+@dataclass(frozen=True, slots=True)
+class Processes:
+    """Processes that have been started already."""
+
+    pool: ProcessPoolExecutor
+    said: Any
+    on_progress: OnProgress
+
+    async def run(self, work: Callable[..., T], each: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
+        """Call a function with each of these arguments, and one for its progress; yield results as they come."""
+        going = {self.pool.submit(work, *arguments, _ProgressSender(self.said)) for arguments in each}
+        while going:
+            await asyncio.sleep(_POLL_SECONDS)
+            ready = {future for future in going if future.done()}
+            self._relay_progress()
+            for future in ready:
+                yield future.result()
+            going -= ready
+
+    def _relay_progress(self) -> None:
+        try:
+            while True:
+                self.on_progress(*self.said.get_nowait())
+        except queue.Empty:
+            return
+
+
+@contextmanager
+def processes(jobs: int, on_progress: OnProgress) -> Iterator[Processes]:
+    """Start processes at once. Raises Unavailable if one is killed."""
+    context = multiprocessing.get_context("spawn")
+    manager = SyncManager(ctx=context)
+    manager.start(_set_up_child)
+    try:
+        with manager, ProcessPoolExecutor(jobs, context, _set_up_child) as pool:
+            for _ in range(jobs):
+                pool.submit(begin)
+            yield Processes(pool, manager.Queue(), on_progress)
+    except BrokenProcessPool as error:
+        message = (
+            "one of its processes was killed, perhaps because there was too little memory; try again with --jobs 1"
+        )
+        raise Unavailable(message) from error
+
+
+def _set_up_child() -> None:
+    setup.set_up()
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+
+
+def _exit_with_parent() -> None:
+    """A parent that is killed cannot stop its pool, which would wait for work forever."""
+    if parent := multiprocessing.parent_process():
+        parent.join()
+        os._exit(1)
+
+
+def begin() -> None:
+    """Do nothing. To run this, a process imports its modules."""

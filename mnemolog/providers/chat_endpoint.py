@@ -1,0 +1,257 @@
+"""Call a language model through an endpoint with OpenAI's protocol.
+
+1. Texts are only sent to `MNEMOLOG_EXTRACT_URL`. The URL in a memory space is ignored, because anybody with a
+   credential can set it.
+2. Endpoints differ in the options that they accept. A refused option is replaced or left out. Only options that have
+   given a whole answer are remembered.
+3. After a failure, a harmless question shows whether the text or the endpoint is at fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from http import HTTPStatus
+from typing import NamedTuple
+
+from mnemolog.domain.values.schema import Json
+from mnemolog.extraction.model import (
+    InvalidAnswer,
+    Meter,
+    ModelReader,
+    ModelUnavailable,
+    Prompt,
+    TextRefused,
+    WindowExceeded,
+)
+from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
+from mnemolog.settings.settings import Settings
+
+_ANSWER_BYTES = 1 << 20
+_ANSWER_TOKENS = 1_000
+_THINKING_TOKENS = 8_000
+_SOME_THINKING_TOKENS = 4_000
+_MOST_PAUSES = 3
+_REMEMBERED_MODELS = 1_000
+_MAYBE_AN_OPTION = frozenset({400, 413, 422, 500, 501})
+_MAYBE_THE_TEXT = frozenset({400, 403, 406, 422, 451})
+_OVERFLOW = re.compile(r"context[_ ](size|length|window)|too long|too many tokens|tokens.{0,30} exceed", re.IGNORECASE)
+_SYSTEM_ROLE = re.compile(
+    r"(system|developer)\W{1,2}(role|message|instruction|prompt)|'system'|must alternate", re.IGNORECASE
+)
+_LIMIT = re.compile(r"max_(completion_|output_|new_)?tokens|maxOutputTokens")
+_FORMAT = re.compile(r"response_format|json_schema|json_object|grammar|structured output", re.IGNORECASE)
+_NEXT_FORMAT = {"json_schema": "json_object", "json_object": ""}
+
+
+class _Dialect(NamedTuple):
+    """The options that a model accepts. Without `answer_tokens`, the endpoint chooses a limit that fits its window."""
+
+    format: str = "json_schema"
+    temperature: bool = True
+    limit_name: str = "max_tokens"
+    answer_tokens: int | None = _ANSWER_TOKENS
+    system_role: bool = True
+
+    def adapt(self, reply: Reply) -> Iterator[_Dialect]:
+        """Yield what may be tried after a refusal, the likeliest first."""
+        if _is_too_long(reply):
+            if self.answer_tokens == _THINKING_TOKENS:  # The room for thoughts may be what does not fit.
+                yield self._replace(answer_tokens=None)
+            return
+        if reply.status not in _MAYBE_AN_OPTION:
+            return
+        if self.temperature and "temperature" in reply.text:
+            yield self._replace(temperature=False)
+        if self.system_role and _SYSTEM_ROLE.search(reply.text):
+            yield self._replace(system_role=False)
+        if _LIMIT.search(reply.text):
+            if self.answer_tokens == _ANSWER_TOKENS:
+                yield self._replace(limit_name="max_completion_tokens")
+            yield self._replace(answer_tokens=None if self.answer_tokens else _SOME_THINKING_TOKENS)
+        if self.format and (reply.status < HTTPStatus.INTERNAL_SERVER_ERROR or _FORMAT.search(reply.text)):
+            yield self._replace(format=_NEXT_FORMAT[self.format])
+
+
+class _Failure(NamedTuple):
+    """Why a question got no completion, while it is open who is at fault. `refused`: perhaps by a guardrail."""
+
+    reason: str
+    refused: bool = False
+    timed_out: bool = False
+
+
+class _Completion(NamedTuple):
+    """A model's text, and whether the limit of tokens has cut it."""
+
+    text: str
+    cut: bool
+
+    def shows_thinking(self) -> bool:
+        """Tell whether thoughts have used up the tokens. Hidden ones show only in that there is little text."""
+        return self.cut and (len(self.text) < _ANSWER_TOKENS or not self.text.lstrip().startswith("{"))
+
+
+class ChatEndpoint:
+    """Implements `LanguageModel`."""
+
+    def __init__(self, url: str, key: str, wait: float, *, proxies: bool = False) -> None:
+        self._endpoint = ModelEndpoint(
+            url,
+            "chat/completions",
+            key,
+            wait=wait,
+            wait_setting="MNEMOLOG_EXTRACT_WAIT",
+            limit_bytes=_ANSWER_BYTES,
+            proxies=proxies,
+        )
+        self._dialects: dict[str, _Dialect] = {}
+
+    async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
+        """Return the answer; with `vary`, not the likeliest one. Raises ModelUnavailable, InvalidAnswer."""
+        outcome = await self._negotiate(model, prompt, meter, vary=vary)
+        if isinstance(outcome, _Failure):
+            harmless = prompt._replace(question=prompt.examples[0][0])
+            if isinstance(await self._negotiate(model, harmless, meter, vary=False), _Failure):
+                raise ModelUnavailable(outcome.reason)
+            if outcome.refused:  # An outage may have ended just before the harmless question.
+                outcome = await self._negotiate(model, prompt, meter, vary=vary)
+        if isinstance(outcome, _Failure):
+            if outcome.refused:
+                raise TextRefused(outcome.reason)
+            raise ModelUnavailable(outcome.reason, counts=True, timed_out=outcome.timed_out)
+        if outcome.cut:
+            message = "its answer does not end within the limit of tokens"
+            raise InvalidAnswer(message)
+        return outcome.text
+
+    async def _negotiate(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> _Completion | _Failure:
+        """Ask with other options until some are accepted. Raises WindowExceeded, ModelUnavailable."""
+        dialect = self._dialects.get(model, _Dialect())
+        tried = set()
+        while True:
+            tried.add(dialect)
+            request = _build_request(model, prompt, dialect, vary=vary)
+            try:
+                reply = await self._post_when_free(request, prompt)
+            except NoReply as error:
+                if not error.reached:
+                    raise ModelUnavailable(str(error)) from None
+                meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
+                return _Failure(str(error), timed_out=error.timed_out)
+            if reply.status != HTTPStatus.OK:
+                adapted = next((other for other in dialect.adapt(reply) if other not in tried), None)
+                if adapted is None:
+                    return self._describe_refusal(reply, prompt)
+                dialect = adapted
+                continue
+            completion = _read_completion(request, reply, meter)
+            if completion is None:
+                return _Failure("it does not answer as OpenAI's protocol has it")
+            if completion.shows_thinking() and dialect.answer_tokens == _ANSWER_TOKENS:
+                dialect = dialect._replace(answer_tokens=_THINKING_TOKENS)
+                continue
+            if not completion.cut:
+                if not completion.text.strip():  # So answer both an overloaded provider and a model that declines.
+                    return _Failure("its answer is empty", refused=True)
+                self._remember(model, dialect)
+            return completion
+
+    async def _post_when_free(self, request: Json, prompt: Prompt) -> Reply:
+        """Repeat a request while a rate limit asks for short pauses. Raises NoReply, ModelUnavailable."""
+        patience = PATIENCE_SECONDS
+        pauses = 0
+        while True:
+            reply = await self._endpoint.post_async(request)
+            pause = reply.choose_pause(pauses)
+            if pause is None:
+                return reply
+            if pause > patience or pauses == _MOST_PAUSES:
+                reason = self._endpoint.explain(reply, [prompt.question])
+                raise ModelUnavailable(reason, retry_after=reply.retry_after or 0.0)
+            await asyncio.sleep(pause)
+            patience -= pause
+            pauses += 1
+
+    def _describe_refusal(self, reply: Reply, prompt: Prompt) -> _Failure:
+        """Return the failure. Raises WindowExceeded if a shorter prompt may help."""
+        reason = self._endpoint.explain(reply, [prompt.question])
+        if _is_too_long(reply):
+            raise WindowExceeded(reason)
+        return _Failure(reason, refused=reply.status in _MAYBE_THE_TEXT)
+
+    def _remember(self, model: str, dialect: _Dialect) -> None:
+        if len(self._dialects) >= _REMEMBERED_MODELS:  # Any memory space may name another.
+            self._dialects.clear()
+        self._dialects[model] = dialect
+
+
+def open_reader(settings: Settings) -> ModelReader:
+    """Return the model that the settings name."""
+    endpoint = ChatEndpoint(
+        settings.extract_url, settings.extract_key, settings.extract_wait, proxies=settings.extract_proxy
+    )
+    return ModelReader(endpoint, settings.extract_model, settings.extract_piece)
+
+
+def _is_too_long(reply: Reply) -> bool:
+    """Tell whether a request is larger than the model's window, or than a whole minute's quota."""
+    overflows = reply.status in _MAYBE_AN_OPTION and bool(_OVERFLOW.search(reply.text))
+    return overflows or reply.exceeds_quota or reply.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+
+
+def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool) -> Json:
+    turns = []
+    for question, answer in prompt.examples:
+        turns += [("user", question), ("assistant", answer)]
+    turns.append(("user", prompt.question))
+    if dialect.system_role:
+        turns.insert(0, ("system", prompt.instructions))
+    else:
+        turns[0] = "user", f"{prompt.instructions}\n\n{turns[0][1]}"
+    messages = [{"role": role, "content": text} for role, text in turns]
+    request: Json = {"model": model, "messages": messages, "stream": False}  # Some routers stream unless told not to.
+    if dialect.answer_tokens:
+        request[dialect.limit_name] = dialect.answer_tokens
+    if dialect.temperature:
+        request["temperature"] = 0.5 if vary else 0
+    if dialect.format:
+        request["response_format"] = {"type": dialect.format}
+    if dialect.format == "json_schema":
+        request["response_format"]["json_schema"] = {"name": "answer", "strict": True, "schema": prompt.schema}
+    return request
+
+
+def _read_completion(request: Json, reply: Reply, meter: Meter) -> _Completion | None:
+    """Count the tokens, and return the completion if the reply has one."""
+    match reply.body:
+        case {"usage": {"total_tokens": int(tokens)}} if 0 < tokens < 1 << 32:
+            meter.tokens += tokens
+        case _:
+            meter.tokens += _estimate_tokens(request, reply.text)
+    match reply.body:
+        case {"choices": [{"message": dict(message)} as choice, *_]}:
+            return _Completion(_find_answer(message), cut=choice.get("finish_reason") == "length")
+        case _:
+            return None
+
+
+def _find_answer(message: Json) -> str:
+    """Return a message's content, or the JSON that a server has put elsewhere while it enforced the schema."""
+    content = message.get("content") or ""
+    if isinstance(content, list):
+        content = "".join(str(part.get("text", "")) for part in content if isinstance(part, dict))
+    if str(content).strip():
+        return str(content)
+    match message:
+        case {"tool_calls": [{"function": {"arguments": str(arguments)}}]}:
+            return arguments
+        case {"reasoning_content": str(thoughts)} | {"reasoning": str(thoughts)} if thoughts.lstrip().startswith("{"):
+            return thoughts
+        case _:
+            return ""
+
+
+def _estimate_tokens(request: Json, answer: str) -> int:
+    return sum(len(text.encode()) for text in (answer, *(turn["content"] for turn in request["messages"]))) // 3

@@ -1,0 +1,314 @@
+"""Embed texts through an endpoint with OpenAI's protocol, such as Ollama, llama.cpp or vLLM.
+
+1. The protocol does not say how long a text may be, and some servers cut it silently. So long texts are sent in
+   windows, a refused window is halved, and a text's vector is the mean of its parts.
+2. After a refusal, a harmless text shows who is at fault. If that is refused too, Unready is raised: the index waits,
+   and skips no text. A text is only blamed after several refusals, each followed by a harmless text that passed.
+3. An index begins its batch again after an outage. The last vectors are remembered, so that none is paid for twice.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Generator, Sequence
+from concurrent.futures import Future, wait
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
+
+import numpy as np
+
+from mnemolog.domain.ports.storage import QueryText
+from mnemolog.domain.values.errors import Unready
+from mnemolog.domain.values.schema import Json
+from mnemolog.projections.embedding.batching import normalise_vector
+from mnemolog.projections.embedding.encoding import Encoding, Steps, TextRefused, encode, run_steps
+from mnemolog.projections.embedding.model_files import API_PREFIX
+from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
+from mnemolog.settings.settings import BadConfiguration, Settings
+
+if TYPE_CHECKING:
+    from mnemolog.projections.embedding.batching import Matrix
+
+_log = logging.getLogger("mnemolog.runtime.search.endpoint")
+_BATCH_WINDOWS = 32
+_LONGEST_WINDOW_CHARACTERS = 1_000
+_SHORTEST_WINDOW_CHARACTERS = 32
+_ANSWER_BYTES = 16 << 20
+_REMEMBERED_WINDOWS = 2_048
+_REFUSALS_TO_HALVE = 2
+_REFUSALS_TO_BLAME = 6
+_STEP_SECONDS = 0.1
+_LONGEST_REST_SECONDS = 8.0
+_SMALL_BATCH_SECONDS = 600.0
+_MAYBE_TOO_LONG = frozenset({400, 413, 422, 429, 500})
+_MAYBE_MISNAMED = frozenset({400, 401, 403, 404})
+
+_Result = TypeVar("_Result")
+_Paused = Generator[None, None, _Result]
+
+
+class _Window(NamedTuple):
+    """A part of a text, and the prefix that the model wants before it."""
+
+    prefix: str
+    text: str
+
+    def split(self, count: int) -> list[_Window]:
+        """Return parts of one length. The protocol does not allow an empty text."""
+        length = len(self.text)
+        parts = [self.text[length * n // count : length * (n + 1) // count] for n in range(count)] or [" "]
+        return [_Window(self.prefix, part) for part in parts]
+
+
+_HARMLESS = _Window("", "mnemolog")
+_BROKEN_OFF = Reply(status=0, text="", body=None, retry_after=None)
+
+
+class _Refusal(NamedTuple):
+    """The statuses and reasons with which a working endpoint has refused a window alone."""
+
+    replies: tuple[tuple[int, str], ...]
+
+    def find_usual(self) -> tuple[int, str]:
+        """Return the most frequent reply. Others may come from a short outage."""
+        return max(reversed(self.replies), key=self.replies.count)
+
+
+class _Outcomes:
+    """What became of the last windows, by their digests."""
+
+    def __init__(self) -> None:
+        self._by_digest: OrderedDict[bytes, Matrix | _Refusal] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def get(self, window: _Window) -> Matrix | _Refusal | None:
+        return self._by_digest.get(_digest("".join(window)))
+
+    def put(self, window: _Window, outcome: Matrix | _Refusal) -> None:
+        with self._lock:
+            self._by_digest[_digest("".join(window))] = outcome
+            if len(self._by_digest) > _REMEMBERED_WINDOWS:
+                self._by_digest.popitem(last=False)
+
+
+@dataclass(slots=True)
+class _Call:
+    """The state of one call. A query has outcomes of its own, so that its speed tells nothing of others' texts."""
+
+    outcomes: _Outcomes
+    is_query: bool = False
+    patience_seconds: float = PATIENCE_SECONDS
+    vectors: dict[_Window, Matrix] = field(default_factory=dict)
+
+
+class EndpointEmbedder:
+    """Implements the ports `Embedder` and `Encoder` over HTTP."""
+
+    def __init__(self, settings: Settings) -> None:
+        """Ask for a first vector, to learn the dimension. Raises BadConfiguration, and Unready for any refusal."""
+        if not settings.embed_url.lower().startswith(("http://", "https://")):
+            message = f"the model {settings.model} needs MNEMOLOG_EMBED_URL, a URL like http://127.0.0.1:11434/v1"
+            raise BadConfiguration(message)
+        self._settings = settings
+        self._endpoint = ModelEndpoint(
+            settings.embed_url,
+            "embeddings",
+            settings.embed_key,
+            wait=settings.embed_wait,
+            wait_setting="MNEMOLOG_EMBED_WAIT",
+            limit_bytes=_ANSWER_BYTES,
+        )
+        self._outcomes = _Outcomes()
+        self._batch_windows = _BATCH_WINDOWS
+        self._small_batches_until = 0.0
+        self._limited_until = 0.0
+        self._limits_in_a_row = 0
+        self._outage = ""
+        self._rest_seconds = 0.0
+        self._resting_until = 0.0
+        # Another prefix gives other vectors, which an index must not mix with its own.
+        prefix = settings.embed_text_prefix
+        self.model = f"{settings.model}#{_digest(prefix).hex()[:8]}" if prefix else settings.model
+        self.dimension = 0
+        self.dimension = len(run_steps(self._probe(_Call(self._outcomes))))
+        if settings.embed_dimensions not in {0, self.dimension}:
+            message = f"{settings.model} ignores MNEMOLOG_EMBED_DIMENSIONS: its vectors have {self.dimension} numbers"
+            raise BadConfiguration(message)
+
+    def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
+        """Return a normalised vector for each text. Raises Unready, or ValueError for a text that is refused."""
+        return [encoding.vector for encoding in encode(self, texts)]
+
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts, with pauses while the endpoint is waited for. A refused query gets a void vector."""
+        is_query = any(isinstance(text, QueryText) for text in texts)
+        prefix = self._settings.embed_query_prefix if is_query else self._settings.embed_text_prefix
+        call = _Call(_Outcomes() if is_query else self._outcomes, is_query)
+        parts = [_Window(prefix, text).split(-(-len(text) // _LONGEST_WINDOW_CHARACTERS)) for text in texts]
+        yield from self._embed_windows([window for windows in parts for window in windows], call)
+        return [Encoding(cast("Sequence[float]", _average_vectors(windows, call))) for windows in parts]
+
+    def _embed_windows(self, windows: Sequence[_Window], call: _Call) -> _Paused[None]:
+        """Give the call a vector for each window. A refused batch is halved until the window at fault is alone."""
+        groups = [list(dict.fromkeys(windows))]
+        while groups:
+            group = groups.pop()
+            for window in group:
+                yield from self._apply_outcome(window, call)
+            missing = [window for window in group if window not in call.vectors]
+            if not missing:
+                continue
+            batch = missing[: self._batch_windows]
+            reply = yield from self._send(batch, call)
+            if reply is None:
+                groups.append(missing)
+                continue
+            groups.append(missing[len(batch) :])
+            if vectors := self._read_vectors(reply, len(batch)):
+                for window, vector in zip(batch, vectors, strict=True):
+                    call.vectors[window] = vector
+                    call.outcomes.put(window, vector)
+                if time.monotonic() >= self._small_batches_until:
+                    self._batch_windows = min(2 * self._batch_windows, _BATCH_WINDOWS)
+                continue
+            yield from self._probe(call)
+            if len(batch) == 1:
+                earlier = call.outcomes.get(batch[0])
+                replies = earlier.replies if isinstance(earlier, _Refusal) else ()
+                reason = self._explain(reply, [batch[0].text])
+                call.outcomes.put(batch[0], _Refusal((*replies, (reply.status, reason))))
+            groups += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
+
+    def _apply_outcome(self, window: _Window, call: _Call) -> _Paused[None]:
+        """Give the call a window's vector if it need not be asked for whole. Raises TextRefused if it is to blame."""
+        outcome = call.outcomes.get(window)
+        if not isinstance(outcome, _Refusal):
+            if outcome is not None:
+                call.vectors[window] = outcome
+        elif (
+            len(outcome.replies) >= _REFUSALS_TO_HALVE
+            and outcome.find_usual()[0] in _MAYBE_TOO_LONG
+            and len(window.text) > _SHORTEST_WINDOW_CHARACTERS
+        ):
+            halves = window.split(2)
+            yield from self._embed_windows(halves, call)
+            call.vectors[window] = _average_vectors(halves, call)
+        elif len(outcome.replies) >= _REFUSALS_TO_BLAME:
+            message = f"the embeddings endpoint refuses this text: {outcome.find_usual()[1]}"
+            if not call.is_query:
+                raise TextRefused(message)
+            _log.warning("a query is searched by its words only, because %s", message)
+            call.vectors[window] = np.zeros(self.dimension, np.float32)
+
+    def _probe(self, call: _Call) -> _Paused[Matrix]:
+        """Return the vector of a harmless text. Raises Unready with the endpoint's reason."""
+        while (reply := (yield from self._send([_HARMLESS], call))) is None:
+            pass
+        if vectors := self._read_vectors(reply, 1):
+            return vectors[0]
+        reason = self._explain(reply, [])
+        if reply.status in _MAYBE_MISNAMED:
+            reason += f"; check MNEMOLOG_EMBED_URL, MNEMOLOG_EMBED_KEY and the name in {self._settings.model}"
+        raise self._report_outage(reason)
+
+    def _send(self, batch: Sequence[_Window], call: _Call) -> _Paused[Reply | None]:
+        """Send a batch as soon as that is allowed. Return None if it met a rate limit. Raises Unready."""
+        if not call.is_query and time.monotonic() < self._resting_until:
+            raise Unready(self._outage)
+        yield from self._wait_out_limit(call)
+        request: Json = {"model": self._settings.model.removeprefix(API_PREFIX), "input": list(map("".join, batch))}
+        if self._settings.embed_dimensions:
+            request["dimensions"] = self._settings.embed_dimensions
+        try:
+            reply = yield from _post_in_steps(self._endpoint, request)
+        except NoReply as error:
+            if error.reached and not error.timed_out and len(batch) == 1 and batch[0] != _HARMLESS:
+                return _BROKEN_OFF  # Some servers crash on one text, and are back for the next.
+            if error.reached and len(batch) > 1:  # A slow server may manage fewer texts in time.
+                self._batch_windows = len(batch) // 2
+                self._small_batches_until = time.monotonic() + _SMALL_BATCH_SECONDS
+            raise self._report_outage(str(error)) from None
+        pause = reply.choose_pause(self._limits_in_a_row)
+        if pause is None:
+            self._limits_in_a_row = 0
+            return reply
+        if self._limits_in_a_row:  # Waiting has not helped, so the batch may be larger than the whole quota.
+            self._batch_windows = max(len(batch) // 2, 1)
+        reason = self._explain(reply, [window.text for window in batch])
+        _log.log(logging.WARNING if self._limits_in_a_row else logging.INFO, "embedding waits %g s: %s", pause, reason)
+        self._limits_in_a_row += 1
+        self._limited_until = time.monotonic() + pause
+        return None
+
+    def _wait_out_limit(self, call: _Call) -> _Paused[None]:
+        while (seconds := self._limited_until - time.monotonic()) > 0:
+            if seconds > call.patience_seconds:
+                message = "the embeddings endpoint limits its requests; try again later"
+                raise Unready(message)
+            time.sleep(min(seconds, _STEP_SECONDS))
+            call.patience_seconds -= min(seconds, _STEP_SECONDS)
+            yield
+
+    def _report_outage(self, reason: str) -> Unready:
+        """Leave the endpoint alone for a while, longer each time, and return the error to raise."""
+        self._outage = f"the embeddings endpoint does not work: {reason}"
+        self._rest_seconds = min(2 * self._rest_seconds or 0.25, _LONGEST_REST_SECONDS)
+        self._resting_until = time.monotonic() + self._rest_seconds
+        return Unready(self._outage)
+
+    def _read_vectors(self, reply: Reply, count: int) -> list[Matrix] | None:
+        """Return the vectors of a reply, if it has the right ones. That ends an outage."""
+        if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
+            return None
+        try:
+            items = reply.body["data"]
+            # Some servers leave out an index of 0, and some number nothing.
+            numbered = any(item.get("index") for item in items)
+            by_index = {
+                (item.get("index") or 0) if numbered else at: item["embedding"] for at, item in enumerate(items)
+            }
+            rows = np.asarray_chkfinite([by_index[at] for at in range(count)], dtype=np.float32)
+            _, dimension = rows.shape
+        except (ValueError, LookupError, TypeError, AttributeError):
+            return None
+        if not dimension or self.dimension not in {0, dimension}:
+            return None
+        self._rest_seconds = self._resting_until = 0.0
+        return [normalise_vector(row) for row in rows]
+
+    def _explain(self, reply: Reply, texts: Sequence[str]) -> str:
+        if reply.status < HTTPStatus.MULTIPLE_CHOICES:
+            return f"it does not answer with one vector of {self._settings.model} for each text"
+        return self._endpoint.explain(reply, texts)
+
+
+def _post_in_steps(endpoint: ModelEndpoint, request: Json) -> _Paused[Reply]:
+    """Post on another thread, so that a program can end while a model is still loading. Raises NoReply."""
+    reply: Future[Reply] = Future()
+
+    def post() -> None:
+        try:
+            reply.set_result(endpoint.post(request))
+        except Exception as error:  # noqa: BLE001 -- raised to the caller
+            reply.set_exception(error)
+
+    try:
+        threading.Thread(target=post, name="mnemolog-endpoint", daemon=True).start()
+    except RuntimeError:  # Python 3.12 starts no thread once the main thread has ended.
+        post()
+    while not wait([reply], _STEP_SECONDS).done:
+        yield
+    return reply.result()
+
+
+def _digest(text: str) -> bytes:
+    return hashlib.sha256(text.encode(errors="replace")).digest()
+
+
+def _average_vectors(windows: Sequence[_Window], call: _Call) -> Matrix:
+    return normalise_vector(np.mean([call.vectors[window] for window in windows], axis=0))

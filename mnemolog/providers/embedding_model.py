@@ -1,0 +1,375 @@
+"""Load the embedding model and the vector index, which takes seconds. Until then, searches are refused."""
+
+from __future__ import annotations
+
+import logging
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Protocol, cast, runtime_checkable
+
+from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
+from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
+from mnemolog.process.extras import explain_missing_module
+from mnemolog.process.setup import disable_onnx_telemetry
+from mnemolog.projections.embedding.encoding import Encoding, Steps, encode_in_steps
+from mnemolog.settings.settings import Settings
+
+_log = logging.getLogger("mnemolog.runtime.search.model")
+_POLL_SECONDS = 0.01
+_FIRST_PAUSE_SECONDS = 0.5
+_LONGEST_PAUSE_SECONDS = 8.0
+_TOLD = f"{NOT_LOADED}; the server's log says why"
+"""The message for clients. The reason is only logged, because it may name files of the server."""
+
+
+def load_embedder(settings: Settings) -> Embedder:
+    """Load the embedding model in the settings. A model that is not prepared on this machine is prepared first.
+
+    For a built-in model, this takes seconds. Any other model is exported, which takes half a minute or more. If that
+    is impossible, it runs on PyTorch. Raises MnemologError, OSError, and ModuleNotFoundError for a missing library.
+    """
+    from mnemolog.projections.embedding.model_files import API_PREFIX
+    from mnemolog.projections.embedding.torch_export import UnexportableError
+    from mnemolog.projections.embedding.torch_model import HashingEmbedder, SentenceTransformerEmbedder
+
+    if settings.model == "hashing":
+        return HashingEmbedder()
+    if settings.model.startswith(API_PREFIX):
+        from mnemolog.providers.embedding_endpoint import EndpointEmbedder
+
+        return EndpointEmbedder(settings)
+    disable_onnx_telemetry()
+    if settings.embedder == "onnx":
+        try:
+            return _load_prepared(settings)
+        except UnexportableError as error:
+            _log.warning("the embedding model %s runs on PyTorch: %s", settings.model, error)
+    return SentenceTransformerEmbedder(settings.model)
+
+
+def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
+    """Load the model in the settings for an index. `indexes` are the models of those that may be used, the next first.
+
+    A name on the hub without a revision stays at the commit of the index. If that cannot be loaded, the newest is, and
+    the index says what to do. Raises what `load_embedder` raises.
+    """
+    from mnemolog.projections.embedding.model_files import pin_indexed_revision
+
+    model = pin_indexed_revision(settings.model, indexes)
+    if model != settings.model:
+        try:
+            return load_embedder(replace(settings, model=model))
+        except (OSError, ModuleNotFoundError, MnemologError) as error:
+            _log.warning("the search index needs %s, which cannot be loaded: %s", model, error)
+    return load_embedder(settings)
+
+
+def locate_model_cache() -> Path:
+    """Return the folder of prepared models in the user's cache folder. All data folders of a user share it."""
+    from platformdirs import user_cache_path
+
+    return user_cache_path("mnemolog") / "models"
+
+
+def model_folders(settings: Settings) -> list[Path]:
+    """Return the folders with prepared models. New ones are written to the first that is writable.
+
+    The user's cache folder comes first. The data folder is where earlier versions stored models, and is writable even
+    if a service has no home folder.
+    """
+    if settings.models:
+        return [Path(settings.models)]
+    return [locate_model_cache(), settings.data / "models"]
+
+
+def new_models(settings: Settings) -> Path:
+    """Return the folder for new prepared models."""
+    places = model_folders(settings)
+    for place in places:
+        with suppress(OSError):
+            place.mkdir(parents=True, exist_ok=True)
+            if os.access(place, os.W_OK):
+                return place
+    return places[-1]
+
+
+def _load_prepared(settings: Settings) -> Embedder:
+    """Load the prepared model. If no folder has it, prepare it first."""
+    from mnemolog.projections.embedding.model_files import find_builtin
+    from mnemolog.projections.embedding.onnx_model import UnusableModelError
+    from mnemolog.projections.embedding.prepared_models import load, prepare
+
+    for place in model_folders(settings):
+        with suppress(UnusableModelError):
+            return load(settings.model, place)
+    models = new_models(settings)
+    if find_builtin(settings.model) is None:
+        _export(settings.model, models)
+    return prepare(settings.model, models)
+
+
+def _export(model: str, models: Path) -> None:
+    """Export a model in a separate process, which frees PyTorch's gigabyte of memory at its end.
+
+    That process reads a pipe that only this process has open, so it also ends if this one is killed. Raises
+    UnexportableError.
+    """
+    from mnemolog.projections.embedding.prepared_models import refusal
+    from mnemolog.projections.embedding.torch_export import UnexportableError
+
+    reason = refusal(model, models)
+    if reason is None:
+        if find_spec("sentence_transformers") is None:
+            raise ModuleNotFoundError(name="sentence_transformers")
+        _log.info("the embedding model %s is exported, once on this machine; searches wait for it", model)
+        command = [sys.executable, "-m", "mnemolog.runtime.cli", "models", "export", "--attached"]
+        with subprocess.Popen(  # noqa: S603 -- our own command
+            [*command, "--model", model, "--models", str(models)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+        ) as process:  # not `communicate`, which would close the pipe and end the process
+            *warnings, last = (process.stdout.read() if process.stdout else "").strip().split("\n")
+            if process.wait():
+                reason = last or f"its export ended with {process.returncode}"
+        for warning in warnings:
+            _log.warning("%s", warning)
+    if reason is not None:
+        raise UnexportableError(reason)
+
+
+@runtime_checkable
+class Scrubbable(Protocol):
+    """An index whose engine keeps erased vectors for a while."""
+
+    async def scrub(self) -> bool:
+        """Remove them from the engine's log, if there are any and it is time; return whether that was done."""
+        ...
+
+    async def purge(self, gone: Sequence[str]) -> None:
+        """Remove points, and scrub at once."""
+        ...
+
+
+class LazyIndex:
+    """Stands for an embedder and an index while they are loaded. Implements the ports `Embedder` and `Vectors`.
+
+    If the index fails during a change, it is closed, because its engine would fail again. Then it can be opened again.
+    """
+
+    def __init__(self, load: Callable[[], Embedder], opened: Callable[[Embedder], Vectors]) -> None:
+        """`load` loads the model, `opened` opens the index for it."""
+        self._load = load
+        self._opened = opened
+        self._embedder: Embedder | None = None
+        self._vectors: Vectors | None = None
+        self.failed: str | None = None
+        self.trouble = ""
+        """Why the model's endpoint is still waited for."""
+
+    def load(self, wanted: Callable[[], bool] = lambda: True) -> None:
+        """Load both on the caller's thread. If that fails, searches report it, and writes still work.
+
+        If the index is not `wanted` any more once the model is there, it is left closed.
+        """
+        try:
+            self._load_model(wanted)
+            with suppress(Unavailable):  # the indexing thread tries again
+                if wanted():
+                    self.open()
+        except Exception as error:  # noqa: BLE001 -- searches say so
+            missing = explain_missing_module(error) if isinstance(error, ModuleNotFoundError) else None
+            self.failed = f"{NOT_LOADED}: {missing or error}"
+            known = missing is not None or isinstance(error, MnemologError)
+            _log.error("search is not available: %s", missing or error, exc_info=None if known else error)
+
+    def _load_model(self, wanted: Callable[[], bool]) -> None:
+        """Load the model. Its endpoint may start later than this process, so that is waited for."""
+        pause = _FIRST_PAUSE_SECONDS
+        while self._embedder is None and wanted():
+            try:
+                self._embedder = self._load()
+                self.trouble = ""
+            except Unready as error:
+                if self.trouble != str(error):
+                    _log.warning("search waits: %s", error)
+                self.trouble = str(error)
+                time.sleep(pause)
+                pause = min(2 * pause, _LONGEST_PAUSE_SECONDS)
+
+    def open(self) -> None:
+        """Open the index. Raises Unavailable if another process has it open."""
+        self._vectors = self._opened(self._require_model())
+        _log.info("search is ready", extra={"printed": True})
+
+    @property
+    def ready(self) -> bool:
+        """Whether model and index are loaded."""
+        return self._vectors is not None
+
+    def check_health(self) -> dict[str, str]:
+        """Return why searches are not possible, for the server's health check; empty if they are."""
+        return {} if self.ready else {"search": self.failed or self.trouble or "the embedding model is being loaded"}
+
+    def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
+        """Return the vectors of texts. Raises Unready while the model is being loaded."""
+        return self._require_model().embed(texts)
+
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts, with pauses if the model supports them. Raises Unready while it is being loaded."""
+        return (yield from encode_in_steps(self._require_model(), texts))
+
+    @property
+    def model(self) -> str:
+        """The model's name and revision."""
+        return self._require_model().model
+
+    @property
+    def dimension(self) -> int:
+        """The length of every vector."""
+        return self._require_model().dimension
+
+    async def purge(self, gone: Sequence[str]) -> bool:
+        """Remove memories from a folder's index and from its files; return False if it is not open."""
+        vectors: object = self._vectors
+        if isinstance(vectors, Scrubbable):
+            await vectors.purge(gone)
+        return vectors is not None
+
+    async def scrub(self) -> bool:
+        """Remove erased vectors from the engine's log if necessary; return whether that was done."""
+        async with self._guard_change() as vectors:
+            return await vectors.scrub() if isinstance(vectors, Scrubbable) else False
+
+    async def search(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Sequence[VectorHit]:
+        """Search. Raises Unready while the index is being opened."""
+        return await self.require_index().search(scope, vector, top, among)
+
+    async def compare_messages(
+        self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
+    ) -> Mapping[str, float]:
+        """Return the ids and cosines of the nearest messages."""
+        return await self.require_index().compare_messages(scope, vector, top, among)
+
+    async def count_messages(self, scope: Scope) -> int:
+        """Return how many messages of a scope have a point."""
+        return await self.require_index().count_messages(scope)
+
+    async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
+        """Return the token vectors of messages."""
+        return await self.require_index().read_tokens(identifiers)
+
+    async def checkpoint(self, partition: int) -> int | None:
+        """Return the next fact offset to index."""
+        return await self.require_index().checkpoint(partition)
+
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+        """Change the index."""
+        async with self._guard_change() as vectors:
+            await vectors.apply(partition, points, gone, checkpoint)
+
+    async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
+        """Return those of these ids that have a point."""
+        return await self.require_index().find_stored(identifiers)
+
+    async def count(self) -> int:
+        """Return how many points are stored."""
+        return await self.require_index().count()
+
+    async def close(self) -> None:
+        """Close the index, if it is open."""
+        await self._close()
+
+    def _require_model(self) -> Embedder:
+        if self._embedder is None:
+            waiting = self.trouble or "the embedding model is still being loaded; try again shortly"
+            raise Unready(_TOLD if self.failed else waiting)
+        return self._embedder
+
+    def require_index(self) -> Vectors:
+        """Return the open index. Raises Unready."""
+        vectors = self._vectors
+        if vectors is None:
+            self._require_model()
+            message = _TOLD if self.failed else "the vector index is being opened; try again shortly"
+            raise Unready(message)
+        return vectors
+
+    @asynccontextmanager
+    async def _guard_change(self) -> AsyncIterator[Vectors]:
+        """Provide the index for a change. If its engine fails, close it."""
+        try:
+            yield self.require_index()
+        except (Unavailable, ValueError):  # a refused change, so the index is still good
+            raise
+        except BaseException:
+            await self._close()
+            raise
+
+    async def _close(self) -> None:
+        vectors = self._vectors
+        self._vectors = None
+        if vectors is not None:
+            try:
+                await vectors.close()
+            except Exception as error:  # noqa: BLE001 -- the next `open` checks what was written
+                _log.warning("the vector index has not written everything to disk: %s", error)
+
+
+class WaitingEmbedder:
+    """The port `Embedder` for queries. They wait until the model is loaded."""
+
+    def __init__(self, loading: LazyIndex, seconds: float) -> None:
+        """A query waits up to `seconds`."""
+        self._loading = loading
+        self._seconds = seconds
+        self._ending = threading.Event()
+
+    def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
+        """Return the vectors of texts. Raises Unready if the model takes too long."""
+        self._wait()
+        return self._loading.embed(texts)
+
+    def encode_in_steps(self, texts: Sequence[str]) -> Steps:
+        """Encode texts. Raises Unready if the model takes too long."""
+        self._wait()
+        steps = self._loading.encode_in_steps(texts)
+        while not self._ending.is_set():
+            try:
+                next(steps)
+            except StopIteration as ended:
+                return cast("Sequence[Encoding]", ended.value)
+            yield
+        message = "the server is stopping"
+        raise Unready(message)
+
+    def _wait(self) -> None:
+        deadline = time.monotonic() + self._seconds
+        while not self._loading.ready and not self._loading.failed and time.monotonic() < deadline:
+            if self._ending.wait(_POLL_SECONDS):
+                break
+
+    @property
+    def model(self) -> str:
+        """The model's name and revision."""
+        return self._loading.model
+
+    @property
+    def dimension(self) -> int:
+        """The length of every vector."""
+        return self._loading.dimension
+
+    def stop(self) -> None:
+        """End all waiting."""
+        self._ending.set()

@@ -1,0 +1,142 @@
+"""The public keys of an OIDC issuer: fetched when first needed, cached, and updated when they change.
+
+1. An unknown key leads to a fetch, but not more often than every `pause` seconds, so a flood of tokens with invented
+   keys does not lead to a flood of requests.
+2. Keys older than `lifetime` are fetched again before use, so withdrawn keys are no longer accepted.
+3. Only one fetch runs at a time.
+4. If the issuer is unavailable, known keys are accepted for an hour. After that, or without any, `Unavailable` is
+   raised.
+
+We do not use PyJWT's own client: it sends a request each time while the issuer is unavailable, and ignores keys without
+an id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+from urllib.parse import parse_qsl
+
+import jwt
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.gateway.auth.oidc import ALGORITHMS, Issuer
+from mnemolog.providers.oidc_provider import IssuerProvider, fetch_description, fetch_json, get_endpoint
+from mnemolog.settings.settings import Settings
+from mnemolog.settings.tls import tls
+
+_log = logging.getLogger("mnemolog.runtime.oidc_keys")
+_LIFETIME_SECONDS = 300.0
+_OUTAGE_SECONDS = 3_600.0
+"""Seconds for which keys are accepted while the issuer is unavailable."""
+
+Fetch = Callable[[], Awaitable[Mapping[str, Any]]]
+"""Fetches the issuer's JSON Web Key Set. Raises OSError, ValueError."""
+
+
+class IssuerKeys:
+    """The port `Keys`. Use it in one event loop only."""
+
+    def __init__(
+        self, fetch: Fetch, *, pause: float, lifetime: float = _LIFETIME_SECONDS, away: float = _OUTAGE_SECONDS
+    ) -> None:
+        """Does not fetch anything yet."""
+        self._fetch = fetch
+        self._pause = pause
+        self._lifetime = lifetime
+        self._away = away
+        self._known: dict[str | None, jwt.PyJWK] | None = None
+        self._tried = float("-inf")
+        self._fetched = float("-inf")
+        self._fetching: asyncio.Task[None] | None = None
+
+    async def key(self, identifier: str | None) -> jwt.PyJWK | None:
+        """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
+        if self._known is None or identifier not in self._known or self._is_older_than(self._lifetime):
+            await self._await_refresh()
+        if self._known is None or self._is_older_than(max(self._away, self._lifetime)):
+            message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
+            raise Unavailable(message)
+        return self._known.get(identifier)
+
+    def _is_older_than(self, seconds: float) -> bool:
+        return time.monotonic() - self._fetched > seconds
+
+    async def _await_refresh(self) -> None:
+        """Fetch the keys and wait for that, unless the last fetch was too recent."""
+        if fetching := self._start_fetch():
+            await asyncio.shield(fetching)
+
+    def _start_fetch(self) -> asyncio.Task[None] | None:
+        """Start a fetch, or return the one in progress; None if it is too early for another."""
+        if self._fetching is not None and not self._fetching.done():
+            return self._fetching
+        if time.monotonic() - self._tried < self._pause:
+            return None
+        self._tried = time.monotonic()
+        self._fetching = asyncio.create_task(self._fetch_all(), name="mnemolog-issuer-keys")
+        return self._fetching
+
+    async def _fetch_all(self) -> None:
+        try:
+            self._known = select_usable_keys(await self._fetch())
+        except (OSError, ValueError, TypeError) as error:
+            _log.warning("the issuer's keys could not be fetched: %s", error)
+        else:
+            self._fetched = time.monotonic()
+
+
+def select_usable_keys(found: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
+    """Return the keys for checking signatures, by id. A single key is also used for tokens that name none.
+
+    Raises ValueError, TypeError.
+    """
+    keys: dict[str | None, jwt.PyJWK] = {}
+    for one in found["keys"] if isinstance(found.get("keys"), list) else ():
+        if not isinstance(one, dict) or one.get("kty") not in ALGORITHMS or one.get("use", "sig") != "sig":
+            continue
+        try:
+            key = jwt.PyJWK.from_dict({name: value for name, value in one.items() if name != "d"})
+        except (jwt.PyJWTError, ValueError, TypeError) as error:
+            _log.warning("a key of the issuer cannot be used: %s", type(error).__name__)
+            continue
+        keys[key.key_id] = key
+    if not keys:
+        message = "what the issuer answered holds no public key that checks signatures"
+        raise ValueError(message)
+    if len(keys) == 1:
+        keys[None] = next(iter(keys.values()))
+    return keys
+
+
+def issuer(settings: Settings) -> Issuer | None:
+    """Return the issuer in the settings, or None. Raises BadConfiguration."""
+    if not settings.oidc_issuer:
+        return None
+    context = tls(settings, "oidc")
+
+    async def fetch() -> Mapping[str, Any]:
+        url = settings.oidc_keys or get_endpoint(await fetch_description(settings, context), "jwks_uri")
+        return await fetch_json(url, context)
+
+    return Issuer(
+        url=settings.oidc_issuer,
+        audience=settings.oidc_audience,
+        keys=IssuerKeys(fetch, pause=settings.oidc_pause),
+        tenant=settings.oidc_tenant_claim,
+        user=settings.oidc_user_claim,
+        roles=settings.oidc_roles_claim,
+        tenants=_split_names(settings.oidc_tenants),
+        default_tenant=settings.oidc_default_tenant,
+        client_ids=_split_names(settings.oidc_client_ids),
+        login_parameters=tuple(parse_qsl(settings.oidc_login_parameters)),
+        scope=settings.oidc_scope,
+        provider=IssuerProvider(settings, context) if settings.oidc_client else None,
+    )
+
+
+def _split_names(names: str) -> frozenset[str]:
+    return frozenset(name.strip() for name in names.split(",") if name.strip())

@@ -1,0 +1,143 @@
+"""Speak with an OIDC issuer over HTTP: its description of itself, its keys, and tokens for people who have signed in.
+
+1. Connections use TLS or stay on this machine. They have limits for time and size, and follow no redirects.
+2. The description is kept for five minutes. While there is none, it is fetched at most every `pause` seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import logging
+import ssl
+import time
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import quote_plus, urlencode
+
+import httpx2
+
+from mnemolog import http_client
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.settings.checks import is_private_connection
+from mnemolog.settings.settings import Settings
+
+_log = logging.getLogger("mnemolog.runtime.oidc_provider")
+_SECONDS = 5.0
+_MAX_BODY_BYTES = 1 << 20
+_LIFETIME_SECONDS = 300.0
+_REFUSED = {400, 401, 403}
+
+
+class IssuerProvider:
+    """The port `Provider`. Use it in one event loop only."""
+
+    def __init__(self, settings: Settings, context: ssl.SSLContext) -> None:
+        """Does not fetch anything yet."""
+        self.client = settings.oidc_client
+        self._settings = settings
+        self._context = context
+        self._described: Mapping[str, Any] | None = None
+        self._fetched = self._tried = float("-inf")
+        self._fetching = asyncio.Lock()
+
+    async def address(self) -> str:
+        """Return the URL of the page where people sign in. Raises Unavailable."""
+        return get_endpoint(await self._fetch_description(), "authorization_endpoint")
+
+    async def find_logout_url(self) -> str | None:
+        """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
+        try:
+            url = get_endpoint(await self._fetch_description(), "end_session_endpoint")
+        except (Unavailable, ValueError):
+            return None
+        return f"{url}{'&' if '?' in url else '?'}{urlencode({'client_id': self.client})}"
+
+    async def redeem(self, form: Mapping[str, str]) -> Mapping[str, Any]:
+        """Return the tokens for a code, or the issuer's `error`. Raises Unavailable."""
+        described = await self._fetch_description()
+        headers = {"accept": "application/json"}
+        secret = self._settings.oidc_client_secret
+        form = {**form, "client_id": self.client}
+        if secret and "client_secret_post" in described.get("token_endpoint_auth_methods_supported", ()):
+            form |= {"client_secret": secret}
+        elif secret:  # some refuse a client that is named twice
+            del form["client_id"]
+            named = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
+            headers["authorization"] = f"Basic {base64.b64encode(named).decode()}"
+        url = get_endpoint(described, "token_endpoint")
+        try:
+            return await fetch_json(url, self._context, form, headers)
+        except (OSError, ValueError) as error:
+            raise _report_unavailable(error) from None
+
+    async def _fetch_description(self) -> Mapping[str, Any]:
+        async with self._fetching:
+            now = time.monotonic()
+            if self._described is not None and now - self._fetched < _LIFETIME_SECONDS:
+                return self._described
+            if now - self._tried < self._settings.oidc_pause:
+                raise Unavailable
+            self._tried = now
+            try:
+                found = await fetch_description(self._settings, self._context)
+                for name in ("authorization_endpoint", "token_endpoint"):
+                    get_endpoint(found, name)
+            except (OSError, ValueError) as error:
+                raise _report_unavailable(error) from None
+            self._described, self._fetched, self._tried = found, time.monotonic(), float("-inf")
+            return found
+
+
+def _report_unavailable(error: Exception) -> Unavailable:
+    """Log why nobody can sign in at the issuer, and return the error to raise."""
+    _log.warning("nobody can sign in at the issuer: %s", error)
+    return Unavailable()
+
+
+async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
+    """Fetch the issuer's own configuration. Raises OSError, ValueError."""
+    described = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
+    if described.get("issuer") != settings.oidc_issuer:
+        message = f"the issuer describes itself as {described.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
+        raise ValueError(message)
+    return described
+
+
+def get_endpoint(described: Mapping[str, Any], name: str) -> str:
+    """Return one of the issuer's URLs. Raises ValueError if it is missing, or others could read what is sent there."""
+    url = described.get(name)
+    if not isinstance(url, str) or not is_private_connection(url):
+        message = f"the issuer's {name} must be an https:// address, not {url!r}"
+        raise ValueError(message)
+    return url
+
+
+async def fetch_json(
+    url: str, context: ssl.SSLContext, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
+) -> Mapping[str, Any]:
+    """Return the JSON object that a URL answers, also if it refuses a form. Raises OSError, ValueError with the URL."""
+    try:
+        async with (
+            asyncio.timeout(_SECONDS),
+            http_client.create_async_client(url, timeout=_SECONDS, verify=context) as client,
+            client.stream("POST" if form else "GET", url, data=form, headers=headers) as response,
+        ):
+            if not (response.is_success or (form and response.status_code in _REFUSED)):
+                message = f"{url}: HTTP Error {response.status_code}"
+                raise OSError(message)
+            found = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
+    except TimeoutError:
+        message = f"{url}: the issuer's answer does not come to an end"
+        raise TimeoutError(message) from None
+    except httpx2.HTTPError as error:
+        message = f"{url}: {error!r}"
+        raise OSError(message) from None
+    except (ValueError, httpx2.InvalidURL) as error:
+        message = f"{url}: {error}"
+        raise ValueError(message) from None
+    if not isinstance(found, dict):
+        message = f"{url}: the issuer answered no JSON object"
+        raise ValueError(message)  # noqa: TRY004 -- the value comes from the network, so no TypeError
+    return found

@@ -1,1 +1,0 @@
-"""Run the extraction worker, and call the language model in the settings."""

@@ -1,1 +1,0 @@
-"""The embedding model, and the thread that keeps the search index up to date."""

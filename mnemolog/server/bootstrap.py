@@ -1,0 +1,101 @@
+"""Build the `Services`: one wiring for a server on either runtime, for a program's folder, and for commands."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import NoReturn
+
+from mnemolog.audit.fact_index import FactIndex
+from mnemolog.audit.service import LogAudits
+from mnemolog.domain.ports.search import Search
+from mnemolog.domain.ports.storage import Embedder, Store
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.process.clock import now
+from mnemolog.projections.projector import project
+from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.server.ports import Deployment
+from mnemolog.server.retention.sweeps import DeploymentSweeps
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.ports import Ports, Readiness
+from mnemolog.service.read_counter import Recorder
+from mnemolog.service.services import Services
+from mnemolog.settings.settings import Settings
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backend:
+    """What differs between the runtimes."""
+
+    settings: Settings
+    deployment: Deployment
+    store: Store
+    propose: Propose
+    search: Search
+    embedder: Embedder
+    ready: Readiness
+    recorder: Recorder | None
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None
+
+
+def build_services(backend: Backend) -> Services:
+    """Return the use cases on a backend."""
+    deployment = backend.deployment
+    store = backend.store
+    partitions = backend.deployment.partitions
+    queries = StoreQueries(store, partitions)
+    bus = CommandBus(backend.propose, secrets.token_bytes)
+    settings = backend.settings
+    learner = None
+    if backend.settings.extract_url:
+        from mnemolog.server.learning_loop import build_learner
+
+        learner = build_learner(
+            settings,
+            backend.propose,
+            store,
+            partitions,
+            backend.search,
+            backend.embedder,
+            is_upgrading=backend.is_upgrading,
+        )
+    due = StoreRetentionIndex(store, partitions)
+    ports = Ports(
+        bus=bus,
+        queries=queries,
+        provenance=Provenance(store, partitions),
+        search=backend.search,
+        audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
+        ready=backend.ready,
+        clock=now,
+        entropy=secrets.token_bytes,
+        recorder=backend.recorder,
+        people=ErasablePeople(bus, store, partitions, deployment.inbox),
+        due=due,
+        rules=settings.rules,
+        sweeps=DeploymentSweeps(settings, deployment, due, backend.propose),
+        command_ends=deployment.command_ends,
+        # On Kafka, looking for them means reading the whole topic.
+        search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
+        open_usage=deployment.usage,
+    )
+    return Services(ports, learner)
+
+
+class NoIndex:
+    """Takes the place of the search index and its model, which belong to the server. Every method refuses."""
+
+    model = ""
+    dimension = 0
+
+    def __getattr__(self, name: str) -> Callable[..., NoReturn]:
+        return self
+
+    def __call__(self, *_: object, **__: object) -> NoReturn:
+        """Raise Unavailable."""
+        message = "an operator's command cannot search; ask the server"
+        raise Unavailable(message)

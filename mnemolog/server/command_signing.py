@@ -1,0 +1,124 @@
+"""Sign the commands that this process sends, where the rules require it, and grant the keys of others (ADR 0016).
+
+1. The process creates a key at its start and never stores it. With the authority's key, it grants this key to itself
+   for each tenant and actor that it sends commands for.
+2. A grant is renewed after half of its lifetime.
+3. Without the authority's key, a command that must be signed is refused here, naming the missing setting.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from mnemolog.domain.codec import Envelope, encode_command
+from mnemolog.domain.integrity.signatures import SigningKey, grant_text, signed_headers
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.process.clock import now
+from mnemolog.settings.checks import authority
+from mnemolog.settings.settings import BadConfiguration, Settings
+
+if TYPE_CHECKING:
+    from mnemolog.producers.signing import Signer
+
+_SEED_BYTES = 32
+_HOUR = 3_600 * SECOND
+_REMEMBERED = 4_096
+NO_AUTHORITY = (
+    "MNEMOLOG_AUTHORITY_KEY is not set, and without it nothing can be granted or signed here; `mnemolog keys authority`"
+    " makes one, whose public half MNEMOLOG_AUTHORITIES names"
+)
+
+
+class IssuedGrant(NamedTuple):
+    """A grant as text, and its end."""
+
+    grant: str
+    ends: str
+
+
+class Signatory:
+    """Signs for this process, and grants keys, with the authority in the settings. Thread-safe."""
+
+    def __init__(self, settings: Settings, clock: Callable[[], int] = now) -> None:
+        """`clock` returns µs. Raises BadConfiguration if key and rules contradict each other."""
+        self._rules = settings.rules()
+        self._lifetime = settings.grant_hours * _HOUR
+        self._clock = clock
+        self._authority = authority(settings)
+        self._own: SigningKey | None = None
+        self._grants: dict[tuple[str, str], tuple[str, int]] = {}
+
+    def ready(self) -> None:
+        """Check that this process can sign if it must. Raises BadConfiguration."""
+        if self._rules.signers and self._authority is None:
+            message = f"MNEMOLOG_SIGNED_TENANTS wants commands signed, those of this process too: {NO_AUTHORITY}"
+            raise BadConfiguration(message)
+
+    @property
+    def grants(self) -> bool:
+        """Whether keys can be granted here."""
+        return self._authority is not None
+
+    def encode(self, envelope: Envelope) -> CommandRecord:
+        """Encode a command, signed if its tenant requires it.
+
+        Raises BadConfiguration, and ValueError like `encode_command`.
+        """
+        record = encode_command(envelope)
+        if not self._rules.must_sign(envelope.tenant):
+            return record
+        return replace(record, headers={**record.headers, **self.headers(record.headers, record.value or b"")})
+
+    def headers(self, headers: Mapping[str, str], value: bytes) -> dict[str, str]:
+        """Return the headers that sign a command with these headers and this value; none if it need not be signed."""
+        tenant = headers["tenant"]
+        actor = headers["actor"]
+        if not self._rules.must_sign(tenant):
+            return {}
+        at = self._clock()
+        grant, half = self._grants.get((tenant, actor), ("", 0))
+        if at >= half:
+            grant = self.grant(tenant, actor, "own", self._get_own_key().public).grant
+            if len(self._grants) >= _REMEMBERED:
+                self._grants.clear()
+            self._grants[tenant, actor] = grant, at + self._lifetime // 2
+        return signed_headers(self._get_own_key(), grant, headers, value, to_text(at))
+
+    def grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
+        """Grant a public key, starting now.
+
+        Raises BadConfiguration without an authority, ValueError if names are too long.
+        """
+        if self._authority is None:
+            raise BadConfiguration(NO_AUTHORITY)
+        ends = to_text(self._clock() + self._lifetime)
+        return IssuedGrant(grant_text(self._authority, tenant, actor, identifier, key, ends), ends)
+
+    def signer(self, tenant: str, actor: str) -> Signer | None:
+        """Return a signer for a publisher that the operator runs, or None if commands need not be signed."""
+        from mnemolog.producers.signing import KeyFile, Signer
+
+        if not self._rules.must_sign(tenant):
+            return None
+        seed = secrets.token_bytes(_SEED_BYTES)
+        public = SigningKey(seed).public
+
+        def grant(_: object = None) -> str:
+            return self.grant(tenant, actor, "own", public).grant
+
+        key = {"id": "own", "tenant": tenant, "actor": actor, "key": seed.hex(), "grant": grant()}
+        return Signer(KeyFile(key), renew=grant)
+
+    def _get_own_key(self) -> SigningKey:
+        if self._own is None:
+            self._own = SigningKey(secrets.token_bytes(_SEED_BYTES))
+        return self._own
+
+
+def new_seed() -> str:
+    """Return a random seed for a new key, as hex."""
+    return secrets.token_bytes(_SEED_BYTES).hex()

@@ -1,0 +1,350 @@
+"""A data folder: an SQLite file, the vector index, a key, and the lock of the sequencer.
+
+The process with the lock is the only writer. Others may read the files meanwhile, and write as its guests (`sharing`).
+A worker that sequences on Kafka has a separate lock on its snapshots.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import secrets
+import sqlite3
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from types import TracebackType
+from typing import Self
+
+from mnemolog.domain.values.errors import Fenced, FolderInUse, Unavailable
+from mnemolog.domain.values.times import to_text
+from mnemolog.files import FileLock, identify_file
+from mnemolog.process.clock import EARLIEST, check_clock_against_log, now
+from mnemolog.process.file_system import detect_host_share_type, detect_network_type
+from mnemolog.process.full_disk import has_room
+from mnemolog.server.lingering import dismiss_lingering
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.sqlite import SqliteLog, connect, connect_frozen, corruption_error
+from mnemolog.workers.usage.sqlite import SqliteUsage
+
+_log = logging.getLogger("mnemolog.runtime.data_folder")
+_KEY_FILE = "token.key"
+_OPENING_BYTES = 64 << 10
+"""Room for SQLite's index of the write-ahead log, and for a first commit."""
+
+
+@cache
+def _warn_once(message: str) -> None:
+    _log.warning("%s", message)
+
+
+class FolderFiles:
+    """Paths and connections of one data folder."""
+
+    def __init__(self, path: Path) -> None:
+        """Create the folder if necessary. Raises Unavailable if that fails."""
+        self.path = path
+        self._frozen_at: int | None = None
+        """When the database was last changed (ns), if it was opened frozen."""
+        self._pinned: dict[Path, tuple[int, int]] = {}
+        try:
+            path.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            message = f"the data folder {path} cannot be made: {error.strerror}; choose another with --data"
+            raise Unavailable(message) from error
+
+    @property
+    def database(self) -> Path:
+        """The SQLite file."""
+        return self.path / "mnemolog.db"
+
+    @property
+    def write_ahead_log(self) -> Path:
+        """The file with the newest commits, which exists while the database is open and after a crash."""
+        return self.path / "mnemolog.db-wal"
+
+    @property
+    def vectors(self) -> Path:
+        """The folder of the vector index."""
+        return self.path / "vectors"
+
+    @property
+    def sequencing_lock(self) -> Path:
+        """The file that the sequencer has locked."""
+        return self.path / "sequencing.lock"
+
+    @property
+    def usage_places(self) -> Path:
+        """The file that records how far the usage log has followed erasures."""
+        return self.path / "usage-erasures"
+
+    def pin(self) -> None:
+        """Remember which files this process has open: writing to them still works once they are deleted."""
+        paths = (self.database, self.write_ahead_log, self.path / "mnemolog.db-shm", self.sequencing_lock)
+        self._pinned = {path: identity for path in paths if (identity := identify_file(path))}
+
+    def unpin_log(self) -> None:
+        """Forget the write-ahead log and its index, which the last connection removes when it closes."""
+        self._pinned = {path: identity for path, identity in self._pinned.items() if path.suffix in {".db", ".lock"}}
+
+    def has_lost_only_log(self) -> bool:
+        """Return whether the database is in place, but its write-ahead log is gone and nobody has written a new one."""
+
+        def is_in_place(path: Path) -> bool:
+            return identify_file(path) == self._pinned.get(path)
+
+        log = self.write_ahead_log
+        return is_in_place(self.database) and not is_in_place(log) and not (log.exists() and log.stat().st_size)
+
+    def is_removed(self) -> bool:
+        """Return whether a pinned file has been deleted, moved or replaced, or a frozen folder must be reopened."""
+        if self.opened_frozen:
+            return not self.is_frozen() or self.database.stat().st_mtime_ns != self._frozen_at
+        return any(identify_file(path) != identity for path, identity in self._pinned.items())
+
+    def require_in_place(self) -> None:
+        """Raise Fenced if the folder `is_removed`."""
+        if self.is_removed():
+            message = f"the data folder {self.path}, or a file in it, was removed or replaced while it was open"
+            raise Fenced(message)
+
+    def log(self) -> SqliteLog:
+        """Open the log. Raises Unavailable, or Corrupt if it is missing or truncated."""
+        with self._opening() as frozen:
+            self._check_there()
+            self._check_place()
+            with self.translate_errors():
+                self._check_whole(frozen=frozen)
+                return SqliteLog(self.database, now, frozen=frozen)
+
+    @contextmanager
+    def _opening(self) -> Iterator[bool]:
+        """Tell whether a new connection must be a frozen one. Raises Fenced if the folder `is_removed`.
+
+        It asks afterwards, too: if a file goes meanwhile, SQLite reports a failing disk, or begins a second log.
+        """
+        self.require_in_place()
+        try:
+            yield self.opened_frozen or self.is_frozen()
+        finally:
+            self.require_in_place()
+
+    def open_frozen(self) -> bool:
+        """If the folder `is_frozen`, read it without its lock from now on; return whether it is."""
+        if self.is_frozen():
+            self._frozen_at = self.database.stat().st_mtime_ns
+        return self.opened_frozen
+
+    @property
+    def opened_frozen(self) -> bool:
+        """Whether `open_frozen` has succeeded."""
+        return self._frozen_at is not None
+
+    def has_database(self) -> bool:
+        """Return whether the SQLite file exists, and is not empty."""
+        return self.database.is_file() and self.database.stat().st_size > 0
+
+    def dismiss_lingering(self) -> None:
+        """End a holder that only lingers, and has the vector index open."""
+        with suppress(OSError):
+            dismiss_lingering(FileLock(self.sequencing_lock))
+
+    def is_frozen(self) -> bool:
+        """Return whether the folder is closed and cannot be written: its disk is full or read-only.
+
+        SQLite needs room for two more files even to read, unless it is told that the database will not change.
+        """
+        if self._pinned or not self.has_database():
+            return False
+        with suppress(FileNotFoundError):
+            if self.write_ahead_log.stat().st_size:
+                return False
+        return not has_room(self.path, _OPENING_BYTES) and not FileLock(self.sequencing_lock).is_locked()
+
+    @contextmanager
+    def translate_errors(self) -> Iterator[None]:
+        """Convert errors of SQLite and the system. Raises Unavailable or Corrupt."""
+        try:
+            yield
+        except (sqlite3.OperationalError, OSError) as error:
+            message = f"the data folder {self.path} cannot be written ({error}); check its owner and free space"
+            if self.has_database():
+                message += ". `mnemolog repair` can copy it to another disk"
+            raise Unavailable(message) from error
+        except sqlite3.DatabaseError as error:
+            raise corruption_error(self.database, error) from error
+
+    @contextmanager
+    def translate_damage(self) -> Iterator[None]:
+        """Raise Corrupt for a damaged page, which any read may be the first to meet. Other errors pass."""
+        try:
+            yield
+        except sqlite3.DatabaseError as error:
+            if type(error) is not sqlite3.DatabaseError:  # its subclasses are for locks, full disks and wrong SQL
+                raise
+            raise corruption_error(self.database, error) from error
+
+    def _check_there(self) -> None:
+        """Raise Corrupt if the file is missing or empty, because SQLite would start a new one.
+
+        This must not open the file: closing it would release the locks that SQLite has on it in this process.
+        """
+        if not self.has_database() and (self.path / _KEY_FILE).exists():
+            raise corruption_error(self.database, "the folder has been served before, but the file is gone or empty")
+
+    def _check_place(self) -> None:
+        """Refuse to create a log on a network file system. Warn of an existing one, and of other unsafe places."""
+        with self.translate_errors():
+            kind, shared_kind = detect_network_type(self.path), detect_host_share_type(self.path)
+        if shared_kind:
+            _warn_once(
+                f"the data folder {self.path} is shared between a virtual machine and its host ({shared_kind}), where"
+                " SQLite's locks are unreliable and the database can be damaged; in Docker or Podman use a named"
+                " volume, and in WSL a folder under your Linux home. `mnemolog backup` and `restore` move the data"
+            )
+        if not kind:
+            return
+        message = (
+            f"the data folder {self.path} is on a network file system ({kind}): SQLite loses what was written as soon"
+            " as a second machine opens it; choose a folder on a local disk with --data"
+        )
+        if not self.database.exists():
+            raise Unavailable(message)
+        _warn_once(message)
+
+    def _check_whole(self, *, frozen: bool) -> None:
+        """Raise Corrupt if the file was truncated within its last page, which SQLite would fill with zeros.
+
+        This only works while the write-ahead log is empty, because the last pages may be there. The size is read in the
+        same transaction as the number of pages, because a server may commit at any moment.
+        """
+        if not self.database.exists():
+            return
+        ahead = self.write_ahead_log
+        opened = connect_frozen(self.database) if frozen else sqlite3.connect(self.database, isolation_level=None)
+        with closing(opened) as database:
+            database.execute("BEGIN")
+            (pages,), (page,) = (database.execute(f"PRAGMA page_{what}").fetchone() for what in ("count", "size"))
+            if ahead.exists() and ahead.stat().st_size:
+                return
+            size = self.database.stat().st_size
+        if size < pages * page:
+            raise corruption_error(self.database, f"it has been cut short: {size} of {pages * page} bytes")
+
+    def connection(self) -> sqlite3.Connection:
+        """Open a connection that does not flush to disk itself; the log's connection does that."""
+        with self._opening() as frozen:
+            return connect_frozen(self.database) if frozen else connect(self.database, durable=False)
+
+    def usage(self) -> SqliteUsage:
+        """Open the usage log. Raises Unavailable."""
+        with self._opening() as frozen:
+            return SqliteUsage(self.database, frozen=frozen)
+
+    def token_key(self) -> bytes:
+        """Return the key that signs access tokens. It is created at first use, readable by its owner only.
+
+        Raises Unavailable.
+        """
+        path = self.path / _KEY_FILE
+        with self.translate_errors():
+            if not path.exists():
+                # Written to another file first, so that an interruption cannot leave a truncated key.
+                fresh = self.path / f"token.key.{secrets.token_hex(4)}"
+                descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                with os.fdopen(descriptor, "wb") as file:
+                    file.write(secrets.token_bytes(32))
+                    file.flush()
+                    os.fsync(file.fileno())
+                fresh.replace(path)
+            return path.read_bytes()
+
+
+class SequencingLock:
+    """The lock of the process that sequences a data folder. It ends with the process, however that ends."""
+
+    def __init__(self, folder: FolderFiles, holder: str = "server", name: str = "sequencing.lock") -> None:
+        """`holder` is what the process is called in messages, `name` the lock's file."""
+        self._folder = folder
+        self._lock = FileLock(folder.path / name)
+        self._holder = holder
+
+    def acquire(self, name: str = "") -> bool:
+        """Take the lock; return False if another process has it. Raises Unavailable if the folder cannot be written.
+
+        Messages call this process by its `name`, or else by that of its program.
+        """
+        with self._folder.translate_errors():
+            if not self._lock.acquire():
+                return False
+            self._lock.write_note(f"process {os.getpid()} ({name or Path(sys.argv[0]).name or 'python'})")
+        return True
+
+    def claim(self) -> bool:
+        """Do the same, but first end a holder that only lingers."""
+        with self._folder.translate_errors():
+            return self.acquire() or dismiss_lingering(self._lock, self.acquire)
+
+    def holder(self) -> str:
+        """Return a description of the process that has the lock, or had it last."""
+        return self._lock.read_note() or "another process"
+
+    def explain(self) -> FolderInUse:
+        """Return the error for a lock that another process has."""
+        return FolderInUse(
+            f"another mnemolog {self._holder} runs on the data folder {self._folder.path};"
+            f" stop {self.holder()}, or give this one a folder of its own with --data"
+        )
+
+    def release(self) -> None:
+        """Release the lock."""
+        self._lock.release()
+
+    def __enter__(self) -> Self:
+        """Take the lock. Raises FolderInUse, or Unavailable if the folder cannot be written."""
+        if not self.claim():
+            raise self.explain()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Release the lock."""
+        self.release()
+
+
+def require_folder(settings: Settings) -> FolderFiles:
+    """Return the data folder of the settings. Raises Unavailable if it has no log."""
+    if not (settings.data / "mnemolog.db").is_file():
+        message = f"there is no mnemolog.db in {settings.data}; name the data folder with --data"
+        raise Unavailable(message)
+    return FolderFiles(settings.data)
+
+
+def check_clock(folder: FolderFiles) -> None:
+    """Check the clock against the newest entry of the log, and log a warning if they do not match.
+
+    Raises Unavailable if the clock is certainly wrong, Corrupt if that entry cannot be read.
+    """
+    log = folder.log()
+
+    async def newest() -> int:
+        try:
+            _, following = await log.bounds(0)
+            return max((command.time for command in await log.commands(0, max(0, following - 1), 1)), default=0)
+        finally:
+            await log.close()
+
+    with folder.translate_errors():
+        at, last = now(), asyncio.run(newest())
+    if at < EARLIEST and last > at:
+        message = (
+            f"the machine's clock says {to_text(at)}, and the log's last entry is of {to_text(last)}; set the clock,"
+            " then start again"
+        )
+        raise Unavailable(message)
+    if odd := check_clock_against_log(at, last):
+        logging.getLogger("mnemolog.runtime.data_folder").warning("%s", odd)

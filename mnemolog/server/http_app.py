@@ -1,0 +1,64 @@
+"""Build the ASGI app around the `Services`, for both runtimes."""
+
+from __future__ import annotations
+
+import secrets
+from dataclasses import replace
+
+from starlette.types import ASGIApp
+
+from mnemolog.domain.ports.audit import Receipts
+from mnemolog.domain.ports.queries import Commands
+from mnemolog.gateway.app import create_app
+from mnemolog.gateway.auth.rate_limit import Limits
+from mnemolog.gateway.call import Gateway, RenderMetrics
+from mnemolog.process.clock import now
+from mnemolog.providers.oidc_keys import issuer
+from mnemolog.server.bootstrap import Backend
+from mnemolog.server.command_signing import Signatory
+from mnemolog.server.console_links import Links
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.http_server import gateway_settings
+from mnemolog.server.tenants import choose_tenant
+from mnemolog.service.change_feed import LogChanges
+from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.ports import ReadIntegrity, ServerPorts
+from mnemolog.service.services import Services
+
+
+def build_app(  # noqa: PLR0913 -- what only a server has
+    backend: Backend,
+    services: Services,
+    *,
+    commands: Commands,
+    token_key: bytes,
+    signatory: Signatory,
+    receipts: Receipts,
+    metrics: RenderMetrics,
+    integrity: ReadIntegrity | None = None,
+) -> ASGIApp:
+    """Return the app with all routes."""
+    settings = backend.settings
+    store = backend.store
+    partitions = backend.deployment.partitions
+    http = gateway_settings(settings, token_key)
+    if settings.no_auth and settings.runtime == "embedded":
+        http = replace(http, no_auth_tenant=choose_tenant(FolderFiles(settings.data)))
+    server = ServerPorts(
+        commands=commands,
+        changes=LogChanges(backend.deployment.log, store, partitions),
+        erasures=ErasureRecords(store, partitions, services.ports.people, receipts),
+        integrity=integrity,
+        grant_key=signatory.grant if signatory.grants else None,
+    )
+    gateway = Gateway(
+        services=services.with_server(server),
+        settings=http,
+        limits=Limits(http.tenant_rate, http.tenant_burst),
+        clock=now,
+        entropy=secrets.token_bytes,
+        metrics=metrics,
+        issuer=issuer(settings),
+        redeem_link=Links(settings.data).take,
+    )
+    return create_app(gateway)

@@ -1,0 +1,303 @@
+"""The HTTP server of all runtimes, based on uvicorn: its address, its limits for requests, its start and end.
+
+`Heads` corrects uvicorn's parser:
+
+1. A head without an end would fill the memory before a client is authenticated, so its size is limited. Bodies are
+   limited where they are read (`gateway.parsing`).
+2. Some clients, such as Java's, offer HTTP/2 with each request (`Upgrade: h2c`). The server may ignore that
+   (RFC 9110 §7.8). But the parser then takes the body for the other protocol and reads it as the next request. So such
+   a request is parsed again without the offer.
+3. The rest of a request must come in time: a head within `HEAD_SECONDS`, a body within `BODY_SECONDS`.
+4. The parser cannot handle an address of more than 64 KiB, which a filter may have. So the query is kept separately.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, cast
+
+import uvicorn
+from starlette.middleware.cors import CORSMiddleware
+from starlette.types import ASGIApp, Receive, Scope, Send
+from uvicorn.middleware.proxy_headers import ProxyHeadersMiddleware
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.gateway.call import GatewaySettings
+from mnemolog.settings.checks import allowed_origins
+from mnemolog.settings.settings import Settings
+
+MAX_HEAD_BYTES = 256 << 10
+"""Bytes. A filter by three names of 4,096 characters, percent-encoded with twelve characters each, has 144 KiB."""
+
+
+HEAD_SECONDS = 30.0
+BODY_SECONDS = 300.0
+"""Seconds: enough for the largest body on a slow connection."""
+
+
+class Heads(HttpToolsProtocol):
+    """One connection. It is closed if more than `MAX_HEAD_BYTES` come without completing a head or a piece of a body.
+
+    It is also closed if the rest of a request does not come in time.
+    """
+
+    _since = 0
+    _data = b""
+    _offered = False
+    _rest: float | None = None
+    """Seconds to wait for the rest of the current request; None between requests."""
+    _waited: float | None = None
+    _late: asyncio.TimerHandle | None = None
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as the parser has it
+        """Start waiting for the first request."""
+        super().connection_made(transport)
+        self._wait(_KEEP_ALIVE_SECONDS)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Stop waiting."""
+        self._wait(None)
+        super().connection_lost(exc)
+
+    def _wait(self, seconds: float | None) -> None:
+        if self._late is not None:
+            self._late.cancel()
+        self._waited = seconds
+        self._late = None if seconds is None else self.loop.call_later(seconds, self._give_up)
+
+    def _give_up(self) -> None:
+        """Close the connection, unless the response to an earlier request is still being sent."""
+        earlier: RequestResponseCycle | None = self.cycle
+        if self._rest == HEAD_SECONDS and earlier is not None and not earlier.response_complete:
+            self._wait(HEAD_SECONDS)
+        elif not self.transport.is_closing():
+            self.transport.close()
+
+    def on_message_begin(self) -> None:
+        """Start waiting for the rest of the head."""
+        self._rest = HEAD_SECONDS
+        super().on_message_begin()
+
+    def data_received(self, data: bytes) -> None:
+        """Parse received data. The callbacks below reset the counter."""
+        self._since += len(data)
+        self._data = data
+        super().data_received(data)
+        if self._rest != self._waited:  # most requests come in one piece and need no timer
+            self._wait(self._rest)
+        if self._since > MAX_HEAD_BYTES and not self.transport.is_closing():
+            self.send_400_response(f"The head of a request has at most {MAX_HEAD_BYTES} bytes.")
+
+    def on_headers_complete(self) -> None:
+        """Reset the counter and handle the request, unless it must be parsed again."""
+        self._since = 0
+        self._rest = BODY_SECONDS
+        other = self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT"
+        self._offered = other and not self._should_upgrade()
+        if not self._offered:
+            self.url, _, query = self.url.partition(b"?")
+            super().on_headers_complete()
+            self.scope["query_string"] = query
+
+    def on_body(self, body: bytes) -> None:
+        """Reset the counter."""
+        self._since = 0
+        super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        """End a request, unless it must be parsed again."""
+        self._rest = None
+        if self._late is not None:
+            self._wait(None)
+        if not self._offered:
+            super().on_message_complete()
+
+    def _unsupported_upgrade_warning(self) -> None:
+        """Parse a request again without its offer of HTTP/2. The parser has stopped after the head."""
+        stopped = sys.exc_info()[1]
+        if self._offered and stopped is not None:
+            version = self.parser.get_http_version().encode()
+            lines = [b"%b %b HTTP/%b" % (self.parser.get_method(), self.url, version)]
+            lines += [b"%b: %b" % header for header in self.headers if header[0] != b"upgrade"]
+            self.data_received(b"\r\n".join([*lines, b"", self._data[stopped.args[0] :]]))
+
+
+_BACKLOG = 2_048
+_TICK_SECONDS = 1.0
+_POLL_SECONDS = 0.05
+_FORWARDED, _THIS_MACHINE = b"x-forwarded-", "127.0.0.1,::1"
+_KEEP_ALIVE_SECONDS = 300
+"""Seconds that an idle connection stays open. SDKs report an error if it closes while they send a request."""
+
+
+def trust_proxy_headers(app: ASGIApp) -> ASGIApp:
+    """Let uvicorn read the client's address from proxy headers, but only if there are any, because that takes time."""
+    proxied: Any = ProxyHeadersMiddleware(cast("Any", app), os.environ.get("FORWARDED_ALLOW_IPS", _THIS_MACHINE))
+
+    async def route_request(scope: Scope, receive: Receive, send: Send) -> None:
+        speaks = any(name.startswith(_FORWARDED) for name, _ in scope.get("headers", ()))
+        await (proxied if speaks else app)(scope, receive, send)
+
+    return route_request
+
+
+class QuietServer(uvicorn.Server):
+    """Wakes up once a second, to update the `Date` header and check whether to end.
+
+    Uvicorn does so ten times a second.
+    """
+
+    _ending = False
+    _woken: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
+
+    @property
+    def should_exit(self) -> bool:
+        """Whether the server is to end. Any thread or signal handler may set it."""
+        return self._ending
+
+    @should_exit.setter
+    def should_exit(self, ending: bool) -> None:
+        self._ending = ending
+        if ending and self._woken is not None:
+            loop, woken = self._woken
+            with suppress(RuntimeError):  # the loop has ended already
+                loop.call_soon_threadsafe(woken.set)
+
+    async def main_loop(self) -> None:
+        """Serve until told to end."""
+        woken = asyncio.Event()
+        self._woken = asyncio.get_running_loop(), woken
+        while not await self.on_tick(0):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_TICK_SECONDS):
+                    await woken.wait()
+
+
+def http_server(app: ASGIApp) -> uvicorn.Server:
+    """Return a server for an app. From now on, SIGTERM ends it, even before it serves."""
+    server = QuietServer(
+        uvicorn.Config(
+            trust_proxy_headers(app),
+            http=Heads,
+            ws="none",
+            proxy_headers=False,
+            log_config=None,
+            access_log=False,
+            lifespan="off",
+            server_header=False,
+            timeout_keep_alive=_KEEP_ALIVE_SECONDS,
+            timeout_graceful_shutdown=3,
+        )
+    )
+
+    def end(*_: object) -> None:
+        server.should_exit = True
+
+    # While uvicorn serves, it handles the signal itself, and raises it again at the end, which is harmless.
+    signal.signal(signal.SIGTERM, end)
+    return server
+
+
+def allow_origins(app: ASGIApp, settings: Settings) -> ASGIApp:
+    """Allow pages of the origins in the settings to use the server (CORS). Without any, browsers forbid it."""
+    origins = allowed_origins(settings)
+    if not origins:
+        return app
+    return CORSMiddleware(
+        app,
+        allow_origins=origins,
+        allow_methods=["*"],
+        allow_headers=["*"],
+        expose_headers=["*"],
+        max_age=_KEEP_ALIVE_SECONDS,
+    )
+
+
+def gateway_settings(settings: Settings, token_key: bytes) -> GatewaySettings:
+    """Return the settings of the HTTP interface."""
+    return GatewaySettings(
+        token_key=token_key,
+        token_seconds=settings.token_seconds,
+        no_auth=settings.no_auth,
+        no_auth_anywhere=settings.no_auth_anywhere,
+        write_wait=settings.write_wait,
+        metrics_token=settings.metrics_token,
+        tenant_rate=settings.tenant_rate,
+        tenant_burst=settings.tenant_burst,
+        console=settings.console == "on",
+        mcp_origins=frozenset(
+            origin.strip(" /").lower() for origin in (*settings.mcp_origins.split(","), *allowed_origins(settings))
+        ),
+    )
+
+
+def bind_socket(settings: Settings) -> socket.socket:
+    """Return a socket bound to the address in the settings. Raises Unavailable if that is impossible."""
+    family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
+    listening = socket.socket(family)
+    if sys.platform != "win32":  # there it would let two servers have one port
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    try:
+        listening.bind((settings.host, settings.port))
+    except OSError as error:
+        listening.close()
+        raise _explain_bind_error(settings, error) from error
+    return listening
+
+
+def announce(settings: Settings, listening: socket.socket, source: str | None) -> str:
+    """Accept connections and print the address. Connections are accepted first, so that readers can connect at once.
+
+    Without a `source`, the address is not printed. Returns the address under which this machine reaches the server.
+    """
+    try:
+        listening.listen(_BACKLOG)
+    except OSError as error:
+        raise _explain_bind_error(settings, error) from error
+    host, port = listening.getsockname()[:2]
+    address = f"[{host}]" if ":" in host else host
+    if source is not None:
+        sys.stdout.write(f"mnemolog serves http://{address}:{port} from {source}\n")
+    if settings.no_auth:
+        sys.stdout.write("WARNING: no authentication: everyone who reaches this address reads and writes everything\n")
+    sys.stdout.flush()
+    here = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(host, address)  # noqa: S104 -- read, not listened on
+    return f"http://{here}:{port}"
+
+
+@contextmanager
+def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
+    """Print when search is ready, and how long that took."""
+    began, ending = time.monotonic(), threading.Event()
+
+    def look() -> None:
+        while trouble():
+            if ending.wait(_POLL_SECONDS):
+                return
+        with suppress(OSError, ValueError):  # the reader of the output has ended
+            sys.stdout.write(f"search is ready, after {time.monotonic() - began:.1f} s\n")
+            sys.stdout.flush()
+
+    thread = threading.Thread(target=look, name="mnemolog-ready", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ending.set()
+        thread.join()
+
+
+def _explain_bind_error(settings: Settings, error: OSError) -> Unavailable:
+    elsewhere = isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL
+    remedy = "--host must be an address of this machine" if elsewhere else "choose another --port"
+    return Unavailable(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}; {remedy}")

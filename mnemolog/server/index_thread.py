@@ -1,0 +1,309 @@
+"""The thread that keeps the vector index up to date. It follows the facts, and searches can wait for it.
+
+Writes never wait for it. While the model loads, searches are refused, because they would be incomplete. Each partition
+has its own task in the thread's event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+
+from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
+from mnemolog.domain.values.errors import Fenced, MnemologError, Unavailable
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.process.threads import DetachedThread, join_thread, run_blocking
+from mnemolog.process.watermark import Watermark
+from mnemolog.projections.embedding.batching import LOT, cores
+from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
+from mnemolog.providers.embedding_model import LazyIndex, load_indexed
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.settings.settings import Settings
+
+_log = logging.getLogger("mnemolog.runtime.search.index_thread")
+_LOADING = "the embedding model is being loaded"
+_IDLE_SECONDS = 0.2
+_QUIET_SECONDS = 2.0
+"""Seconds between two checks of a quiet index, if new facts wake the thread, or if there were none for a while."""
+_LONG_WAIT_SECONDS = 10.0
+_POLL_SECONDS = 0.002
+_GATHER_SECONDS = 0.05
+"""Seconds that a text may wait for others, unless somebody searches: a batch takes little longer than one text."""
+_RETRY_SECONDS = 1.0
+_LATE_SECONDS = 5.0
+"""Seconds after which an index that is behind is reported; it is reported again after six times as long."""
+_PATIENCE_SECONDS = 2.0
+"""Seconds that a batch may take to end when the server stops. Otherwise it is indexed again at the next start."""
+
+Followed = Callable[[], AbstractAsyncContextManager[tuple[Log, Store]]]
+"""Opens the log and the views in the thread's loop, and closes them."""
+Begun = Callable[[Log, Store, int], Awaitable[None]]
+"""Prepares a partition before its first step. Raises Unavailable."""
+
+
+async def _do_nothing(log: Log, store: Store, partition: int) -> None:
+    """Do nothing."""
+
+
+def _report_waiting(condition: PartitionHealth, error: MnemologError) -> None:
+    """Show the reason in the health check, and log it once instead of at every attempt."""
+    if condition.waiting != str(error):
+        _log.warning("indexing of partition %d waits: %s", condition.partition, error)
+    condition.report_blocked(str(error))
+
+
+def open_folder_index(folder: FolderFiles, embedder: Embedder) -> Vectors:
+    """Open a folder's index for the model of this embedder.
+
+    Raises Unavailable if another process has it open, or if it cannot be read or written.
+    """
+    from mnemolog.projections.qdrant_edge_index.folder import Identity
+    from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+    from mnemolog.projections.qdrant_edge_index.migration import take_over
+
+    with folder.translate_errors():
+        take_over(folder.vectors, Identity(embedder.model, embedder.dimension))
+        return EdgeVectors.open(folder.vectors, model=embedder.model, dimension=embedder.dimension)
+
+
+def load_for(folder: FolderFiles, settings: Settings) -> Embedder:
+    """Load the model in the settings for a folder's index. Raises what `load_embedder` raises."""
+    from mnemolog.projections.qdrant_edge_index.migration import models_in
+
+    return load_indexed(settings, models_in(folder.vectors))
+
+
+def make_lazy_index(folder: FolderFiles, settings: Settings) -> LazyIndex:
+    """Return the model and the index of a folder. They are not loaded yet."""
+    if folder.opened_frozen:  # the vector engine writes to its files even to read them
+        from mnemolog.projections.vectors.in_memory import InMemoryVectors
+
+        return LazyIndex(partial(load_for, folder, settings), lambda embedder: InMemoryVectors(embedder.dimension))
+    return LazyIndex(partial(load_for, folder, settings), partial(open_folder_index, folder))
+
+
+class IndexLag:
+    """Reports, also in the log, an index that has been behind for a while."""
+
+    def __init__(self, partition: int) -> None:
+        """The index is not behind yet."""
+        self.reason = ""
+        self._partition = partition
+        self._since: float | None = None
+        self._next = _LATE_SECONDS
+
+    def update(self, behind: int) -> None:
+        """Set how many facts are still to be indexed."""
+        now = time.monotonic()
+        if not behind:
+            if self.reason:
+                _log.info("partition %d: the search index has caught up", self._partition)
+            self.reason = ""
+            self._since = None
+            self._next = _LATE_SECONDS
+            return
+        self._since = now if self._since is None else self._since
+        late = now - self._since
+        if late >= _LATE_SECONDS:
+            self.reason = f"the texts of {behind} changes are still being embedded, for {late:.0f} s by now"
+        if late >= self._next:
+            self._next = late + 6 * _LATE_SECONDS
+            _log.warning("partition %d: search is behind: %s", self._partition, self.reason)
+
+
+class IndexThread:
+    """Runs an `Indexer` for each partition on its own thread, after loading the model."""
+
+    def __init__(
+        self,
+        followed: Followed,
+        loading: LazyIndex,
+        *,
+        partitions: int = 1,
+        projected: Watermark | None = None,
+        watch: Instrumentation | None = None,
+        begun: Begun = _do_nothing,
+    ) -> None:
+        """`loading` has the model and the index, which are loaded by the thread.
+
+        On an embedded server, `projected` wakes the thread when there is something to embed. Searches also wake the
+        partition that they wait for.
+        """
+        self._followed = followed
+        self._begun = begun
+        self.loading = loading
+        self.conditions = [PartitionHealth(partition, waiting=_LOADING) for partition in range(partitions)]
+        self._watch = watch or Instrumentation()
+        self._indexed = [Watermark() for _ in range(partitions)]
+        self._asked = [Watermark() for _ in range(partitions)]
+        self._found = [0.0] * partitions
+        self._projected = projected
+        self._seen = -1
+        self._late = [IndexLag(partition) for partition in range(partitions)]
+        self._stopping = threading.Event()
+        self._ended = Watermark()
+        self._resting: set[asyncio.Task[bool]] = set()
+        self._thread = threading.Thread(target=self._run, name="mnemolog-vectors")
+
+    def start(self) -> None:
+        """Start loading, then indexing."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop embedding and close the index. A model that is still being loaded is not waited for."""
+        self._stopping.set()
+        self._ended.advance(0)
+        join_thread(self._thread, "the last texts to be indexed")
+
+    async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
+        """Wait until the index has reached a fact offset; return whether it has."""
+        self._asked[partition].advance(offset)
+        if self._projected:
+            self._projected.advance(offset)
+        return await self._indexed[partition].wait_for(offset, seconds)
+
+    def check_health(self) -> dict[str, str]:
+        """Return why searches are not possible, for the server's health check; empty if they are.
+
+        An index that is only behind can still answer most searches. `explain_lag` reports that.
+        """
+        blocked = next((condition.waiting for condition in self.conditions if condition.waiting), "")
+        waiting = self.loading.failed or self.loading.trouble or blocked
+        return {"search": waiting} if waiting else {}
+
+    def explain_lag(self) -> str:
+        """Return why some memories cannot be searched by meaning yet; empty if all can."""
+        return next((late.reason for late in self._late if late.reason), "")
+
+    # ---- the thread --------------------------------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        """Load, then index. The last of both threads closes the index, so that the folder can be opened again."""
+        first = threading.Lock()
+
+        def load() -> None:
+            self.loading.load(wanted=lambda: not self._stopping.is_set())
+            if not first.acquire(blocking=False) and self.loading.ready:
+                run_blocking(self.loading.close())
+
+        model = DetachedThread(load, "mnemolog-model")
+        model.start()
+        while model.is_alive() and not self._stopping.is_set():
+            model.join(_IDLE_SECONDS)
+        if not first.acquire(blocking=False) and self.loading.failed is None:
+            run_blocking(self._main())
+
+    async def _main(self) -> None:
+        try:
+            while not self._stopping.is_set():
+                try:
+                    await self._follow_log()
+                except Fenced:  # the folder's files are gone, which the log's thread reports
+                    break
+                except MnemologError as error:  # the log cannot be opened now
+                    for condition in self.conditions:
+                        _report_waiting(condition, error)
+                    await self._ended.wait_for(0, _RETRY_SECONDS)
+        finally:
+            await self.loading.close()
+
+    async def _follow_log(self) -> None:
+        async with self._followed() as (log, store):
+            tasks = [asyncio.create_task(self._keep(log, store, p)) for p in range(len(self._indexed))]
+            await self._ended.wait_for(0, math.inf)
+            for waiting in self._resting:
+                waiting.cancel()
+            _, late = await asyncio.wait(tasks, timeout=_PATIENCE_SECONDS)
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _keep(self, log: Log, store: Store, partition: int) -> None:
+        """Index a partition until the thread is stopped. After an error, continue at the checkpoint."""
+        condition = self.conditions[partition]
+        prepared = False
+        while not self._stopping.is_set():
+            try:
+                self._open()
+                if not prepared:
+                    await self._begun(log, store, partition)
+                    prepared = True
+                    condition.report_progress(condition.at)
+                await self._follow(log, store, condition)
+            except Fenced:
+                return
+            except Unavailable as error:  # log or views are unavailable; nothing is lost
+                _report_waiting(condition, error)
+                await asyncio.sleep(_RETRY_SECONDS)
+            except BaseException as error:  # whatever the error is, even a panic of the engine: try again
+                if isinstance(error, asyncio.CancelledError) and self._stopping.is_set():
+                    raise
+                _log.exception("the vector index cannot be written; trying again")
+                condition.report_blocked("the vector index cannot be written")
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    def _open(self) -> None:
+        """Open the index if it is closed. A new index may have fewer facts than the one before."""
+        if not self.loading.ready:
+            for indexed in self._indexed:
+                indexed.forget()
+            self.loading.open()
+
+    async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
+        partition = condition.partition
+        indexed = partial(self._watch.record_batch, "vectors", condition)
+        room = EmbeddingBudget(texts=self._count_allowed_texts)
+        indexer = Indexer(log, store, self.loading, self.loading, partition, room, indexed=indexed)
+        failed = 0
+        while not self._stopping.is_set():
+            read = await indexer.step()
+            condition.report_progress(indexer.offset)
+            self._watch.metrics.unembedded.inc(indexer.failed - failed)
+            failed = indexer.failed
+            if not read:
+                condition.report_caught_up()
+            self._indexed[partition].advance(indexer.offset)
+            self._late[partition].update(indexer.behind)
+            await self.loading.scrub()  # rarely does anything, but a busy index needs it, too
+            if not indexer.behind:
+                await self._wait_for_more(partition, indexer.offset + 1, found=read > 0)
+
+    def _count_allowed_texts(self) -> int:
+        """Return how many texts may be embedded now: none while stopping, fewer if users have written since."""
+        if self._stopping.is_set():
+            return 0
+        before, self._seen = self._seen, self._projected.at if self._projected else -1
+        return LOT * (max(cores() - 1, 1) if self._seen != before else 2 * cores())
+
+    async def _wait_for_more(self, partition: int, offset: int, *, found: bool) -> None:
+        """Wait for more facts, and shortly for further ones. A search up to `offset` ends both waits."""
+        asked = self._asked[partition]
+        if found:
+            self._found[partition] = time.monotonic()
+        elif not await self._wait_for_fact(partition, offset):
+            return
+        if await asked.wait_for(offset, _GATHER_SECONDS) and not found:
+            await asyncio.sleep(_POLL_SECONDS)  # a search waits for it, but it may not have arrived here yet
+
+    async def _wait_for_fact(self, partition: int, offset: int) -> bool:
+        """Wait for a fact for a while; return whether one has come. Stopping ends this at once."""
+        if self._stopping.is_set():
+            return False
+        told = self._projected or self._asked[partition]
+        quiet = self._projected is not None or time.monotonic() - self._found[partition] > _LONG_WAIT_SECONDS
+        news = told.wait_for(offset, _QUIET_SECONDS if quiet else _IDLE_SECONDS)
+        waiting = asyncio.ensure_future(news)
+        self._resting.add(waiting)
+        try:
+            await asyncio.wait({waiting})
+            return not waiting.cancelled() and waiting.result()
+        finally:
+            self._resting.discard(waiting)
+            waiting.cancel()

@@ -1,0 +1,107 @@
+"""The loop of the extraction worker: on a thread of the embedded server, or in its own process on Kafka."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Awaitable, Callable, Iterable
+
+from mnemolog.domain.ports.search import Search
+from mnemolog.domain.ports.storage import Embedder, Store
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.process.clock import now
+from mnemolog.process.threads import run_until_stopped
+from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.providers.chat_endpoint import open_reader
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.idle_learning import IdleLearning
+from mnemolog.service.learner import Learner
+from mnemolog.service.session_learning import SessionLearning
+from mnemolog.service.token_budget import TokenBudget
+from mnemolog.settings.settings import Settings
+
+_log = logging.getLogger("mnemolog.runtime.extraction.loop")
+_PAUSE_SECONDS = 5.0
+
+
+def build_learner(
+    settings: Settings,
+    propose: Propose,
+    store: Store,
+    partitions: int,
+    search: Search,
+    embedder: Embedder | None,
+    *,
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None,
+) -> Learner:
+    """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it goes by words."""
+    provenance = Provenance(store, partitions)
+    bus = CommandBus(propose, secrets.token_bytes)
+    return Learner(
+        reader=open_reader(settings),
+        budget=TokenBudget(provenance, bus, now, settings.learn_tokens),
+        bus=bus,
+        queries=StoreQueries(store, partitions),
+        search=search,
+        provenance=provenance,
+        embedder=embedder,
+        mode="words" if embedder is None else "both",
+        replaces=settings.learn_replaces,
+        is_upgrading=is_upgrading,
+    )
+
+
+class ExtractionLoop:
+    """Looks every few seconds for due sessions and idle conversations. A host calls `run`, and `stop` to end it.
+
+    `share` returns this worker's present partitions.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        store: Store,
+        learner: Learner,
+        partitions: int = 1,
+        share: Callable[[], Iterable[int]] = lambda: [0],
+    ) -> None:
+        self._sessions = SessionLearning(learner, StoreRetentionIndex(store, partitions))
+        tags = {None, settings.tag_extract_url()}
+        self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after, tags)
+        self._idle = settings.learn_after
+        self._share = share
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Work until stopped. What is in progress then is read again later."""
+        await run_until_stopped(self._work(), self._stopping)
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _work(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE_SECONDS))
+            if self._idle:
+                group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE_SECONDS, self._idle)))
+
+
+async def learn_idle_conversations(settings: Settings, store: Store, learner: Learner) -> None:
+    """Learn for one program on a folder, from the messages for its endpoint, until this is cancelled."""
+    conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, {settings.tag_extract_url()})
+    await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE_SECONDS, settings.learn_after))
+
+
+async def _repeat(
+    job: Callable[[Iterable[int]], Awaitable[object]], share: Callable[[], Iterable[int]], pause: float
+) -> None:
+    while True:
+        try:
+            await job(share())
+        except (MnemologError, OSError) as error:
+            _log.warning("extraction waits: %s", error)
+        await asyncio.sleep(pause)

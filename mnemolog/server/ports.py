@@ -1,0 +1,131 @@
+"""The port `Deployment`: what commands and servers need, whether the data is in a folder or in Kafka and Redis.
+
+`folder/deployment.py` and `cluster/deployment.py` implement it, with the same methods in the same order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from typing import NamedTuple, Protocol, TypedDict
+
+from mnemolog.audit.log_reader import Facts
+from mnemolog.audit.proof.slot_scan import Footprint
+from mnemolog.domain.ports.audit import StoredVectors, StoredViews
+from mnemolog.domain.ports.storage import Log, PointKind, Store
+from mnemolog.domain.ports.usage import Usage
+from mnemolog.domain.values.outcomes import Outcome
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.server.retention.unpurged import NotPurged, Remainder
+from mnemolog.service.backlog import Inbox
+
+
+class PartitionOutcome(NamedTuple):
+    """An outcome and the partition that it was read from."""
+
+    partition: int
+    outcome: Outcome
+
+
+class PartitionProgress(TypedDict):
+    """How far the views of a partition are; `checkpoint` is None if there are none."""
+
+    partition: int
+    end: int
+    checkpoint: int | None
+    behind: int
+
+
+@dataclass(frozen=True, slots=True)
+class AuditLog:
+    """A log to read, and its number of partitions."""
+
+    log: Facts
+    partitions: int
+
+
+class Deployment(Protocol):
+    """Access to everything that the settings name. Context managers close what they open."""
+
+    @property
+    def partitions(self) -> int:
+        """The number of partitions of the log."""
+        ...
+
+    @property
+    def address(self) -> tuple[str, ...]:
+        """Identifies the log: equal for equal logs, whatever the other settings are."""
+        ...
+
+    def log(self) -> AbstractAsyncContextManager[Log]:
+        """Open the log for reading. Raises Unavailable if there is none."""
+        ...
+
+    def import_log(self) -> AbstractAsyncContextManager[Log]:
+        """Open the log of a new instance for an import. No sequencer may run. Raises Unavailable."""
+        ...
+
+    def views(self) -> AbstractAsyncContextManager[StoredViews]:
+        """Open the state views for reading all rows. Raises Unavailable."""
+        ...
+
+    def vectors(self) -> StoredVectors:
+        """Open the search index that is in use. Raises Unavailable or Corrupt."""
+        ...
+
+    @property
+    def indexed_kinds(self) -> Collection[PointKind]:
+        """What has its vectors in the search index. A folder keeps those of messages in their rows."""
+        ...
+
+    def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
+        """Return a function for each index that may contain vectors.
+
+        The current one, and those that migrations have left.
+        """
+        ...
+
+    def usage(self) -> AbstractAsyncContextManager[Usage]:
+        """Open the usage log. Raises Unavailable."""
+        ...
+
+    def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
+        """Yield the newest outcomes, then new ones as they come, until it is closed. Raises Unavailable."""
+        ...
+
+    @property
+    def inbox(self) -> Inbox | None:
+        """The topic that takes events under any key; a folder has none."""
+        ...
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return, for each partition, the offset after all acknowledged commands. Raises Unavailable."""
+        ...
+
+    async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+        """Return what log, commands and files have of an erasure. `commands` is their number, if that is known."""
+        ...
+
+    async def find_unpurged(self) -> Sequence[NotPurged]:
+        """Return the places, besides log and views, that may still contain erased data."""
+        ...
+
+    async def read_view_status(self) -> tuple[str, Sequence[PartitionProgress]]:
+        """Return the live version of the state views, and how far each partition has come. Raises Unavailable."""
+        ...
+
+    async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
+        """Build the state views from the log again; return the exit code. Raises Unavailable."""
+        ...
+
+
+async def progress(log: Log, views: Store, partitions: int) -> Sequence[PartitionProgress]:
+    """Return how far the views are behind the log."""
+    found = []
+    for partition in range(partitions):
+        end = await log.end(partition)
+        stored = await views.checkpoint(partition)
+        at = stored.offset if stored else None
+        found.append(PartitionProgress(partition=partition, end=end, checkpoint=at, behind=max(end - (at or 0), 0)))
+    return found

@@ -1,0 +1,255 @@
+"""Apply a list of erasures to a log: erase, hold, retire and undo again what a backup does not know of.
+
+The log is never changed directly. The sequencer gets ordinary commands, so chains, views and vectors follow as always
+(ADR 0015). Each step looks at the log to see what is missing, so a list can be applied again after an interruption.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from operator import itemgetter
+
+from mnemolog.audit.transfer.erasure_list import ErasureRecord, ForeignList, find_returned
+from mnemolog.audit.transfer.list_file import Erasures
+from mnemolog.audit.transfer.protections import RevisionPlanner, find_people
+from mnemolog.domain.aggregates.access import ClientTarget, KeyTarget, RevokeClient, RevokeKey, RevokeToken, TokenTarget
+from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
+from mnemolog.domain.aggregates.message import message_of
+from mnemolog.domain.aggregates.person import ClosePerson, PersonNote, Things
+from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
+from mnemolog.domain.ports.audit import OnProgress
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.revisions import RESTORER
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.streams import kind_of, own_id, tenant_of
+from mnemolog.projections.people import StorePeople
+from mnemolog.server.ports import AuditLog
+from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.holds import Holds
+
+_PATIENCE_SECONDS = 300.0
+_PAUSE_SECONDS = 0.2
+_HELD_AGAIN = "placed again by a restore, in place of the hold "
+
+
+@dataclass(slots=True)
+class Reapplied:
+    """How many things a list has changed in a log. `warnings` say what an operator still has to do."""
+
+    foreign: bool = False
+    """The list does not fit this log, and was forced."""
+    erased: int = 0
+    released: int = 0
+    held: int = 0
+    revised: int = 0
+    warnings: list[str] = field(default_factory=list)
+
+    def describe(self) -> str:
+        """Return a line for each kind of change besides erasures."""
+        counts = {
+            "legal holds placed again": self.held,
+            "legal holds released again": self.released,
+            "retirements, undos, withdrawals and retention policies repeated": self.revised,
+        }
+        return "".join(f"{what}: {count:,}\n" for what, count in counts.items() if count)
+
+
+async def apply(
+    here: AuditLog, propose: Propose, store: Store, erasures: Erasures, on_progress: OnProgress, *, force: bool = False
+) -> Reapplied:
+    """Bring a log in line with a list. Raises ForeignList unless forced, and Unavailable if something stays.
+
+    The order matters. A hold that was released must not keep what was erased afterwards, and a new hold must not keep
+    what was erased before it. The names of held people are looked up first, since the facts that have them may go.
+    """
+    returned = await find_returned(here.log, here.partitions, erasures, on_progress)
+    mismatch = returned.find_mismatch(erasures)
+    if mismatch and not force:
+        message = f"{mismatch} (--force applies it nevertheless)"
+        raise ForeignList(message)
+    foreign = mismatch is not None
+    work = _Application(here, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
+    work.result.foreign = foreign
+    names = await find_people(here.log, here.partitions, erasures, on_progress)
+    released = await work.release_holds()
+    await work.erase({thing for thing in returned.things if thing.subject not in released})
+    await work.place_holds(names)
+    await work.revise(with_policies=not foreign)
+    if erasures.origins is None:
+        work.result.warnings.append(
+            "the list was written by release 0.1: it does not say which log it is of, and knows nothing of later legal"
+            " holds, undos and retirements; place such holds again with `mnemolog people hold`"
+        )
+    return work.result
+
+
+class _Application:
+    """The steps of applying one list."""
+
+    def __init__(
+        self, here: AuditLog, bus: CommandBus, store: Store, erasures: Erasures, on_progress: OnProgress
+    ) -> None:
+        self.result = Reapplied()
+        self._here = here
+        self._bus = bus
+        self._holds = Holds(bus, store, here.partitions)
+        self._people = StorePeople(store, here.partitions)
+        self._erasures = erasures
+        self._on_progress = on_progress
+
+    async def release_holds(self) -> set[str]:
+        """End the holds that the list names as ended; return the ids of their notes."""
+        ended = {line.subject for line in self._erasures.links.values() if kind_of(line.stream) == "person"}
+        notes = await self._holds.find()
+        people = {
+            (note.tenant, note.user)
+            for note in notes
+            if note.id in ended or (note.reason or "").removeprefix(_HELD_AGAIN) in ended
+        }
+        for tenant, user in sorted(people):
+            await self._holds.release(_make_context(tenant), user)
+        self.result.released = len(people)
+        return {note.id for note in notes if (note.tenant, note.user) in people}
+
+    async def erase(self, things: set[ErasureRecord]) -> None:
+        """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
+        left = things
+        kept = set[ErasureRecord]()
+        done = {thing for thing in things if thing.how == "erased"}  # if no command takes them, the eraser does
+        deadline = time.monotonic() + _PATIENCE_SECONDS
+        while left:
+            commands = [(thing, command) for thing in sorted(left, key=_rank) for command in _make_commands(thing)]
+            results = await self._send([(thing.stream, command) for thing, command in commands])
+            for (thing, _), result in zip(commands, results, strict=True):
+                if isinstance(result, Accepted):
+                    done.add(thing)
+                elif result.reason is Reason.HELD:
+                    kept.add(thing)
+            returned = await find_returned(self._here.log, self._here.partitions, self._erasures, self._on_progress)
+            kept &= returned.things
+            before = left
+            left = {thing for thing in returned.things - kept if thing.how == "erased"}
+            if left != before or any(isinstance(result, Accepted) for result in results):
+                deadline = time.monotonic() + _PATIENCE_SECONDS
+            elif time.monotonic() < deadline:
+                await asyncio.sleep(_PAUSE_SECONDS)  # the eraser is at work
+            else:
+                first = min(left)
+                message = (
+                    f"{len(left)} things of the list stay, such as {first.subject} of {first.stream}; is a sequencer"
+                    " running? Apply the list again before anything reads from this log"
+                )
+                raise Unavailable(message)
+        self.result.erased = len(done - kept)
+        if kept:
+            self.result.warnings.append(
+                f"a legal hold keeps {len(kept):,} things that the list names as deleted, such as {min(kept).subject}"
+                f" of {min(kept).stream}; apply the list again when the hold is released"
+            )
+
+    async def place_holds(self, names: dict[str, str]) -> None:
+        """Hold the people whom the list holds, and name those whose erasure it knows as unfinished."""
+        for line in self._erasures.people:
+            tenant = tenant_of(line.stream)
+            note = own_id(line.stream)
+            user = names.get(line.stream)
+            if line.how == "erasing":
+                if user is not None and await self._is_unerased(tenant, user):
+                    self.result.warnings.append(
+                        f"the erasure of {user!r} in tenant {tenant} was unfinished when the list was written; erase"
+                        " this person again with `mnemolog people erase`"
+                    )
+            elif user is None:
+                self.result.warnings.append(
+                    f"the legal hold {note} in tenant {tenant} is on a person of whom this log has nothing; place it"
+                    " again with `mnemolog people hold` when the person has data"
+                )
+            elif not await self._holds.find(tenant, user):
+                await self._holds.place(_make_context(tenant), user, f"{_HELD_AGAIN}{note}")
+                self.result.held += 1
+
+    async def revise(self, *, with_policies: bool) -> None:
+        """Repeat revisions, in rounds: one memory may have to leave a key or a lineage before another can move."""
+        planner = RevisionPlanner(self._here.log, self._here.partitions, self._erasures, with_policies=with_policies)
+        changed: set[tuple[str, str]] = set()
+        refusals: dict[tuple[str, str], Rejected] = {}
+        while commands := await planner.plan(self._on_progress):
+            results = await self._send([(stream, command) for (stream, _), command in commands.items()])
+            refusals = {
+                subject: result
+                for subject, result in zip(commands, results, strict=True)
+                if isinstance(result, Rejected)
+            }
+            if len(refusals) == len(commands):
+                break
+            changed |= commands.keys() - refusals.keys()
+            refusals = {}
+        self.result.revised = len(changed)
+        self.result.warnings += [
+            f"the retirement, undo or withdrawal of {subject} could not be repeated: {refusal.detail}"
+            for (_, subject), refusal in refusals.items()
+            if refusal.reason is not Reason.NOT_FOUND  # it is gone, or retired for another reason
+        ]
+
+    async def _is_unerased(self, tenant: str, user: str) -> bool:
+        """Tell whether a person has data, and no erasure that will go on by itself."""
+        notes = await self._people.notes(tenant, user)
+        return all(note.what == "hold" for note in notes) and (await self._people.person(tenant, user)).known
+
+    async def _send(self, commands: Sequence[tuple[str, Command]]) -> list[Accepted | Rejected]:
+        """Send commands about streams, each under a new id: the outcome of an earlier attempt must not answer it."""
+        results: list[Accepted | Rejected] = []
+        for tenant, run in groupby(((tenant_of(stream), command) for stream, command in commands), itemgetter(0)):
+            results += await self._bus.send_steps(_make_context(tenant), [command for _, command in run])
+            self._on_progress("applying the list", len(results), len(commands))
+        return results
+
+
+def _make_context(tenant: str) -> Context:
+    return Context(Principal(tenant, RESTORER))
+
+
+def _rank(thing: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
+    """Order the things of a tenant so that the same messages become unread as in the listed log.
+
+    A memory that was deleted by itself goes first, and so is not learned again. Then come the messages that take
+    memories along, before these memories: `group` sorts before `memory`.
+    """
+    return tenant_of(thing.stream), thing.jointly, thing
+
+
+def _make_commands(thing: ErasureRecord) -> Iterator[Command]:
+    identifier = own_id(thing.stream)
+    entry = None if thing.subject == identifier else thing.subject
+    match thing.how, kind_of(thing.stream):
+        case "revoked", _:
+            sort, _, credential = thing.subject.partition("/")
+            if sort == "client":
+                yield RevokeClient(target=ClientTarget(client=credential))
+            elif sort == "key":
+                yield RevokeKey(target=KeyTarget(key=credential))
+            else:
+                yield RevokeToken(target=TokenTarget(token=credential))
+        case _, "memory":
+            yield Erase(target=ThingTarget(kind="memory", id=identifier, alone=True))
+        case _, "group":
+            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject), alone=not thing.jointly))
+        case "hidden", ("session" | "space") as kind:
+            yield Hide(target=HideTarget(kind=kind, id=identifier, entry=entry))
+        case _, "session" if entry is not None:
+            yield Hide(target=HideTarget(kind="session", id=identifier, entry=entry))
+            yield EraseRange(target=EraseTarget(kind="session", id=identifier, entry=entry))
+        case _, ("session" | "space") as kind:
+            yield Erase(target=ThingTarget(kind=kind, id=identifier))
+        case _, "person":
+            yield ClosePerson(target=PersonNote(id=identifier), parts=(Things(),))
+        case _:  # an owner's erasure that had begun before the backup
+            yield EraseRange(target=EraseTarget(kind="owner", id=identifier))

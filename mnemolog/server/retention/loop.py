@@ -1,0 +1,182 @@
+"""The loop of the retention worker: timers and grace periods every few seconds, the tenants' policies every night.
+
+It runs on a thread of the embedded server, or in `mnemolog worker retention`. If two run at once, they only send the
+same commands twice. If something is unavailable or the disk is full, it tries again later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
+
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.ports.usage import Usage
+from mnemolog.domain.values.errors import Corrupt, MnemologError
+from mnemolog.domain.values.times import SECOND
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.process.threads import run_until_stopped
+from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.server.retention.nights import NIGHTS, NightlyReport
+from mnemolog.server.retention.people import PeopleUpkeep
+from mnemolog.server.retention.unpurged import WaitingPlace, make_hidden_check, show
+from mnemolog.service.backlog import Inbox
+from mnemolog.settings.nightly import LastRunFile, NightlySchedule
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport
+
+_log = logging.getLogger("mnemolog.runtime.retention.loop")
+_PAUSE_SECONDS = 5.0
+_SAID = {"timers": "timers and graces", "sweep": "the nightly sweep"}
+
+
+class RetentionLoop:
+    """Runs a `Retention` on schedule until it is stopped."""
+
+    def __init__(  # noqa: PLR0913 -- what to do, when, and whom to tell
+        self,
+        retention: Retention,
+        nightly: NightlySchedule,
+        done: LastRunFile,
+        clock: Callable[[], int],
+        metrics: Metrics,
+        pause: float = _PAUSE_SECONDS,
+        places: Sequence[WaitingPlace] = (),
+        *,
+        tidy: Callable[[], None] = lambda: None,
+        people: PeopleUpkeep | None = None,
+        nights: NightlyReport | None = None,
+    ) -> None:
+        """`pause` is the number of seconds between two checks.
+
+        `places` report erased data that is not physically gone; `tidy` is called every night. Interrupted erasures of
+        people are continued.
+        """
+        self._people = people
+        self._nights = nights or NightlyReport(None)
+        self._retention = retention
+        self._nightly = nightly
+        self._done = done
+        self._clock = clock
+        self._metrics = metrics
+        self._pause = pause
+        self._places = places
+        self._tidy = tidy
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Work until stopped. Commands that were not sent then are sent later."""
+        await run_until_stopped(self._run_forever(), self._stopping)
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _run_forever(self) -> None:
+        while True:
+            try:
+                await self._look()
+            except Corrupt:
+                raise  # this cannot repair itself, so the process must end
+            except (MnemologError, OSError) as error:
+                _log.warning("retention waits: %s", error)
+            await asyncio.sleep(self._pause)
+
+    async def _look(self) -> None:
+        self._log_report("timers", await self._run_and_count("timers", self._tick()))
+        now = self._clock()
+        if self._people is not None:
+            await self._people.step(now)
+        night = self._nightly.last(now)
+        done = self._done.read()
+        if done is None:  # after the first start, wait for the next night
+            self._done.write(night)
+        elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
+            report = await self._run_and_count("sweep", self._retention.sweep(night))
+            self._log_report("sweep", report)
+            self._nights.add(night, now, report)
+            self._tidy()
+            self._done.write(night)
+        self._metrics.swept.set((self._done.read() or 0) / SECOND)
+        await show(self._metrics, self._places, self._clock)
+
+    async def _tick(self) -> RetentionReport:
+        if self._people is not None:  # This comes first, so that no timer overtakes an older hold.
+            await self._people.spread_holds()
+        return await self._retention.tick(self._clock())
+
+    async def _run_and_count(self, what: str, run: Awaitable[RetentionReport]) -> RetentionReport:
+        try:
+            report = await run
+        except Exception:
+            self._metrics.retention_runs.labels(what, "failed").inc()
+            raise
+        self._metrics.retention_runs.labels(what, "done").inc()
+        return report
+
+    def _log_report(self, what: str, report: RetentionReport) -> None:
+        for (tenant, category), count in sorted(report.done.items()):
+            _log.info("%s: %d %s of the tenant %s", _SAID[what], count, category, tenant)
+            self._metrics.retained.labels(category, "done").inc(count)
+        for (_, category), count in report.refused.items():
+            self._metrics.retained.labels(category, "refused").inc(count)
+
+
+class RetentionPorts(NamedTuple):
+    """The ports of a deployment that retention needs."""
+
+    propose: Propose
+    store: Store
+    usage: Usage
+    partitions: int = 1
+    tidy: Callable[[], None] = lambda: None
+    inbox: Inbox | None = None
+
+
+class EmbeddedRetention:
+    """The loop beside an embedded server. A host calls `run`, and `stop` to end it."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        ports: RetentionPorts,
+        clock: Callable[[], int],
+        metrics: Metrics,
+        places: Sequence[WaitingPlace] = (),
+    ) -> None:
+        """`places` report erased data that is not physically gone. The usage log in `ports` is closed at the end."""
+        self._usage = ports.usage
+        self._retaining = build_retention_loop(settings, ports, clock, metrics, places)
+
+    async def run(self) -> None:
+        """Work until stopped."""
+        try:
+            await self._retaining.run()
+        finally:
+            await self._usage.close()
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        await self._retaining.stop()
+
+
+def build_retention_loop(
+    settings: Settings,
+    ports: RetentionPorts,
+    clock: Callable[[], int],
+    metrics: Metrics,
+    places: Sequence[WaitingPlace] = (),
+) -> RetentionLoop:
+    """Return the loop for a deployment. The time of the last sweep is stored in the data folder."""
+    rate = float(settings.retention_rate)
+    due = StoreRetentionIndex(ports.store, ports.partitions)
+    retention = Retention(due, ports.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=ports.usage)
+    nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
+    done = LastRunFile(settings.data / "last-sweep")
+    places, nights = [make_hidden_check(due, clock), *places], NightlyReport(settings.data / NIGHTS)
+    people = PeopleUpkeep(ports.propose, ports.store, ports.partitions, ports.inbox)
+    return RetentionLoop(
+        retention, nightly, done, clock, metrics, places=places, tidy=ports.tidy, people=people, nights=nights
+    )

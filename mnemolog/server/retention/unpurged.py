@@ -1,0 +1,100 @@
+"""Report what is hidden but not physically gone: where, how much, and since when (docs/erasure.md).
+
+1. The retention worker asks every few seconds for its metrics, and `mnemolog retention status` for its output.
+2. Only checks that take milliseconds are here. Erased values that Kafka's cleaner has not removed are found by a scan
+   of the log (`find_uncleaned`).
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from mnemolog.domain.values.times import SECOND
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.projections.retention_index import StoreRetentionIndex
+
+if TYPE_CHECKING:
+    from mnemolog.projections.redis_store.files import RedisFiles  # a server of one data folder has no Redis client
+
+HIDDEN, VECTORS, REDIS = "hidden", "vectors", "redis files"
+
+
+class NotPurged(NamedTuple):
+    """Data that waits in a place. `since` is in µs, None if there is none."""
+
+    place: str
+    amount: int
+    since: int | None
+
+    def age(self, now: int) -> float:
+        """Return how many seconds the oldest data has waited."""
+        return 0.0 if self.since is None else max(0, now - self.since) / SECOND
+
+
+class Remainder(NamedTuple):
+    """What a place has, or may have, of one erasure; why; and when (µs) it should be gone, if that is known."""
+
+    place: str
+    amount: int
+    why: str = ""
+    until: int | None = None
+    partitions: Sequence[int] = ()
+
+
+WaitingPlace = Callable[[], Awaitable[NotPurged]]
+
+
+def make_hidden_check(due: StoreRetentionIndex, now: Callable[[], int]) -> WaitingPlace:
+    """Return a check for data that is hidden but not erased: in its grace period, or being erased in steps."""
+
+    async def check() -> NotPurged:
+        count = 0
+        since = None
+        for partition in range(due.partitions):
+            count += await due.count_hidden(partition)
+            for first in await due.list_hidden(partition, now(), 0, 1):
+                since = first.since if since is None else min(since, first.since)
+        return NotPurged(HIDDEN, count, since)
+
+    return check
+
+
+def vectors(folder: Path) -> WaitingPlace:
+    """Return a check whether the vector engine's log may contain erased vectors, which is marked in its folder."""
+
+    async def check() -> NotPurged:
+        soiled = _list_mark_times(folder)
+        return NotPurged(VECTORS, len(soiled), min(soiled, default=None))
+
+    return check
+
+
+def redis(files: RedisFiles) -> WaitingPlace:
+    """Return a check whether Redis' files may contain deleted rows."""
+
+    async def check() -> NotPurged:
+        since = await files.find_oldest_drop()
+        return NotPurged(REDIS, 0 if since is None else 1, since)
+
+    return check
+
+
+async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[], int]) -> None:
+    """Update the metrics of these places."""
+    for place in places:
+        found = await place()
+        metrics.not_gone.labels(found.place).set(found.amount)
+        metrics.not_gone_age.labels(found.place).set(found.age(now()))
+
+
+def _list_mark_times(folder: Path) -> list[int]:
+    """Return the time (µs) of each mark. Marks and folders may disappear at any moment, which `rglob` fails on."""
+    found = []
+    for parent, _, _ in os.walk(folder):
+        with suppress(FileNotFoundError):
+            found.append(Path(parent, "soiled").stat().st_mtime_ns // 1_000)
+    return found

@@ -1,0 +1,249 @@
+"""Write the usage log, answer auditors' questions about it, and delete records about erased data.
+
+1. `UsageEraser` follows the facts and deletes the usage records of what was erased. Facts may come twice, because
+   deleting again changes nothing.
+2. A recorder in another process may not have written a record yet, and may write its counts again while its hour lasts.
+   So it is deleted again after a few seconds, and once more after that hour. Until then, the stored offset stays before
+   that fact, so that it is not forgotten after a restart.
+3. Reads never wait for the usage log: writing has its own thread or task, and so has each question.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from mnemolog.domain.ports.storage import Log, Store
+from mnemolog.domain.ports.usage import HOUR, Usage, UsageFilter, drop_queries, find_erased_queries, find_erased_usage
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import FactRecord
+from mnemolog.domain.values.times import SECOND
+from mnemolog.monitoring.metrics import Metrics
+from mnemolog.projections.people import StorePeople
+from mnemolog.service.read_counter import Recorder
+from mnemolog.settings.settings import Settings
+
+_BATCH_RECORDS = 1_000
+_SELECTIONS_AT_ONCE = 10_000
+_SLACK = 300 * SECOND
+"""How much the clocks of gateways may differ, and how late their writes may be."""
+_REPEAT_AFTER = (8 * SECOND, 60 * SECOND)
+"""When the first repeats are due. Gateways write every five seconds, unless Kafka is away."""
+
+
+class _RepeatedRemoval(NamedTuple):
+    """What to delete once more, and when; `offset` is that of the fact."""
+
+    due: int
+    partition: int
+    offset: int
+    wanted: UsageFilter
+
+
+class FollowedOffsets:
+    """A file with the next offset to follow in each partition."""
+
+    def __init__(self, path: Path) -> None:
+        """`path` is the file."""
+        self._path = path
+
+    def read(self) -> dict[int, int]:
+        """Return the next offset of each partition; empty if there is no file.
+
+        A file of release 0.1 counts as none, so that the queries which it left of erased messages go now.
+        """
+        try:
+            found = json.loads(self._path.read_text("ascii"))["offsets"]
+            return {int(partition): int(offset) for partition, offset in found.items()}
+        except (OSError, ValueError, AttributeError, TypeError, KeyError):
+            return {}
+
+    def write(self, places: dict[int, int]) -> None:
+        """Replace the file."""
+        new = self._path.with_suffix(".new")
+        new.write_text(json.dumps({"offsets": places}), "ascii")
+        new.replace(self._path)
+
+
+class UsageEraser:
+    """Follows the facts of a deployment. Use it in one task or thread only."""
+
+    def __init__(
+        self,
+        log: Log,
+        usage: Usage,
+        places: FollowedOffsets,
+        partitions: int = 1,
+        *,
+        forget: Callable[[UsageFilter], None] | None = None,
+        clock: Callable[[], int] = lambda: 0,
+        store: Store | None = None,
+    ) -> None:
+        """`forget` tells the recorder what to drop, if the only one is in this process. `store` has the legal holds."""
+        self._people = None if store is None else StorePeople(store, partitions)
+        self._log = log
+        self._usage = usage
+        self._places = places
+        self._partitions = partitions
+        self._forget = forget
+        self._clock = clock
+        self._at: dict[int, int] | None = None
+        self._again: list[_RepeatedRemoval] = []
+        self._kept: dict[int, int] = {}
+
+    async def step(self) -> None:
+        """Follow all partitions to the end, delete again what is due for that, and store the offsets."""
+        at = await self._load_offsets()
+        for partition in range(self._partitions):
+            end = await self._log.end(partition)
+            while at[partition] < end:
+                reached = at[partition]
+                gone = list[tuple[int, UsageFilter]]()
+                while reached < end and len(gone) < _SELECTIONS_AT_ONCE:
+                    records = await self._log.facts(partition, reached, _BATCH_RECORDS)
+                    gone += _find_selections(records)
+                    reached = records[-1].offset + 1 if records else end  # only Kafka's markers were left
+                await self._erase_first_time(gone, partition)
+                at[partition] = reached
+        now = self._clock()
+        await self._erase(_merge(one.wanted for one in self._again if one.due <= now))
+        self._again = [one for one in self._again if one.due > now]
+        self.keep()
+
+    async def take(self, records: Iterable[FactRecord], partition: int = 0) -> None:
+        """Delete the usage records and the queries that belong to the data that these facts erase."""
+        await self._erase_first_time(_find_selections(records), partition)
+
+    async def _erase_first_time(self, gone: Sequence[tuple[int, UsageFilter]], partition: int) -> None:
+        if not gone:
+            return
+        selections = _merge(wanted for _, wanted in gone)
+        await self._erase(selections)
+        if self._forget is None:
+            now = self._clock()
+            for wanted in selections:
+                last = (wanted.before or 0) + HOUR + _SLACK
+                dues = [*(now + delay for delay in _REPEAT_AFTER if now + delay < last), last]
+                self._again += [_RepeatedRemoval(due, partition, gone[0][0], wanted) for due in dues]
+
+    async def _erase(self, selections: Sequence[UsageFilter]) -> None:
+        """Erase for all selections together, since on Kafka that reads the topic."""
+        of_records = [wanted for wanted in selections if wanted.queries_in is None]
+        of_queries = [wanted for wanted in selections if wanted.queries_in is not None]
+        if self._people is not None and of_queries:  # a held person may share a slot with the owner of what was erased
+            holds = [note for note in await self._people.notes() if note.what == "hold"]
+            of_queries = [
+                replace(wanted, spared=frozenset(note.user for note in holds if note.tenant == wanted.tenant))
+                for wanted in of_queries
+            ]
+        if self._forget is not None:
+            for wanted in (*of_records, *of_queries):
+                self._forget(wanted)
+        await self._usage.remove(*of_records)
+        await self._usage.redact(drop_queries, *of_queries)
+
+    def advance_to(self, offset: int) -> None:
+        """Report that the facts of the only partition have been passed to `take` up to an offset."""
+        self._at = {0: offset}
+
+    def keep(self) -> None:
+        """Store the offsets. If a deletion must be repeated, the offset stays before its fact."""
+        places = dict(self._at or {})
+        for one in self._again:
+            places[one.partition] = min(places.get(one.partition, one.offset), one.offset)
+        if places != self._kept:
+            self._places.write(places)
+            self._kept = places
+
+    async def _load_offsets(self) -> dict[int, int]:
+        if self._at is None:
+            at = self._places.read()
+            if not at and not await self._usage.count(UsageFilter()):  # nothing that could be removed
+                at = {partition: await self._log.end(partition) for partition in range(self._partitions)}
+            self._at = {partition: at.get(partition, 0) for partition in range(self._partitions)}
+        return self._at
+
+
+def _find_selections(records: Iterable[FactRecord]) -> list[tuple[int, UsageFilter]]:
+    """Return what these facts erase in the usage log, each with its fact's offset."""
+    return [
+        (record.offset, wanted)
+        for record in records
+        if (wanted := find_erased_usage(record) or find_erased_queries(record))
+    ]
+
+
+def _merge(selections: Iterable[UsageFilter]) -> list[UsageFilter]:
+    """Of selections that differ only in their time, keep the one that reaches furthest."""
+    ordered = sorted(selections, key=lambda wanted: wanted.before or 0)
+    return list({replace(wanted, before=None): wanted for wanted in ordered}.values())
+
+
+_log = logging.getLogger("mnemolog.runtime.retention.usage_log")
+_PAUSE_SECONDS = 5.0
+_WRITTEN_AT_ONCE = 500
+_PATIENCE_SECONDS = 3.0
+"""Seconds for the last write when the process stops."""
+
+OpenUsage = Callable[[], AbstractAsyncContextManager[Usage]]
+
+
+def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[int], bytes]) -> Recorder | None:
+    """Return a recorder of reads, or None if the usage log is off."""
+    if settings.usage == "off":
+        return None
+    return Recorder(clock, entropy, queries=settings.usage == "queries", told_of_erasures=settings.runtime != "kafka")
+
+
+class UsageFlusher:
+    """Writes the recorder's counts regularly until it is stopped, and then the rest."""
+
+    def __init__(self, counted: Recorder, opened: OpenUsage, pause: float = _PAUSE_SECONDS) -> None:
+        """`pause` is the number of seconds between two writes."""
+        self._recorder = counted
+        self._opened = opened
+        self._pause = pause
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """Write regularly. What cannot be written is kept for the next time, within the recorder's limits."""
+        async with self._opened() as usage:
+            while not self._stopping.is_set():
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self._pause):
+                        await self._stopping.wait()
+                with self._recorder.writing:
+                    await self._flush(usage, _PATIENCE_SECONDS if self._stopping.is_set() else None)
+
+    async def stop(self) -> None:
+        """Make `run` return soon."""
+        self._stopping.set()
+
+    async def _flush(self, usage: Usage, seconds: float | None) -> None:
+        taken = self._recorder.take()
+        uses = self._recorder.take_uses(every=self._stopping.is_set())
+        try:
+            async with asyncio.timeout(seconds):
+                for start in range(0, len(taken), _WRITTEN_AT_ONCE):
+                    await usage.write(taken[start : start + _WRITTEN_AT_ONCE])
+                if uses:
+                    await usage.write_uses(uses)
+        except (Unavailable, TimeoutError) as error:
+            self._recorder.put_back()
+            _log.warning("the usage log waits: %s", str(error) or "it did not take the last records in time")
+        else:
+            self._recorder.mark_written()
+            self._recorder.mark_uses_written(uses)
+
+
+def show_usage(metrics: Metrics, counted: Recorder) -> None:
+    """Update the metrics about recorded and dropped reads."""
+    for counter, value in ((metrics.used, counted.recorded), (metrics.unused, counted.dropped)):
+        counter.reset()
+        counter.inc(value)

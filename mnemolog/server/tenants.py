@@ -1,0 +1,59 @@
+"""The tenant that is meant where nobody names one, so that a folder shows the same whichever way one comes in."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import closing, suppress
+
+from mnemolog.server.data_folder import FolderFiles
+
+DEFAULT, LOCAL = "default", "local"
+"""The first tenant of a folder that a server has made, and of one that a program has made."""
+_CHOICE = "tenant.sha256"
+_NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
+
+
+def list_tenants(folder: FolderFiles) -> list[str]:
+    """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
+
+    The note of an erasure makes no tenant, or a mistyped name in an erasure would add one for good.
+    """
+    tenants: list[str] = []
+    if folder.database.exists():
+        with folder.translate_errors(), closing(folder.connection()) as database:
+            after = ""
+            while stream := database.execute(_NEXT_STREAM, [after]).fetchone()[0]:
+                # "0" follows "/", so a prefix with it skips all streams under that prefix.
+                tenant = stream.partition("/")[0]
+                if stream.startswith(f"{tenant}/person/"):
+                    after = f"{tenant}/person0"
+                else:
+                    tenants.append(tenant)
+                    after = f"{tenant}0"
+    return tenants
+
+
+def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
+    """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
+
+    The choice is remembered: a program's memories must not vanish when another tenant is added.
+    """
+    tenants = list_tenants(folder)
+    choice = folder.path / _CHOICE
+    chosen = b""
+    with suppress(OSError):
+        chosen = choice.read_bytes()
+    if len(tenants) == 1:
+        tenant = tenants[0]
+    else:
+        earlier = (name for name in (*tenants, LOCAL, DEFAULT) if _hash_name(name) == chosen)
+        tenant = next(earlier, LOCAL if tenants else first)
+    if _hash_name(tenant) != chosen:
+        with suppress(OSError):
+            choice.touch(mode=0o600)
+            choice.write_bytes(_hash_name(tenant))
+    return tenant
+
+
+def _hash_name(tenant: str) -> bytes:
+    return hashlib.sha256(tenant.encode()).hexdigest().encode()

@@ -1,0 +1,296 @@
+"""Find invalid or contradictory settings: a sentence for each mistake, with the variable's name and a remedy.
+
+Checks only open files that the settings name, and never connect to servers.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import re
+from collections.abc import Iterator
+from importlib.util import find_spec
+from urllib.parse import parse_qs, urlsplit
+
+from mnemolog.domain.integrity.signatures import SigningKey
+from mnemolog.domain.values.ids import partition_of
+from mnemolog.settings.nightly import NightlySchedule
+from mnemolog.settings.settings import PREFIX, BadConfiguration, Settings
+from mnemolog.settings.tls import TLS, tls
+
+_NO_FILES = {"qdrant_key"}
+_MAX_WAIT_SECONDS = 3_600
+_LAST_PORT = 65_535
+_KEY_BYTES = 32
+LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
+_CHOICES = {
+    "log_level": ("debug", "info", "warning", "error"),
+    "log_format": ("text", "json"),
+    "runtime": ("embedded", "kafka"),
+    "usage": ("counts", "queries", "off"),
+    "embedder": ("onnx", "torch"),
+    "console": ("on", "off"),
+    "kafka_sasl": ("", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
+}
+_SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
+"""A host name, IPv4 address or bracketed IPv6 address, with or without a port; or an IPv6 address without brackets."""
+_PLACES = re.compile(r"([0-9]{1,4}@[0-9]{1,19}(, *|$))*")
+_PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
+_ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
+_WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait")
+_YEAR_HOURS = 8_760
+_LEAST = {
+    "embed_dimensions": 0,
+    "extract_piece": 1_000,
+    "learn_after": 0,
+    "linger": 0,
+    "learn_tokens": 0,
+    "search_cache_mib": 1,
+    "token_seconds": 1,
+    "command_days": 1,
+    "retention_rate": 1,
+    "grace_days": 0,
+    "grant_hours": 1,
+    "qdrant_shards": 0,
+    "qdrant_replicas": 0,
+    "session_seconds": 6,
+    "handover_seconds": 0,
+    "tenant_rate": 0,
+    "tenant_burst": 0,
+}
+
+
+def complaints(settings: Settings) -> Iterator[str]:
+    """Yield a sentence for each mistake."""
+    yield from _check_values(settings)
+    yield from _check_combinations(settings)
+    yield from _check_issuer(settings)
+    yield from _check_extraction(settings)
+    yield from _check_connections(settings)
+
+
+def _check_values(settings: Settings) -> Iterator[str]:
+    """Check the values of single settings."""
+    for name, choices in _CHOICES.items():
+        if (value := getattr(settings, name)) not in choices:
+            named = [choice or "nothing" for choice in choices]
+            yield f"{variable(name)} must be {', '.join(named[:-1])} or {named[-1]}, not {value!r}"
+    for name in ("port", "health_port"):
+        if not 0 <= (port := getattr(settings, name)) <= _LAST_PORT:
+            yield f"{variable(name)} must be 0 to {_LAST_PORT}, not {port}"
+    for name in _WAITS:
+        if not 0 < (seconds := getattr(settings, name)) <= _MAX_WAIT_SECONDS:
+            yield f"{variable(name)} must be more than 0 and at most {_MAX_WAIT_SECONDS} seconds, not {seconds}"
+    for name, least in _LEAST.items():
+        if (number := getattr(settings, name)) < least:
+            yield f"{variable(name)} must be {least} or more, not {number}"
+    if not 0 <= settings.command_hours <= _YEAR_HOURS:
+        yield f"MNEMOLOG_COMMAND_HOURS must be 0 to {_YEAR_HOURS}, not {settings.command_hours}"
+    if not settings.audit_every > 0:
+        yield f"MNEMOLOG_AUDIT_EVERY must be more than 0 seconds, not {settings.audit_every}"
+    try:
+        key = settings.shared_token_key()
+    except ValueError:
+        key = b""
+    if key is not None and len(key) < _KEY_BYTES:
+        yield f"MNEMOLOG_TOKEN_KEY must be {_KEY_BYTES} bytes or more in hex; `openssl rand -hex 32` makes one"
+    yield from _check_signing(settings)
+    if settings.qdrant and not _is_url(settings.qdrant, "http", "https"):
+        yield f"MNEMOLOG_QDRANT must be a URL like http://127.0.0.1:6333, not {settings.qdrant!r}"
+    try:
+        partition_of(0, settings.partitions)
+    except ValueError as error:
+        yield f"MNEMOLOG_PARTITIONS is wrong: {error}"
+    try:
+        NightlySchedule(settings.retention_at, settings.retention_zone)
+    except ValueError as error:
+        yield f"MNEMOLOG_RETENTION_AT or MNEMOLOG_RETENTION_ZONE is wrong: {error}"
+
+
+def _check_signing(settings: Settings) -> Iterator[str]:
+    """Check the settings about signing keys."""
+    rules = settings.rules()
+    if (settings.authority_key and not is_key(settings.authority_key)) or not all(map(is_key, rules.authorities)):
+        yield (
+            f"MNEMOLOG_AUTHORITY_KEY and each of MNEMOLOG_AUTHORITIES must be {_KEY_BYTES} bytes in hex; `mnemolog keys"
+            " authority` makes both"
+        )
+    if rules.signers and not rules.authorities:
+        yield "MNEMOLOG_SIGNED_TENANTS needs MNEMOLOG_AUTHORITIES, the keys whose grants are valid"
+    if settings.authority_key and not rules.authorities:
+        yield "MNEMOLOG_AUTHORITY_KEY needs MNEMOLOG_AUTHORITIES, which must contain its public half"
+    if rules.authorities and importlib.util.find_spec("cryptography") is None:
+        yield "MNEMOLOG_AUTHORITIES needs a library that checks signatures: pip install cryptography"
+    elif rules.authorities and is_key(settings.authority_key):
+        try:
+            authority(settings)
+        except BadConfiguration as error:
+            yield str(error)
+
+
+def authority(settings: Settings) -> SigningKey | None:
+    """Return the authority's key, or None. Raises BadConfiguration if its grants would not be valid."""
+    if not settings.authority_key:
+        return None
+    key = SigningKey(bytes.fromhex(settings.authority_key))
+    if key.public not in settings.rules().authorities:
+        message = (
+            "MNEMOLOG_AUTHORITY_KEY is not the key of any of MNEMOLOG_AUTHORITIES, so its grants would not be valid;"
+            f" its public half is {key.public}"
+        )
+        raise BadConfiguration(message)
+    return key
+
+
+def _check_combinations(settings: Settings) -> Iterator[str]:
+    """Check for settings that contradict each other."""
+    servers = [server.strip() for server in settings.kafka.split(",")]
+    if (settings.runtime == "kafka" and not settings.kafka) or not all(map(_SERVER.fullmatch, servers)):
+        yield "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port, separated by commas"
+    if not _PREFIX_OF_TOPICS.fullmatch(settings.topic_prefix):
+        yield f"MNEMOLOG_TOPIC_PREFIX must be letters, digits, '.', '-' and '_' only, not {settings.topic_prefix!r}"
+    if not all(map(_ORIGIN.fullmatch, allowed_origins(settings))):
+        yield "MNEMOLOG_CORS must be * or origins like https://app.example, without a path, separated by commas"
+    if settings.cors and settings.no_auth:
+        yield "MNEMOLOG_CORS cannot be used with MNEMOLOG_NO_AUTH: any web page could then read and write everything"
+    if settings.tenant_burst and not settings.tenant_rate:
+        yield "MNEMOLOG_TENANT_BURST is set, but without MNEMOLOG_TENANT_RATE there is no limit"
+    for name in ("qdrant_key", "qdrant_ca"):
+        if getattr(settings, name) and not settings.qdrant:
+            yield f"{variable(name)} is set, but MNEMOLOG_QDRANT names no server that it is for"
+    if settings.no_auth and not settings.no_auth_anywhere and settings.host not in LOOPBACK:
+        yield (
+            f"MNEMOLOG_NO_AUTH would let everyone who reaches {settings.host} read and write everything; listen on"
+            " 127.0.0.1, or set MNEMOLOG_NO_AUTH_ANYWHERE=true if that is what you want"
+        )
+
+
+def _check_issuer(settings: Settings) -> Iterator[str]:
+    """Check the settings about the OIDC issuer."""
+    if settings.oidc_issuer and not settings.oidc_audience:
+        yield "MNEMOLOG_OIDC_ISSUER needs MNEMOLOG_OIDC_AUDIENCE, or a token for any other service would open this one"
+    for name in (
+        "oidc_audience",
+        "oidc_keys",
+        "oidc_ca",
+        "oidc_tenants",
+        "oidc_client",
+        "oidc_default_tenant",
+        "oidc_client_ids",
+    ):
+        if getattr(settings, name) and not settings.oidc_issuer:
+            yield f"{variable(name)} is set, but MNEMOLOG_OIDC_ISSUER names no issuer"
+    for name in ("oidc_issuer", "oidc_keys"):
+        if (url := getattr(settings, name)) and not is_private_connection(url):
+            yield f"{variable(name)} must be an https:// address, or http:// on this machine, not {url!r}"
+    allowed = [name.strip() for name in settings.oidc_tenants.split(",")]
+    if settings.oidc_default_tenant and any(allowed) and settings.oidc_default_tenant not in allowed:
+        yield "MNEMOLOG_OIDC_DEFAULT_TENANT must be one of MNEMOLOG_OIDC_TENANTS"
+    if not all("=" in pair for pair in settings.oidc_login_parameters.split("&") if pair):
+        yield "MNEMOLOG_OIDC_LOGIN_PARAMETERS must be a query, such as audience=mnemolog&prompt=login"
+    if settings.oidc_client_secret and not settings.oidc_client:
+        yield "MNEMOLOG_OIDC_CLIENT_SECRET is set, but MNEMOLOG_OIDC_CLIENT names no client that it is for"
+    if "openid" not in settings.oidc_scope.split():
+        yield f"MNEMOLOG_OIDC_SCOPE must contain openid, and has {settings.oidc_scope!r}"
+    if settings.no_auth and settings.oidc_issuer:
+        yield "MNEMOLOG_NO_AUTH and MNEMOLOG_OIDC_ISSUER contradict each other: give one of them"
+
+
+def _check_extraction(settings: Settings) -> Iterator[str]:
+    """Check the settings about the extraction of memories."""
+    if settings.embed_url and not _is_url(settings.embed_url, "http", "https"):
+        yield "MNEMOLOG_EMBED_URL must be a URL like http://127.0.0.1:11434/v1"
+    if settings.model.startswith("api:") and not settings.embed_url:
+        yield f"MNEMOLOG_MODEL is {settings.model}, but MNEMOLOG_EMBED_URL names no server"
+    for name in ("embed_dimensions", "embed_query_prefix", "embed_text_prefix"):
+        if getattr(settings, name) and not settings.embed_url:
+            yield f"{variable(name)} is only for a model at an endpoint, but MNEMOLOG_EMBED_URL names no server"
+    if settings.extract_url and not _is_url(settings.extract_url, "http", "https"):
+        yield f"MNEMOLOG_EXTRACT_URL must be a URL like http://127.0.0.1:11434/v1, not {settings.extract_url!r}"
+    if settings.extract_url and not settings.extract_model:
+        yield "MNEMOLOG_EXTRACT_URL needs MNEMOLOG_EXTRACT_MODEL: the name of the model to ask"
+    for name in ("extract_key", "extract_model", "learn_after"):
+        if getattr(settings, name) and not settings.extract_url:
+            yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
+
+
+def _check_kafka_tokens(settings: Settings) -> Iterator[str]:
+    if settings.kafka_sasl != "OAUTHBEARER":
+        for name in ("kafka_oauth_url", "kafka_oauth_scope", "kafka_oauth_extensions", "kafka_aws_region"):
+            if getattr(settings, name):
+                yield f"{variable(name)} is set, but MNEMOLOG_KAFKA_SASL is not OAUTHBEARER"
+    elif bool(settings.kafka_oauth_url) == bool(settings.kafka_aws_region):
+        yield "OAUTHBEARER needs either MNEMOLOG_KAFKA_OAUTH_URL or MNEMOLOG_KAFKA_AWS_REGION: where tokens come from"
+    elif settings.kafka_oauth_url and not _is_url(settings.kafka_oauth_url, "http", "https"):
+        yield "MNEMOLOG_KAFKA_OAUTH_URL must be a URL like https://login.example/oauth2/token"
+    elif settings.kafka_aws_region and find_spec("aws_msk_iam_sasl_signer") is None:
+        yield "MNEMOLOG_KAFKA_AWS_REGION needs the extra msk: pip install '.[msk]' in a clone"
+
+
+def _check_connections(settings: Settings) -> Iterator[str]:
+    """Check the settings for connections, and the files that they name."""
+    yield from _check_kafka_tokens(settings)
+    if settings.kafka_sasl and not (settings.kafka_aws_region or (settings.kafka_user and settings.kafka_password)):
+        yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"
+    if (settings.kafka_user or settings.kafka_password) and not settings.kafka_sasl:
+        yield "MNEMOLOG_KAFKA_USER or MNEMOLOG_KAFKA_PASSWORD is set, but MNEMOLOG_KAFKA_SASL names no way to log in"
+    if not _PLACES.fullmatch(settings.skip_facts):
+        yield "MNEMOLOG_SKIP_FACTS must name facts by partition and offset, like 0@1234,3@77"
+    if not _is_url(settings.redis, "redis", "rediss", "unix"):
+        yield "MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
+    for name in parse_qs(urlsplit(settings.redis).query):
+        if name.startswith("ssl_") or name in {"protocol", "decode_responses"}:
+            yield (
+                f"MNEMOLOG_REDIS: the option {name} in the URL would go over ours, and could turn the check of"
+                " certificates off; leave it out, and name the authority in MNEMOLOG_REDIS_CA"
+            )
+    if (settings.redis_user or settings.redis_password) and "@" in settings.redis:
+        yield "MNEMOLOG_REDIS names a user or a password, and so does MNEMOLOG_REDIS_USER or MNEMOLOG_REDIS_PASSWORD"
+    spoken = {
+        "kafka": (settings.kafka_tls, "MNEMOLOG_KAFKA_TLS is not true"),
+        "redis": (settings.redis.startswith("rediss://"), "MNEMOLOG_REDIS is not rediss://"),
+        "oidc": (settings.oidc_issuer.startswith("https://"), "MNEMOLOG_OIDC_ISSUER is not https://"),
+        "qdrant": (settings.qdrant.startswith("https://") or not settings.qdrant, "MNEMOLOG_QDRANT is not https://"),
+    }
+    for server, (on, why) in spoken.items():
+        named = [name for part in TLS if getattr(settings, name := f"{server}_{part}", "") and name not in _NO_FILES]
+        if named and not on:
+            yield f"{', '.join(map(variable, named))}: nothing is encrypted, as {why}"
+        elif f"{server}_key" in named and f"{server}_certificate" not in named:
+            yield f"{variable(f'{server}_key')} needs {variable(f'{server}_certificate')}, whose key it is"
+        elif named:
+            try:
+                tls(settings, server)
+            except BadConfiguration as error:
+                yield str(error)
+
+
+def allowed_origins(settings: Settings) -> list[str]:
+    """Return the origins of web pages that may use the server from a browser."""
+    return [origin.strip().rstrip("/") for origin in settings.cors.split(",") if origin.strip()]
+
+
+def _is_url(text: str, *schemes: str) -> bool:
+    """Return whether a text is a URL with one of these schemes, and with a valid port if it has one."""
+    try:
+        return text.startswith(tuple(f"{scheme}://" for scheme in schemes)) and urlsplit(text).port != 0
+    except ValueError:
+        return False
+
+
+def is_key(text: str) -> bool:
+    """Return whether a text is a private or public key: 32 bytes in hex."""
+    try:
+        return len(bytes.fromhex(text)) == _KEY_BYTES and len(text) == 2 * _KEY_BYTES
+    except ValueError:
+        return False
+
+
+def is_private_connection(url: str) -> bool:
+    """Return whether a connection cannot be intercepted: it uses TLS, or stays on this machine."""
+    parts = urlsplit(url)
+    return parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in LOOPBACK)
+
+
+def variable(name: str) -> str:
+    """Return the environment variable of a setting."""
+    return f"{PREFIX}{name.upper()}"

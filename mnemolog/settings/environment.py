@@ -1,0 +1,68 @@
+"""What a client reads from its environment: a server's address and token, or the settings for a folder."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Mapping
+from functools import cache
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from mnemolog.settings.loading import NamedSettings
+
+_log = logging.getLogger("mnemolog.runtime.settings.environment")
+
+
+class ServerAddress(NamedTuple):
+    """A server's URL and token, each None if not set."""
+
+    url: str | None
+    token: str | None
+
+
+def read_server_variables() -> ServerAddress:
+    """Return the values of MNEMOLOG_URL and MNEMOLOG_TOKEN."""
+    return ServerAddress(os.environ.get("MNEMOLOG_URL") or None, os.environ.get("MNEMOLOG_TOKEN") or None)
+
+
+def read_program_settings(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that a program names for a folder, by its arguments or else by variables.
+
+    A variable that has no effect is reported in the log, because it may be meant for a server with the same
+    environment. Raises BadConfiguration for such an argument, and for a value that cannot be used.
+    """
+    from mnemolog.settings.loading import NamedSettings, check_settings, read_arguments
+    from mnemolog.settings.settings import OF_EMBEDDING, OF_FOLDER, OF_PROGRAM
+
+    usable = OF_EMBEDDING | OF_FOLDER | OF_PROGRAM | {"linger"}
+    if isinstance(arguments, NamedSettings):  # a command has read all sources already
+        return {name: value for name, value in arguments.items() if name in usable}
+    given = read_arguments(arguments, usable)
+    variables = _read_variables(usable)
+    for prefix in ("extract", "embed"):
+        url = f"{prefix}_url"
+        if url in given and variables.get(url, given[url]) != given[url]:
+            variables.pop(f"{prefix}_key", None)  # the key belongs to another endpoint
+    named = variables | given
+    if not (named.get("extract_url") and named.get("extract_model")):
+        for name in [name for name in variables if name.startswith(("extract_", "learn_")) and name not in given]:
+            _warn_once(f"{variables.sources[name]} has no effect: learning needs a URL and a model's name")
+            del named[name]
+    # A model that cannot be loaded only prevents searches, and is reported by them.
+    check_settings({name: value for name, value in named.items() if name not in OF_EMBEDDING})
+    return named
+
+
+def _read_variables(usable: frozenset[str]) -> NamedSettings:
+    from mnemolog.settings.loading import read_variables
+
+    variables, remarks = read_variables(usable)
+    for remark in remarks:
+        _warn_once(remark)
+    return variables
+
+
+@cache
+def _warn_once(message: str) -> None:
+    _log.warning("%s", message)

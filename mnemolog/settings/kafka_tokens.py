@@ -1,0 +1,124 @@
+"""Tokens for Kafka's mechanism OAUTHBEARER: from an OAuth2 token endpoint, or signed for Amazon MSK's IAM."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any
+from urllib.parse import parse_qsl, quote_plus
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.settings.settings import Settings
+
+_TIMEOUT_SECONDS = 5.0
+_RETRY_SECONDS = 1.0
+_DEFAULT_LIFETIME_SECONDS = 300.0
+_RENEW_AT = 0.5
+"""The share of its lifetime after which a token is replaced. Brokers may end a connection when its token expires."""
+
+FetchToken = Callable[[], tuple[str, float]]
+"""Returns a token and its lifetime in seconds. Raises Unavailable."""
+
+
+class TokenCache:
+    """One token for all connections of a process. If its renewal fails, it is used for as long as it is valid."""
+
+    def __init__(self, fetch: FetchToken, clock: Callable[[], float] = time.monotonic) -> None:
+        """`clock` returns seconds."""
+        self._fetch = fetch
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._token = self._failure = ""
+        self._renew = self._expires = clock()
+
+    def get_token(self) -> str:
+        """Return a valid token; this may block. Raises Unavailable."""
+        with self._lock:
+            if (now := self._clock()) >= self._renew:
+                try:
+                    self._token, lifetime = self._fetch()
+                except Unavailable as error:
+                    self._failure, self._renew = str(error), self._clock() + _RETRY_SECONDS
+                else:
+                    self._renew, self._expires = now + lifetime * _RENEW_AT, now + lifetime
+            if now >= self._expires:
+                message = f"there is no token for Kafka: {self._failure}"
+                raise Unavailable(message)
+            return self._token
+
+
+def create_async_provider(settings: Settings) -> Any:
+    """Return a token provider for aiokafka."""
+    from aiokafka.abc import AbstractTokenProvider
+    from aiokafka.errors import KafkaConnectionError
+
+    class Provider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka ships no types
+        async def token(self) -> str:
+            try:
+                return await asyncio.to_thread(_get_cache(settings).get_token)
+            except Unavailable as error:  # The client logs this error, and tries again.
+                raise KafkaConnectionError(str(error)) from None
+
+        def extensions(self) -> dict[str, str]:
+            return dict(parse_qsl(settings.kafka_oauth_extensions))
+
+    return Provider()
+
+
+def create_blocking_provider(settings: Settings) -> Any:
+    """Return a token provider for kafka-python."""
+    from kafka.net.sasl.oauth import AbstractTokenProvider
+
+    class Provider(AbstractTokenProvider):  # type: ignore[misc] # kafka-python ships no types
+        def token(self) -> str:
+            return _get_cache(settings).get_token()
+
+        def extensions(self) -> dict[str, str]:
+            return dict(parse_qsl(settings.kafka_oauth_extensions))
+
+    return Provider()
+
+
+@cache
+def _get_cache(settings: Settings) -> TokenCache:
+    return TokenCache(partial(sign_for_msk if settings.kafka_aws_region else request_token, settings))
+
+
+def request_token(settings: Settings) -> tuple[str, float]:
+    """Get a token with the client credentials grant (RFC 6749, 4.4). Raises Unavailable."""
+    import httpx2
+
+    from mnemolog.http_client import create_client
+
+    form = {"grant_type": "client_credentials"} | (
+        {"scope": settings.kafka_oauth_scope} if settings.kafka_oauth_scope else {}
+    )
+    login = quote_plus(settings.kafka_user), quote_plus(settings.kafka_password)
+    try:
+        with create_client(settings.kafka_oauth_url, timeout=_TIMEOUT_SECONDS) as client:
+            response = client.post(settings.kafka_oauth_url, data=form, auth=login)
+        if response.is_success:
+            answer = response.json()
+            return str(answer["access_token"]), float(answer.get("expires_in") or _DEFAULT_LIFETIME_SECONDS)
+        reason = f"answers {response.status_code}; check MNEMOLOG_KAFKA_USER, _PASSWORD and _OAUTH_SCOPE"
+    except httpx2.HTTPError as error:
+        reason = f"cannot be reached: {error!r}"
+    except (ValueError, KeyError, TypeError):
+        reason = "answers without an access_token"
+    message = f"MNEMOLOG_KAFKA_OAUTH_URL {reason}"
+    raise Unavailable(message)
+
+
+def sign_for_msk(settings: Settings) -> tuple[str, float]:
+    """Sign a token with the credentials that AWS' default chain finds. Raises Unavailable."""
+    from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
+
+    try:
+        token, expires_ms = MSKAuthTokenProvider.generate_auth_token(settings.kafka_aws_region)
+    except Exception as error:  # noqa: BLE001 -- without credentials, the signer fails with an AttributeError
+        message = f"no AWS credentials could sign it ({type(error).__name__})"
+        raise Unavailable(message) from None
+    return token, expires_ms / 1_000 - time.time()

@@ -1,0 +1,123 @@
+"""The settings that a data folder keeps, because they decide what is erased when.
+
+A value that a program or a command names is written to the folder. It holds for whoever opens the folder, until another
+value is named. The file is plain JSON, so that it can be read without the database.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Collection, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.settings.settings import OF_FOLDER, Settings
+
+KEPT_FILE = "settings.json"
+_LOCK_FILE = "settings.lock"
+_LOCK_SECONDS = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class KeptValue:
+    """A setting's value, the program that named it, and when that was. `former` are the values that it replaced."""
+
+    value: Any
+    by: str
+    since: str
+    former: list[Any] = field(default_factory=list)
+
+
+def read_kept(folder: Path) -> dict[str, KeptValue]:
+    """Return the settings that a folder keeps. Raises Corrupt, Unavailable: a guessed value could erase data early."""
+    path = folder / KEPT_FILE
+    try:
+        kept = {name: KeptValue(**entry) for name, entry in json.loads(path.read_bytes()).items()}
+        _require_valid(kept)
+    except (FileNotFoundError, NotADirectoryError):
+        return {}
+    except OSError as error:
+        message = f"the data folder {folder} cannot be opened ({error}); check its path and owner"
+        raise Unavailable(message) from error
+    except (ValueError, TypeError, AttributeError) as error:
+        message = f"{path} is damaged ({error}); delete it, and name the grace and retention settings again"
+        raise Corrupt(message) from error
+    return kept
+
+
+def _require_valid(kept: Mapping[str, KeptValue]) -> None:
+    from mnemolog.settings.checks import complaints
+
+    defaults = Settings()
+    for name in OF_FOLDER & kept.keys():
+        if any(type(value) is not type(getattr(defaults, name)) for value in (kept[name].value, *kept[name].former)):
+            message = f"{name} has the wrong type"
+            raise TypeError(message)
+    if mistake := next(complaints(_overlay(defaults, kept, OF_FOLDER)), None):
+        raise ValueError(mistake)
+
+
+def apply_kept(settings: Settings, *, except_for: Collection[str] = ()) -> Settings:
+    """Return the settings with the values that their folder keeps. Raises Corrupt, Unavailable."""
+    if settings.runtime != "embedded":
+        return settings
+    return _overlay(settings, read_kept(settings.data), OF_FOLDER.difference(except_for))
+
+
+def _overlay(settings: Settings, kept: Mapping[str, KeptValue], names: frozenset[str]) -> Settings:
+    return replace(settings, **{name: kept[name].value for name in names & kept.keys()})
+
+
+def keep_settings(folder: Path, named: Mapping[str, Any]) -> None:
+    """Write those of the named settings to a folder that belong to it. Raises Corrupt, Unavailable."""
+    named = {name: value for name, value in named.items() if name in OF_FOLDER}
+    if not named or not _find_changes(read_kept(folder), named):
+        return
+    from mnemolog.files import FileLock  # every command reads the settings, also without the extras for a folder
+
+    lock = FileLock(folder / _LOCK_FILE)
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not lock.acquire(_LOCK_SECONDS):
+            message = f"another program is changing the settings of {folder}, and has not finished"
+            raise Unavailable(message)
+        kept = read_kept(folder)
+        _write(folder, kept | _find_changes(kept, named))
+    except OSError as error:
+        message = f"the data folder {folder} cannot keep {', '.join(named)} ({error}); check its owner and free space"
+        raise Unavailable(message) from error
+    finally:
+        lock.release()
+
+
+def _find_changes(kept: Mapping[str, KeptValue], named: Mapping[str, Any]) -> dict[str, KeptValue]:
+    program = Path(sys.argv[0]).name if sys.argv and sys.argv[0] not in {"", "-", "-c"} else "python"
+    today = datetime.now(UTC).date().isoformat()
+    changes = {}
+    for name, value in named.items():
+        if name not in kept:
+            changes[name] = KeptValue(value, program, today)
+        elif (old := kept[name]).value != value:
+            changes[name] = KeptValue(value, program, today, list(dict.fromkeys([*old.former, old.value])))
+    return changes
+
+
+def _write(folder: Path, kept: Mapping[str, KeptValue]) -> None:
+    from mnemolog.files import fsync_path
+
+    fresh = folder / f"{KEPT_FILE}.new"
+    fresh.touch(mode=0o600)
+    fresh.write_text(json.dumps({name: asdict(entry) for name, entry in kept.items()}, indent=2) + "\n", "ascii")
+    fsync_path(fresh)
+    fresh.replace(folder / KEPT_FILE)
+    fsync_path(folder)
+
+
+def list_graces(folder: Path) -> list[int]:
+    """Return every `grace_days` under which a folder may have decided commands, as far as it knows."""
+    kept = read_kept(folder).get("grace_days")
+    return [] if kept is None else [kept.value, *kept.former, Settings().grace_days]

@@ -1,0 +1,225 @@
+"""Read the settings from all sources, and report all mistakes at once.
+
+1. The sources are defaults, a TOML file, `MNEMOLOG_*` variables and options. Later ones override earlier ones.
+2. A secret may be read from a file: `MNEMOLOG_TOKEN_KEY_FILE` names the file.
+3. Unknown, invalid or contradictory settings are refused, with the name under which they were given.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+import unicodedata
+from collections.abc import Collection, Mapping
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any
+
+from mnemolog.domain.text_files import text_of
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, BadConfiguration, Settings, without_passwords
+
+_OTHERS = re.compile(r"MNEMOLOG_(URL|TOKEN|MCP_.*|TEST_.*)")
+"""Variables that are no settings: for clients, for the MCP server, and for tests."""
+_FILE = "_file"
+_BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
+
+
+class NamedSettings(dict[str, Any]):
+    """The values of the settings that some source names, and in `sources` how each was named."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sources: dict[str, str] = {}
+
+
+def load(options: Mapping[str, Any], file: Path | None = None) -> Settings:
+    """Return the settings. Raises BadConfiguration, with a line for each mistake."""
+    return check_settings(read_named(options, file))
+
+
+def read_named(options: Mapping[str, Any], file: Path | None = None) -> NamedSettings:
+    """Return what a command's file, variables and options name. Raises BadConfiguration."""
+    return _merge(_from_file(file), _from_environment(), _from_options(options))
+
+
+def read_arguments(arguments: Mapping[str, Any], usable: Collection[str]) -> NamedSettings:
+    """Return what a program names in its code. Raises BadConfiguration, also for a setting that is not `usable`."""
+    named = _merge([(name, _normalize_name(name), value) for name, value in arguments.items() if value is not None])
+    _refuse([_explain_unusable(source) for name, source in named.sources.items() if name not in usable])
+    return named
+
+
+def read_variables(usable: Collection[str]) -> tuple[NamedSettings, list[str]]:
+    """Return the `usable` settings in the environment, and a remark on each other variable. Raises BadConfiguration."""
+    used = []
+    remarks = []
+    for source, name, raw in _from_environment():
+        setting = _strip_file_suffix(name)
+        if not raw or setting == "data":  # a program names its folder itself
+            continue
+        if setting in usable:
+            used.append((source, name, raw))
+        else:
+            remarks.append(_explain_unusable(source) if setting in MEANINGS else _explain_unknown(source, name))
+    return _merge(used), remarks
+
+
+def check_settings(named: Mapping[str, Any]) -> Settings:
+    """Return the settings with these values. Raises BadConfiguration if they are invalid or contradictory."""
+    settings = Settings(**named)
+    if named:
+        from mnemolog.settings.checks import complaints
+
+        _refuse(list(complaints(settings)))
+    return settings
+
+
+def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
+    """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one."""
+    defaults = Settings()
+    named = NamedSettings()
+    mistakes: list[str] = []
+    for layer in layers:
+        sources: dict[str, str] = {}
+        for source, name, raw in layer:
+            setting = _strip_file_suffix(name)
+            if setting not in MEANINGS:
+                mistakes.append(_explain_unknown(source, name))
+            elif setting in sources:
+                mistakes.append(f"{sources[setting]} and {source} contradict each other: give one of them")
+            else:
+                sources[setting] = source
+                try:
+                    value = _read_secret(source, raw) if setting != name else raw
+                    named[setting] = _read(source, value, getattr(defaults, setting), secret=setting in SECRETS)
+                except BadConfiguration as error:
+                    mistakes.append(str(error))
+        named.sources |= sources
+    _refuse(mistakes)
+    return named
+
+
+def _refuse(mistakes: list[str]) -> None:
+    if mistakes:
+        raise BadConfiguration(without_passwords("\n".join(mistakes)))
+
+
+def _strip_file_suffix(name: str) -> str:
+    return name.removesuffix(_FILE) if name.removesuffix(_FILE) in SECRETS else name
+
+
+def _explain_unknown(source: str, name: str) -> str:
+    near = get_close_matches(name, MEANINGS, 1)
+    advice = f"did you mean {near[0]}?" if near else "`mnemolog config show` lists them"
+    return f"{source} is not a setting of mnemolog; {advice}"
+
+
+def _explain_unusable(source: str) -> str:
+    return f"{source} has no effect on a program that opens a folder; it is for servers and commands"
+
+
+def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
+    if file is None:
+        return []
+    text = ""
+    try:
+        text = text_of(file.read_bytes())
+        found = tomllib.loads(text)
+    except (OSError, Malformed, tomllib.TOMLDecodeError) as error:
+        said = error.strerror if isinstance(error, OSError) else f"{error}{_guess_mistake(text, str(error))}"
+        message = f"the configuration file {file} cannot be read: {said}"
+        raise BadConfiguration(message) from None
+    own = found.pop("mnemolog", {})  # settings may also be in a table of this name
+    if not isinstance(own, dict):
+        message = f"mnemolog in {file} is not a setting; it can only be a table of settings"
+        raise BadConfiguration(message)
+    return [(f"{name} in {file}", _normalize_name(name), value) for name, value in [*found.items(), *own.items()]]
+
+
+def _guess_mistake(text: str, error: str) -> str:
+    """Return the usual mistake in such a line of TOML, without quoting it, because it may contain a secret."""
+    place = re.search(r"at line (\d+)", error)
+    if place is None:
+        return ""
+    line = text.split("\n")[int(place[1]) - 1]
+    odd = next((char for char in line.partition("#")[0] if not char.isascii() and not char.isalnum()), None)
+    if odd is not None:
+        return f"; there is a {unicodedata.name(odd, 'sign')} (U+{ord(odd):04X}): type a plain quote or space instead"
+    if re.match(r"\s*[\w-]+\s*=\s*[^\s\"'\[{]", line):
+        return '; text needs quotes: name = "value"'
+    return "; each line is a setting: name = value"
+
+
+def _normalize_name(name: str) -> str:
+    """Return a setting's name, given its variable, its option or the name itself."""
+    return name.lower().replace("-", "_").removeprefix(PREFIX.lower())
+
+
+def _from_environment() -> list[tuple[str, str, Any]]:
+    ours = [name for name in sorted(os.environ) if name.startswith(PREFIX) and not _OTHERS.fullmatch(name)]
+    return [(name, name.removeprefix(PREFIX).lower(), os.environ[name]) for name in ours]
+
+
+def _from_options(options: Mapping[str, Any]) -> list[tuple[str, str, Any]]:
+    return [(f"--{n.replace('_', '-')}", n, value) for n, value in options.items() if value is not None]
+
+
+def _read_secret(source: str, file: Any) -> str:
+    """Return the secret in a file, without a line break at the end."""
+    try:
+        return text_of(Path(file).expanduser().read_bytes()).rstrip("\n")
+    except (OSError, Malformed, TypeError, RuntimeError) as error:
+        said = error.strerror if isinstance(error, OSError) else error
+        # The value may be the secret itself by mistake, so it is only quoted if it is a path in an existing folder.
+        named = isinstance(file, str | Path) and Path(file).parent != Path() and Path(file).parent.is_dir()
+        what = repr(file) if named else "what it says"
+        message = f"{source} must name a file that holds the secret, and {what} cannot be read: {said}"
+        raise BadConfiguration(message) from None
+
+
+def _read(source: str, raw: Any, default: object, *, secret: bool) -> Any:
+    """Convert a value to the type of the default."""
+    try:
+        match default:
+            case bool():
+                return raw if isinstance(raw, bool) else _BOOLEANS[raw.lower()]
+            case int():
+                return int(_require_type(raw, int, str))
+            case float():
+                return float(_require_type(raw, int, float, str))
+            case Path():
+                return expand_home(raw)
+            case _:
+                text = _require_type(raw, str)
+                return text if secret or not text.startswith("~/") else str(expand_home(text))
+    except (ValueError, KeyError, AttributeError, TypeError):
+        message = f"{source} must be {kind(default)}, not {'what it is' if secret else repr(raw)}"
+        raise BadConfiguration(message) from None
+
+
+def expand_home(path: str | Path) -> Path:
+    """Return a path with `~` replaced by the home folder. Shells do not replace it in `--data=~/x` or in files."""
+    try:
+        return Path(path).expanduser()
+    except RuntimeError:  # no user has this name, so it is a folder's name
+        return Path(path)
+
+
+def _require_type(raw: Any, *kinds: type) -> Any:
+    """Return a value if it has one of these types. Raises TypeError: neither `true` nor 80.5 is a port."""
+    if type(raw) not in kinds:
+        raise TypeError
+    return raw
+
+
+def kind(default: object) -> str:
+    """Return in words what a setting with this default must be."""
+    kinds: dict[type, str] = {
+        bool: "true or false",
+        int: "a whole number",
+        float: "a number of seconds",
+        Path: "a path",
+    }
+    return next((text for kind, text in kinds.items() if isinstance(default, kind)), "text")

@@ -1,0 +1,108 @@
+"""Describe the settings for people and programs. Secrets are always masked."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import fields
+from pathlib import Path
+
+from mnemolog.settings.loading import kind
+from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, Settings, without_passwords
+
+_MASK = "(set, not shown)"
+
+_HEAD = """\
+# Configuration
+
+Every setting has a default, so mnemolog runs without any. To change one, set its variable:
+
+```sh
+MNEMOLOG_PORT=8081 mnemolog serve
+```
+
+`mnemolog config show` prints the value of each setting and where the value comes from. It masks secrets.
+`mnemolog config check` lists all mistakes, and exits with 2 if there are any. Give both commands the same options and
+variables as the program that you want to start.
+
+## Sources
+
+The first source that names a setting counts:
+
+1. an option of the command, such as `--port 8081`, or an argument of `Memory`, such as `settings={"grace_days": 365}`;
+2. an environment variable, such as `MNEMOLOG_PORT=8081`;
+3. for a command, the TOML file that `--config FILE` names, with lines such as `port = 8081`;
+4. for grace and retention, the value that the [data folder keeps](folders.md#settings);
+5. the default.
+
+A setting of the type *secret* can be read from a file: `MNEMOLOG_TOKEN_KEY_FILE=/run/secrets/token-key` replaces
+`MNEMOLOG_TOKEN_KEY`.
+
+## Mistakes
+
+A server or a command does not start with an unknown, invalid or contradictory setting. `Memory` raises `Invalid` for a
+value that it cannot use. It logs a warning for each variable that is unknown or meant for servers.
+
+In Kubernetes, a service called `mnemolog` creates variables with the prefix `MNEMOLOG_`. Set
+`enableServiceLinks: false` to prevent that.
+
+## All settings
+"""
+
+
+def describe_settings(settings: Settings, sources: Mapping[str, str] | None = None, *, as_json: bool) -> str:
+    """Return every setting with its variable, value, meaning and source, as text or JSON."""
+    if as_json:
+        return json.dumps({**mask_secrets(settings), "sources": dict(sources or {})}, indent=2) + "\n"
+    rows = list_rows(settings, sources or {})
+    first, second = (max(len(row[column]) for row in rows) for column in (0, 1))
+    return "".join(
+        f"{name:<{first}}  {value:<{second}}  {meaning}{f' [from {source}]' if source else ''}\n"
+        for name, value, source, meaning in rows
+    )
+
+
+def list_rows(settings: Settings, sources: Mapping[str, str]) -> list[tuple[str, str, str, str]]:
+    """Return the variable, value, source and meaning of each setting. A default has no source."""
+    values = mask_secrets(settings)
+    return [(PREFIX + name.upper(), str(values[name]), sources.get(name, ""), MEANINGS[name]) for name in values]
+
+
+def mask_secrets(settings: Settings) -> Mapping[str, object]:
+    """Return the settings' values, with secrets and passwords in URLs masked."""
+    shown: dict[str, object] = {}
+    for field in fields(Settings):
+        value = getattr(settings, field.name)
+        match value:
+            case Path():
+                shown[field.name] = str(value)
+            case str() if value and field.name in SECRETS:
+                shown[field.name] = _MASK
+            case str():
+                shown[field.name] = without_passwords(value)
+            case _:
+                shown[field.name] = value
+    return shown
+
+
+def reference() -> str:
+    """Return the page of all settings: name, type, default, meaning."""
+    rows = [_format_row(field.name, field.default) for field in fields(Settings)]
+    table = "\n".join(["| Variable | Type | Default | Meaning |", "|---|---|---|---|", *rows])
+    return f"{_HEAD}\n{table}\n"
+
+
+def _format_row(name: str, default: object) -> str:
+    cells = f"`{PREFIX}{name.upper()}`", _format_type(name, default), _format_default(default), MEANINGS[name]
+    return f"| {' | '.join(cells)} |"
+
+
+def _format_type(name: str, default: object) -> str:
+    if name.endswith("_hours") and isinstance(default, float):
+        return "number of hours"
+    return "secret" if name in SECRETS else kind(default).removeprefix("a ")
+
+
+def _format_default(default: object) -> str:
+    text = str(default).lower() if isinstance(default, bool) else str(default)
+    return f"`{text}`" if text else "none"

@@ -1,0 +1,92 @@
+"""Options for all clients of Kafka, Redis and Qdrant: SASL, TLS and users, from the settings alone.
+
+1. With TLS, the server's certificate and name are always checked. No setting turns this off.
+2. The certificate authorities are those in `…_ca`, or of the operating system.
+3. All clients of one kind of server use the same function.
+"""
+
+from __future__ import annotations
+
+import ssl
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from mnemolog.settings.kafka_tokens import create_async_provider, create_blocking_provider
+from mnemolog.settings.settings import BadConfiguration, Settings
+
+TLS = ("ca", "certificate", "key")
+
+
+def kafka_options(settings: Settings, *, blocking: bool = False) -> dict[str, Any]:
+    """Return the options of a client of aiokafka, or of kafka-python if `blocking`. Only token providers differ."""
+    options: dict[str, Any] = {}
+    if settings.kafka_tls:
+        options["ssl_context"] = tls(settings, "kafka")
+    if settings.kafka_sasl == "OAUTHBEARER":
+        create_provider = create_blocking_provider if blocking else create_async_provider
+        options |= {"sasl_mechanism": settings.kafka_sasl, "sasl_oauth_token_provider": create_provider(settings)}
+    elif settings.kafka_sasl:
+        options |= {
+            "sasl_mechanism": settings.kafka_sasl,
+            "sasl_plain_username": settings.kafka_user,
+            "sasl_plain_password": settings.kafka_password,
+        }
+    if options:
+        options["security_protocol"] = f"{'SASL_' if settings.kafka_sasl else ''}{_name_security_layer(settings)}"
+    return options
+
+
+def redis_options(settings: Settings) -> dict[str, Any]:
+    """Return the options of a Redis client, except its URL."""
+    options: dict[str, Any] = {}
+    if settings.redis_user:
+        options["username"] = settings.redis_user
+    if settings.redis_password:
+        options["password"] = settings.redis_password
+    if settings.redis.startswith("rediss://"):
+        names = {"ssl_ca_certs": "redis_ca", "ssl_certfile": "redis_certificate", "ssl_keyfile": "redis_key"}
+        options |= {name: getattr(settings, setting) or None for name, setting in names.items()}
+    return options
+
+
+def qdrant_options(settings: Settings) -> dict[str, Any]:
+    """Return the options of a Qdrant client, except its URL and key."""
+    return {"verify": tls(settings, "qdrant")} if settings.qdrant_ca else {}
+
+
+def tls(settings: Settings, server: str) -> ssl.SSLContext:
+    """Return the TLS context for the settings `<server>_ca`, `…_certificate` and `…_key`. Raises BadConfiguration."""
+    ca, certificate, key = (getattr(settings, f"{server}_{name}", "") for name in TLS)  # not all exist for Qdrant
+    variable = f"MNEMOLOG_{server.upper()}"
+    try:
+        context = ssl.create_default_context(cafile=ca or None)
+    except OSError as error:
+        message = (
+            f"{variable}_CA must be a file of certificates in PEM, and {ca} cannot be used: {_explain_error(error, ca)}"
+        )
+        raise BadConfiguration(message) from None
+    try:
+        if certificate:
+            context.load_cert_chain(certificate, key or None, lambda: "")
+    except OSError as error:
+        message = (
+            f"{variable}_CERTIFICATE and {variable}_KEY must be files in PEM that belong together, and the key must"
+            f" have no passphrase; {certificate} and {key or certificate} cannot be used:"
+            f" {_explain_error(error, certificate, key)}"
+        )
+        raise BadConfiguration(message) from None
+    return context
+
+
+def _name_security_layer(settings: Settings) -> str:
+    return "SSL" if settings.kafka_tls else "PLAINTEXT"
+
+
+def _explain_error(error: OSError, *files: str) -> str:
+    """Return what is wrong. OpenSSL does not say if a file starts with a byte-order mark or is in UTF-16."""
+    for file in filter(None, files):
+        with suppress(OSError), Path(file).open("rb") as opened:
+            if not opened.read(4).isascii():
+                return f"{file} is no PEM: it begins with a byte-order mark, or is a binary file"
+    return error.strerror or str(error)
