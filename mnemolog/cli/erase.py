@@ -15,7 +15,7 @@ from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.process.progress_bar import ProgressBar
-from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest, TakenAlong
+from mnemolog.service.erasure.use_cases import Erasure, ErasurePreview, ErasureRequest, TakenAlong
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import Settings

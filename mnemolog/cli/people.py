@@ -26,7 +26,7 @@ from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
-from mnemolog.service.people_models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
+from mnemolog.service.people.models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 from mnemolog.settings.settings import Settings
 
 _PAGE_PEOPLE = 1_000

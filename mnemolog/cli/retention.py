@@ -21,9 +21,9 @@ from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.server.retention import unpurged
 from mnemolog.server.retention.nights import NIGHTS, report_nights
 from mnemolog.server.retention.unpurged import NotPurged
+from mnemolog.service.erasure.retention import describe_unerased
+from mnemolog.service.erasure.retention_models import OPEN_ERASURE, RetentionStatus, Sweep
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.retention import describe_unerased
-from mnemolog.service.retention_models import OPEN_ERASURE, RetentionStatus, Sweep
 from mnemolog.settings.settings import Settings
 
 _WORDS = {

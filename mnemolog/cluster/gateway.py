@@ -38,7 +38,7 @@ from mnemolog.server.receipts import ErasureReceipts
 from mnemolog.server.retention.auditor_key import receipt_key
 from mnemolog.server.retention.usage_log import UsageFlusher, recorder, show_usage
 from mnemolog.service.bus import CommandBus, propose_each
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 

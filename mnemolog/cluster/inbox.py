@@ -15,7 +15,7 @@ from mnemolog.domain.inbox import parse_origin
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.topics import COMMANDS
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import find_unforwarded
 from mnemolog.workers.log.kafka import KafkaLog

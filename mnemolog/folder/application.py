@@ -40,9 +40,9 @@ from mnemolog.server.retention.loop import EmbeddedRetention, RetentionPorts
 from mnemolog.server.retention.people import PeopleUpkeep
 from mnemolog.server.retention.unpurged import vectors
 from mnemolog.server.retention.usage_log import UsageFlusher, show_usage
+from mnemolog.service.audit.erasure_records import ErasureRecords
 from mnemolog.service.bus import propose_each
-from mnemolog.service.erasure_records import ErasureRecords
-from mnemolog.service.learner import Learner
+from mnemolog.service.learning.learner import Learner
 from mnemolog.service.ports import ServerPorts
 from mnemolog.service.read_counter import Recorder
 from mnemolog.settings.kept import apply_kept

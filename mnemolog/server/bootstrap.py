@@ -20,7 +20,7 @@ from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.server.ports import Deployment
 from mnemolog.server.retention.sweeps import DeploymentSweeps
 from mnemolog.service.bus import CommandBus, Propose
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.service.ports import Ports, Readiness
 from mnemolog.service.read_counter import Recorder
 from mnemolog.service.services import Services

@@ -20,8 +20,8 @@ from mnemolog.server.console_links import Links
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.http_server import gateway_settings
 from mnemolog.server.tenants import choose_tenant
-from mnemolog.service.change_feed import LogChanges
-from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.audit.change_feed import LogChanges
+from mnemolog.service.audit.erasure_records import ErasureRecords
 from mnemolog.service.ports import ReadIntegrity, ServerPorts
 from mnemolog.service.services import Services
 

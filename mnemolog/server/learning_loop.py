@@ -17,10 +17,10 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.providers.chat_endpoint import open_reader
 from mnemolog.service.bus import CommandBus, Propose
-from mnemolog.service.idle_learning import IdleLearning
-from mnemolog.service.learner import Learner
-from mnemolog.service.session_learning import SessionLearning
-from mnemolog.service.token_budget import TokenBudget
+from mnemolog.service.learning.idle import IdleLearning
+from mnemolog.service.learning.learner import Learner
+from mnemolog.service.learning.sessions import SessionLearning
+from mnemolog.service.learning.token_budget import TokenBudget
 from mnemolog.settings.settings import Settings
 
 _log = logging.getLogger("mnemolog.runtime.extraction.loop")

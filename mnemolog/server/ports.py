@@ -18,7 +18,7 @@ from mnemolog.domain.ports.usage import Usage
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.server.retention.unpurged import NotPurged, Remainder
-from mnemolog.service.backlog import Inbox
+from mnemolog.service.erasure.backlog import Inbox
 
 
 class PartitionOutcome(NamedTuple):

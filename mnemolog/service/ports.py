@@ -17,12 +17,12 @@ from mnemolog.domain.ports.usage import Action, Usage, UsageScope
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.service.audit.erasure_records import ErasureRecords
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import OPERATOR, Context
-from mnemolog.service.erasure_edge import CommandEnds
-from mnemolog.service.erasure_records import ErasureRecords
+from mnemolog.service.erasure.edge import CommandEnds
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.service.errors import Failure, ServiceError
-from mnemolog.service.person_erasure import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]

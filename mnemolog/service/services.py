@@ -11,30 +11,30 @@ from typing import Any, get_type_hints
 from pydantic import BaseModel
 
 from mnemolog.domain.values.outcomes import Reason
-from mnemolog.service.answers import Answers
-from mnemolog.service.audit import Audit
+from mnemolog.service.access.credentials import Credentials
+from mnemolog.service.access.logins import Logins
+from mnemolog.service.audit.use_cases import Audit
 from mnemolog.service.context import Context
-from mnemolog.service.conversations import Conversations
-from mnemolog.service.credentials import Credentials
-from mnemolog.service.erasure import Erasures
-from mnemolog.service.erasure_plans import ErasurePlans
+from mnemolog.service.conversations.use_cases import Conversations
+from mnemolog.service.corrections.erasure_plans import ErasurePlans
+from mnemolog.service.corrections.undo import Undos
+from mnemolog.service.erasure.retention import Retention
+from mnemolog.service.erasure.use_cases import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.health import Health
-from mnemolog.service.imports import Imports
-from mnemolog.service.learner import Learner
-from mnemolog.service.learning import Learning
-from mnemolog.service.logins import Logins
-from mnemolog.service.memories import Memories
+from mnemolog.service.imports.use_cases import Imports
+from mnemolog.service.learning.learner import Learner
+from mnemolog.service.learning.use_cases import Learning
+from mnemolog.service.memories.use_cases import Memories
 from mnemolog.service.models import parse_request
-from mnemolog.service.people import People
+from mnemolog.service.people.use_cases import People
 from mnemolog.service.ports import Ports, ServerPorts
 from mnemolog.service.publishing import Publishing
-from mnemolog.service.recall import Recall
-from mnemolog.service.retention import Retention
-from mnemolog.service.sessions import Sessions
-from mnemolog.service.spaces import Spaces
-from mnemolog.service.turns import Turns
-from mnemolog.service.undo import Undos
+from mnemolog.service.recall.answers import Answers
+from mnemolog.service.recall.use_cases import Recall
+from mnemolog.service.spaces.sessions import Sessions
+from mnemolog.service.spaces.use_cases import Spaces
+from mnemolog.service.turns.use_cases import Turns
 from mnemolog.service.use_case import Signature, read_signature
 
 

@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
-from mnemolog.service.learning_piece import is_unread
+from mnemolog.service.learning.piece import is_unread
 from mnemolog.settings.settings import Settings
 from tests.support import models
 from tests.support.redis_servers import RedisServer

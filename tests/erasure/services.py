@@ -7,7 +7,7 @@ from dataclasses import fields, replace
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
 from tests.support.given import NOON

@@ -33,7 +33,7 @@ print(json.dumps(dataclasses.asdict(Memory(where).forget(user=user, idempotency_
 """
 _KILLER = """
 import os
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 hide = ErasablePeople.hide
 async def hide_half(self, ctx, records):
     if os.path.exists(trigger := os.environ["KILL_IF"]):

@@ -11,9 +11,9 @@ from unittest.mock import patch
 from mnemolog.domain.aggregates.memory import Keyed, NewMemory, PutMemory
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.service import erasure_edge
+from mnemolog.service.erasure import edge as erasure_edge
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.people_models import PersonRef
+from mnemolog.service.people.models import PersonRef
 from tests.erasure.services import make_context, make_services
 from tests.simulation.faults import Crash
 from tests.simulation.world import World

@@ -18,9 +18,9 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.server.ports import AuditLog
 from mnemolog.server.retention.erasure_list import apply
-from mnemolog.service import erasure_edge
+from mnemolog.service.erasure import edge as erasure_edge
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.people_models import NewHold, PersonRef
+from mnemolog.service.people.models import NewHold, PersonRef
 from tests.erasure.services import make_context, make_services
 from tests.simulation import invariants
 from tests.simulation.faults import Crash

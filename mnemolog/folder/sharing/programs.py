@@ -16,7 +16,7 @@ from mnemolog.domain.aggregates.message import OwnLearner
 from mnemolog.folder.application import EmbeddedApplication
 from mnemolog.folder.sharing.protocol import Call
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.learner import Learner
+from mnemolog.service.learning.learner import Learner
 from mnemolog.service.services import Services
 from mnemolog.settings.settings import Settings
 

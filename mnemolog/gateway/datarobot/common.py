@@ -17,8 +17,8 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.ownership import normalize_id
-from mnemolog.service.sessions import SESSION, SessionRef
-from mnemolog.service.spaces import SPACE
+from mnemolog.service.spaces.sessions import SESSION, SessionRef
+from mnemolog.service.spaces.use_cases import SPACE
 
 PAGE = 100
 VERSION = {"major": 2, "minor": 49, "versionString": "2.49.0", "releasedVersion": "2.49.0"}

@@ -16,8 +16,8 @@ from mnemolog.gateway.operations import Operation, Parameter, int_schema
 from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.gateway.sap.handlers import RETENTION
-from mnemolog.service.erasure import Erasure, ErasurePreview, ErasureRequest
-from mnemolog.service.retention_models import PolicyDays, RetentionPreview
+from mnemolog.service.erasure.retention_models import PolicyDays, RetentionPreview
+from mnemolog.service.erasure.use_cases import Erasure, ErasurePreview, ErasureRequest
 
 _TENANT_SECONDS = 5.0
 ERASURE = Shape(ErasureRequest, {"kind": "kind", "id": "id", "agentID": "agent", "invokerID": "invoker"})

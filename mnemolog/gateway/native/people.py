@@ -8,7 +8,7 @@ from mnemolog.domain.person_copy import page
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.responses import answer
-from mnemolog.service.people_models import PersonCopy, PersonRef
+from mnemolog.service.people.models import PersonCopy, PersonRef
 
 
 async def export_person(call: Call) -> Response:

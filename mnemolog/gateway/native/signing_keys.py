@@ -9,7 +9,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Operation
 from mnemolog.gateway.parsing import Shape, schema_of, take
 from mnemolog.gateway.responses import answer
-from mnemolog.service.credential_models import Grant, GrantRequest
+from mnemolog.service.access.credential_models import Grant, GrantRequest
 
 _MAX_BODY_BYTES = 64 << 10  # the caller is not authenticated yet
 

@@ -24,7 +24,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.schema import Json
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Parameter
-from mnemolog.service.audit_models import ChangesQuery
+from mnemolog.service.audit.models import ChangesQuery
 from mnemolog.service.errors import STATUS, ServiceError
 from mnemolog.service.models import dump_result, parse_request
 from mnemolog.service.services import find_signature

@@ -23,12 +23,12 @@ from mnemolog.gateway.parsing import Shape, take, take_both
 from mnemolog.gateway.responses import answer, answer_no_content
 from mnemolog.gateway.sap import formats
 from mnemolog.gateway.sap.odata import MEMORY_FIELDS, MESSAGE_FIELDS, parse_listing
-from mnemolog.service.conversation_models import MessageId
+from mnemolog.service.conversations.models import MessageId
+from mnemolog.service.erasure.retention_models import PolicyChange, RetentionPolicy
 from mnemolog.service.errors import not_found_error
-from mnemolog.service.memory_models import ExpectedEntry
+from mnemolog.service.memories.models import ExpectedEntry
 from mnemolog.service.models import NoArguments, parse_metadata
 from mnemolog.service.ownership import normalize_id
-from mnemolog.service.retention_models import PolicyChange, RetentionPolicy
 
 
 class SearchRequest(BaseModel):

@@ -7,7 +7,7 @@ from mnemolog.gateway.auth.authentication import Token
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.parsing import schema_of
 from mnemolog.gateway.sap import formats, handlers
-from mnemolog.service.retention_models import RetentionPolicy
+from mnemolog.service.erasure.retention_models import RetentionPolicy
 
 _TEXT = {"type": "string"}
 _UNBOUND = {"type": "integer", "minimum": 0}

@@ -33,7 +33,7 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.server.ports import AuditLog
 from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.holds import Holds
+from mnemolog.service.erasure.holds import Holds
 
 _PATIENCE_SECONDS = 300.0
 _PAUSE_SECONDS = 0.2

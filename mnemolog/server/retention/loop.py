@@ -22,7 +22,7 @@ from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.server.retention.nights import NIGHTS, NightlyReport
 from mnemolog.server.retention.people import PeopleUpkeep
 from mnemolog.server.retention.unpurged import WaitingPlace, make_hidden_check, show
-from mnemolog.service.backlog import Inbox
+from mnemolog.service.erasure.backlog import Inbox
 from mnemolog.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionReport

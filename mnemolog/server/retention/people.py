@@ -6,9 +6,9 @@ import secrets
 
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.times import SECOND
-from mnemolog.service.backlog import Inbox
 from mnemolog.service.bus import CommandBus, Propose
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.backlog import Inbox
+from mnemolog.service.erasure.person import ErasablePeople
 
 _HEAD_START = 10 * SECOND
 """How long an erasure is left to the call that began it. Both at once would only send commands twice."""

@@ -7,7 +7,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.client import TooLarge
 from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.service import erasure_planner
+from mnemolog.service.corrections import erasure_planner
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit

@@ -96,7 +96,7 @@ def test_an_import_goes_on_wherever_it_was_stopped_and_never_shows_undone_text(m
         raise ServiceError(Failure.BROKEN, "killed")
 
     monkeypatch.setattr(CommandBus, "send_envelopes", stop_after_a_write)
-    monkeypatch.setattr("mnemolog.service.imports.BATCH_LIMIT", 1)
+    monkeypatch.setattr("mnemolog.service.imports.use_cases.BATCH_LIMIT", 1)
     monkeypatch.setattr("mnemolog.domain.export_parts.STEP_LIMIT", 2)
     for attempt in count():
         assert attempt < 40

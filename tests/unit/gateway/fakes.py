@@ -56,7 +56,7 @@ from mnemolog.projections.provenance import Provenance
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.service.ports import Ports, ServerPorts
 from mnemolog.service.services import Services
 from tests.doubles.store import MemoryStore

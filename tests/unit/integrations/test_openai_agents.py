@@ -96,7 +96,7 @@ def test_items_are_added_all_or_not_at_all(session: MnemologSession, wrong: list
 
 
 def test_random_operations_agree_with_the_sdks_own_session(session, tmp_path, monkeypatch):
-    monkeypatch.setattr("mnemolog.service.conversations.PAGE_BYTES", 2 << 20)
+    monkeypatch.setattr("mnemolog.service.conversations.use_cases.PAGE_BYTES", 2 << 20)
     rng = random.Random(1)
     large = [{"role": "user", "content": letter * 900_000} for letter in "abcde"]
     calls = [("pop_item",)] * 25 + [("clear_session",)] * 2

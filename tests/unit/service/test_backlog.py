@@ -6,7 +6,7 @@ import secrets
 import pytest
 
 from mnemolog.service.bus import CommandBus, propose_each
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from tests.support.wishes import add_memory
 from tests.unit.gateway.fakes import Server, World, client_row
 from tests.unit.gateway.native.test_people import Town

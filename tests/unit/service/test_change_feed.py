@@ -12,7 +12,7 @@ import pytest
 from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.ports.changes import ChangeFilter
 from mnemolog.domain.values.rules import ERASE_LIMIT
-from mnemolog.service.change_feed import LogChanges
+from mnemolog.service.audit.change_feed import LogChanges
 from tests.support.wishes import (
     add_memory,
     add_message,

@@ -8,7 +8,7 @@ from mnemolog.domain.aggregates.person import Extent
 from mnemolog.domain.ports.usage import UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.ids import make_id
 from mnemolog.service.bus import propose_each
-from mnemolog.service.erasure import ErasureRequest
+from mnemolog.service.erasure.use_cases import ErasureRequest
 from mnemolog.service.errors import ServiceError
 from mnemolog.workers.retention.eraser import proposals
 from tests.doubles.usage import MemoryUsage

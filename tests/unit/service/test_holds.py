@@ -19,7 +19,7 @@ from mnemolog.domain.values.times import DAY
 from mnemolog.projections.projector import project
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
-from mnemolog.service.holds import Holds
+from mnemolog.service.erasure.holds import Holds
 from tests.doubles.log import MemoryLog
 from tests.support import wishes
 from tests.unit.pipeline import Pipeline

@@ -20,9 +20,9 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.server.bootstrap import NoIndex
 from mnemolog.server.command_signing import Signatory
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.service import undo, undo_selection
+from mnemolog.service.corrections import undo, undo_selection
 from mnemolog.service.errors import ServiceError
-from mnemolog.service.token_budget import TokenBudget
+from mnemolog.service.learning.token_budget import TokenBudget
 from mnemolog.settings.settings import Settings
 from tests.support import models
 

@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.service import conversations, paging
+from mnemolog.service import paging
+from mnemolog.service.conversations import use_cases as conversations
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.rpc import answer_call
 

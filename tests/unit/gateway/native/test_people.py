@@ -15,7 +15,7 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.projections.people import StorePeople
 from mnemolog.server.retention.people import PeopleUpkeep
 from mnemolog.service.bus import CommandBus, propose_each
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from tests.support.wishes import (
     add_memory,
     add_message,

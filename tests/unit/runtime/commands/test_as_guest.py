@@ -12,7 +12,7 @@ from mnemolog.cli.operator.connection import connect
 from mnemolog.folder.scrubbing import is_dirty
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.server.data_folder import FolderFiles
-from mnemolog.service.erasure import Erasures
+from mnemolog.service.erasure.use_cases import Erasures
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.services import find_signature
 from mnemolog.settings.settings import Settings

@@ -14,7 +14,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.folder import scrubbing
 from mnemolog.integrations.langgraph import MnemologStore
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
-from mnemolog.service import person_erasure
+from mnemolog.service.erasure import person as person_erasure
 from tests.erasure.judge import search_files
 
 pytestmark = pytest.mark.unit

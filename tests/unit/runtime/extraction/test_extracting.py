@@ -30,7 +30,7 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.server.bootstrap import NoIndex
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.learning_loop import build_learner
-from mnemolog.service.session_learning import SessionLearning
+from mnemolog.service.learning.sessions import SessionLearning
 from mnemolog.settings.settings import Settings
 from tests.support import models, wishes
 from tests.support.given import NOON

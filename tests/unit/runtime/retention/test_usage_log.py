@@ -19,7 +19,7 @@ from mnemolog.process.clock import now
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.retention import usage_log as module
 from mnemolog.server.retention.usage_log import FollowedOffsets, UsageEraser, UsageFlusher
-from mnemolog.service.person_erasure import ErasablePeople
+from mnemolog.service.erasure.person import ErasablePeople
 from mnemolog.service.read_counter import Recorder
 from tests.doubles.usage import MemoryUsage
 from tests.support import wishes

@@ -26,7 +26,7 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.views import keys
 from mnemolog.server.operator import operator_context
-from mnemolog.service.retention_models import SweepRequest
+from mnemolog.service.erasure.retention_models import SweepRequest
 from mnemolog.service.services import Services
 from mnemolog.workers.retention import sweeper as module
 from mnemolog.workers.retention.eraser import proposals

@@ -1,0 +1,1 @@
+"""Credentials: tokens, OAuth2 clients and signing keys."""

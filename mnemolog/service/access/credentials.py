@@ -1,0 +1,192 @@
+"""Use cases of credentials: API tokens, OAuth2 clients, and keys that sign commands.
+
+Only the operator creates and revokes them. A secret is told once: the log gets its hash, and of a key the public half.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from hashlib import sha256
+from typing import Any
+
+from mnemolog.domain.aggregates import access
+from mnemolog.domain.integrity.signatures import AHEAD, instant, is_signed_by, renewal_message
+from mnemolog.domain.ports.usage import last_uses
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.schema import Command, Json
+from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.service.access.credential_models import (
+    ClientRequest,
+    CredentialKind,
+    CredentialList,
+    CredentialQuery,
+    CredentialRef,
+    Grant,
+    GrantRequest,
+    IssuedClient,
+    IssuedToken,
+    KeyRequest,
+    KnownPrincipal,
+    Principals,
+    Revoked,
+    TokenRequest,
+)
+from mnemolog.service.access.token_names import make_token_id
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument
+from mnemolog.service.models import NoArguments
+from mnemolog.service.use_case import UseCases, use_case
+
+_ID_BYTES = 6
+_NO_AUTHORITY = "this server grants no keys: its settings name no authority (MNEMOLOG_AUTHORITY_KEY)"
+_NOT_SIGNED = "the key is not known, has been revoked, or has not signed this request"
+_NOT_NOW = f"`time` must be now, within {AHEAD // SECOND} seconds, like 2026-11-25T09:30:00Z; look at the clock"
+
+
+class Credentials(UseCases):
+    """The credentials of all tenants."""
+
+    @use_case("admin")
+    async def create_token(self, ctx: Context, request: TokenRequest) -> IssuedToken:
+        """Create an API token of the caller's tenant."""
+        _check_creation(ctx)
+        identifier = self._make_id("t")
+        if request.name is not None:
+            identifier = await make_token_id(self.ports.people.views, ctx.tenant, request.name, request.user)
+        secret = self._make_secret()
+        fields = request.model_dump(include={"roles", "ends"}, exclude_none=True)
+        if request.user is not None:
+            secret = access.token_of(secret, request.user)
+            fields["user_sha256"] = access.user_mark(identifier, request.user)
+        target = access.NewTokenTarget(token=identifier, token_sha256=_hash_secret(secret))
+        await self._send_once(ctx, access.CreateToken(target=target, parts=(access.NewToken(**fields),)))
+        return IssuedToken(id=identifier, token=secret, tenant=ctx.tenant, user=request.user)
+
+    @use_case("admin")
+    async def create_client(self, ctx: Context, request: ClientRequest) -> IssuedClient:
+        """Create an OAuth2 client of the caller's tenant."""
+        _check_creation(ctx)
+        identifier = request.id or self._make_id("c")
+        secret = self._make_secret()
+        target = access.NewClientTarget(client=identifier, secret_sha256=_hash_secret(secret))
+        client = access.NewClient(**request.model_dump(exclude={"id"}, exclude_none=True))
+        await self._send_once(ctx, access.CreateClient(target=target, parts=(client,)))
+        return IssuedClient(id=identifier, secret=secret, tenant=ctx.tenant)
+
+    @use_case("admin")
+    async def add_key(self, ctx: Context, request: KeyRequest) -> None:
+        """Register a signing key of the caller's tenant, so that its grant is renewed until it is revoked."""
+        _check_creation(ctx)
+        target = access.NewKeyTarget(key=request.id, public_key=request.public_key)
+        await self.ports.bus.send(ctx, access.CreateKey(target=target, parts=(access.NewKey(actor=request.actor),)))
+
+    @use_case("admin")
+    async def page(self, ctx: Context, request: CredentialQuery) -> CredentialList:
+        """List the valid credentials of a kind; clients and tokens with their last use."""
+        ctx.principal.require_operator()
+        rows = await self._find_valid(request.kind)
+        if request.user is not None:
+            owned = [row for row in rows if request.kind == "tokens" and access.belongs_to_user(row, request.user)]
+            rows = [{**row, "user": request.user} for row in owned]
+        items: list[Json] = [{name: value for name, value in row.items() if "sha256" not in name} for row in rows]
+        if request.kind != "keys":
+            last_used = last_uses(await self.ports.use_usage_log(lambda usage: usage.uses()))
+            for item in items:
+                item["last_used"] = last_used.get((item["tenant"], f"{request.kind[:-1]}/{item['id']}"))
+        return CredentialList(items=items)
+
+    @use_case("admin")
+    async def revoke(self, ctx: Context, request: CredentialRef) -> Revoked:
+        """Revoke a credential of any tenant."""
+        ctx.principal.require_operator()
+        rows = await self._find_valid(request.kind)
+        tenants = [row["tenant"] for row in rows if row["id"] == request.id and request.tenant in {None, row["tenant"]}]
+        if not tenants:
+            raise ServiceError(Reason.NOT_FOUND, f"{request.kind}: there is none with the id {request.id}")
+        if len(tenants) > 1:
+            detail = f"{request.kind}: several tenants have one with this id; name one with --tenant"
+            raise ServiceError(Reason.NOT_FOUND, detail)
+        in_tenant = replace(ctx, principal=replace(ctx.principal, tenant=tenants[0]))
+        await self.ports.bus.send(in_tenant, _make_revocation(request.kind, request.id))
+        return Revoked(revoked=request.id, tenant=tenants[0])
+
+    @use_case("auditor")
+    async def principals(self, ctx: Context, request: NoArguments) -> Principals:
+        """List the clients and tokens of the caller's tenant, by the names that they have in histories."""
+        del request
+        last_used = last_uses(await self.ports.use_usage_log(lambda usage: usage.uses()))
+
+        def describe(actor: str, created: int, user: str | None, rights: frozenset[access.Right]) -> KnownPrincipal:
+            used = to_text(last_used[ctx.tenant, actor]) if (ctx.tenant, actor) in last_used else None
+            return KnownPrincipal(
+                actor=actor, user=user, rights=sorted(rights), created=to_text(created), lastUsed=used
+            )
+
+        items = []
+        for client in await self.ports.queries.all_clients(ctx.tenant):
+            rights = access.client_rights(client["roles"], admin=client["admin"])
+            items.append(describe(f"client/{client['id']}", client["created"], None, rights))
+        for token in await self.ports.queries.all_tokens(ctx.tenant):
+            rights = access.token_rights(token["user"] or token.get("user_sha256"), token["roles"])
+            items.append(describe(f"token/{token['id']}", token["created"], token["user"], rights))
+        self.ports.record_usage(ctx, "audit", len(items))
+        return Principals(items=sorted(items, key=lambda item: item.actor))
+
+    async def renew_grant(self, key: str, request: GrantRequest) -> Grant:
+        """Give the holder of a key its next grant. The request needs no credential, as the key has signed it.
+
+        Unknown keys, revoked keys, other tenants' keys and wrong signatures get the same answer. A copied request is
+        harmless: only the holder of the key can use the grant (ADR 0016).
+        """
+        if (grant_key := self.ports.server.grant_key) is None:
+            raise ServiceError(Reason.NOT_FOUND, _NO_AUTHORITY)
+        signed_at = instant(request.time)
+        if signed_at is None or abs(signed_at - self.ports.clock()) > AHEAD:
+            raise ServiceError(Failure.UNAUTHENTICATED, _NOT_NOW)
+        row = await self.ports.queries.key(request.tenant, key)
+        message = renewal_message(request.tenant, key, request.time)
+        if row is None or not is_signed_by(row["public_key"], message, request.signature):
+            raise ServiceError(Failure.UNAUTHENTICATED, _NOT_SIGNED)
+        grant, ends = grant_key(row["tenant"], row["actor"], row["id"], row["public_key"])
+        return Grant(grant=grant, ends=ends)
+
+    async def _find_valid(self, kind: CredentialKind) -> Sequence[Mapping[str, Any]]:
+        match kind:
+            case "clients":
+                return await self.ports.queries.all_clients()
+            case "tokens":
+                return await self.ports.queries.all_tokens()
+            case "keys":
+                return await self.ports.queries.all_keys()
+
+    async def _send_once(self, ctx: Context, command: Command) -> None:
+        """Send a command under a new id. As the repeat of an earlier one it would not store the new secret's hash."""
+        await self.ports.bus.send(replace(ctx, idempotency_key=None), command)
+
+    def _make_id(self, prefix: str) -> str:
+        return f"{prefix}-{self.ports.entropy(_ID_BYTES).hex()}"
+
+    def _make_secret(self) -> str:
+        return access.encode_secret(self.ports.entropy(access.SECRET_BYTES))
+
+
+def _check_creation(ctx: Context) -> None:
+    ctx.principal.require_operator()
+    if not ctx.tenant.strip() or "/" in ctx.tenant:
+        detail = "must be a name without a slash: a slash separates a provider from its subscribers"
+        raise invalid_argument(detail, "tenant")
+
+
+def _hash_secret(secret: str) -> str:
+    return sha256(secret.encode()).hexdigest()
+
+
+def _make_revocation(kind: CredentialKind, identifier: str) -> Command:
+    match kind:
+        case "clients":
+            return access.RevokeClient(target=access.ClientTarget(client=identifier))
+        case "tokens":
+            return access.RevokeToken(target=access.TokenTarget(token=identifier))
+        case "keys":
+            return access.RevokeKey(target=access.KeyTarget(key=identifier))

@@ -1,0 +1,105 @@
+"""What an auditor is told about a tenant's erasures. An open one has a note in the views; a closed one is inspected."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import Any
+
+from mnemolog.domain.ports.audit import InvalidQuestion, Receipts
+from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.values.ids import parse_id, partition_of, slot_in
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.projections.owner_paging import Source, merge_pages
+from mnemolog.projections.people import HoldOrErasure
+from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.projections.views import keys
+from mnemolog.service.audit.models import ErasureProgress, Waiting
+from mnemolog.service.erasure.person import ErasablePeople
+
+_CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
+
+
+class ErasureRecords:
+    """The erasures of people and of an agent's data about a person, without their names."""
+
+    def __init__(self, store: Store, partitions: int, people: ErasablePeople, receipts: Receipts) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._people = people
+        self._receipts = receipts
+
+    async def count_hidden(self, tenant: str, rules: Rules) -> list[Waiting]:
+        """Return the number and age of what is hidden but not erased, by kind."""
+        times: dict[str, list[int]] = defaultdict(list)
+        for hidden in await StoreRetentionIndex(self._store, self._partitions).hidden_of(tenant):
+            times[hidden.kind].append(hidden.since)
+        return [
+            Waiting(
+                kind=kind,
+                count=len(since),
+                since=to_text(min(since)),
+                # Owners and memories are erased at once, the rest after the grace period.
+                ends=to_text(min(since) + (0 if kind in {"owner", "memory"} else rules.grace * SECOND)),
+            )
+            for kind, since in sorted(times.items())
+        ]
+
+    async def read_page(self, tenant: str, before: str | None, limit: int) -> tuple[list[ErasureProgress], str | None]:
+        """Return the open erasures, then the closed ones, newest first; and the cursor for older ones."""
+        notes = [] if before is not None else await self._people.views.notes(tenant)
+        begun = [_describe_open(note) for note in reversed(notes) if note.what == "erasure"]
+        sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
+        after = None if before is None else _parse_cursor(tenant, before)
+        page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
+        rows = [row for _, _, row in page[:limit]]
+        older = f"{rows[-1]['time']}.{rows[-1]['id']}" if len(page) > limit else None
+        return [*begun, *map(_describe_closed, rows)], older
+
+    async def read_progress(self, tenant: str, identifier: str) -> ErasureProgress | None:
+        """Return an erasure and what is left of it: rows first, then files. None if there is none with this id."""
+        known = parse_id(identifier)
+        if known is None:
+            return None
+        partition = partition_of(slot_in(known), self._partitions)
+        row_keys = [keys.person(tenant, known), keys.owner(tenant, known), keys.erasure(tenant, known)]
+        person, owner, closed = await self._store.rows(partition, row_keys)
+        if person is not None and person["what"] == "erasure":
+            for note in await self._people.views.notes(tenant, person["user"]):
+                if note.id == known:
+                    return _describe_open(note, reason=await self._people.explain_delay(note))
+            return await self.read_progress(tenant, known)  # It was closed between the two reads.
+        if owner is not None:
+            return ErasureProgress(id=known, kind="owner", time=None, actor=None, things=None, state="taking")
+        if closed is None:
+            return None
+        left, remains, unseen = await self._receipts.find_remains(tenant, known)
+        places = [*(remain["place"] for remain in remains), *unseen]
+        state = "taking" if left else "overwriting" if places else "gone"
+        return _describe_closed(closed, left=left, places=places, remains=remains, state=state)
+
+    async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:
+        """Return the signed receipt of what has this id, or None if nothing of it was erased."""
+        known = parse_id(identifier)
+        return None if known is None else await self._receipts.receipt(tenant, known)
+
+
+def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:
+    if (match := _CURSOR.fullmatch(cursor)) is None:
+        message = "a cursor must be one that an earlier answer named"
+        raise InvalidQuestion(message)
+    return int(match[1]), keys.erasure(tenant, match[2])
+
+
+def _describe_closed(row: Row, state: str = "erased", **details: Any) -> ErasureProgress:
+    fields = {name: row[name] for name in ("id", "kind", "actor", "things")}
+    return ErasureProgress(**fields, time=to_text(row["time"]), state=state, **details)
+
+
+def _describe_open(note: HoldOrErasure, **details: Any) -> ErasureProgress:
+    time = to_text(note.created)
+    return ErasureProgress(
+        id=note.id, kind="person", time=time, actor=note.actor, things=len(note.things), state="hiding", **details
+    )

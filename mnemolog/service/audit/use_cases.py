@@ -1,0 +1,226 @@
+"""Use cases of an auditor: the past of the caller's tenant, who has read what, its changes and its erasures.
+
+The usage log also records these questions. Of the process only states are shown, no amounts: those would reveal other
+tenants' activity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing, contextmanager
+from typing import get_args
+
+from mnemolog.domain.ports.audit import AuditQuestion, InvalidQuestion
+from mnemolog.domain.ports.changes import ChangeFilter, FeedItem
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.times import from_text, to_text
+from mnemolog.service.audit.models import (
+    Changes,
+    ChangesQuery,
+    Check,
+    ErasureId,
+    ErasureList,
+    ErasureProgress,
+    ErasureReceipt,
+    ErasuresQuery,
+    History,
+    HistoryQuery,
+    NextSweep,
+    Overview,
+    PastSearch,
+    PastSearchResults,
+    PastState,
+    StateQuery,
+    Status,
+    UsageQuery,
+    UsageRecords,
+)
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.retention import count_expired, read_policy
+from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error
+from mnemolog.service.health import Health
+from mnemolog.service.models import NoArguments
+from mnemolog.service.ports import require_port
+from mnemolog.service.use_case import UseCases, use_case
+
+_ERASURE = "erasure"
+
+
+class Audit(UseCases):
+    """Questions about a tenant's data. Those that may take long report to `Context.on_progress`."""
+
+    @use_case("auditor")
+    async def history(self, ctx: Context, request: HistoryQuery) -> History:
+        """List the changes to a stream, to an owner's streams, or by a command."""
+        question = AuditQuestion(ctx.tenant, request.stream, request.agent, request.invoker, request.command)
+        with _refuse_invalid_question():
+            history = History.model_validate(await self.ports.audits.history(question, ctx.on_progress))
+        self._record_question(ctx, question, len(history.entries))
+        return history
+
+    @use_case("auditor")
+    async def state(self, ctx: Context, request: StateQuery) -> PastState:
+        """Show the past state of a stream, of an owner or of the whole tenant."""
+        question = AuditQuestion(ctx.tenant, request.stream, request.agent, request.invoker)
+        with _refuse_invalid_question():
+            state = PastState.model_validate(await self.ports.audits.state(question, request.as_of, ctx.on_progress))
+        self._record_question(ctx, question, len(state.rows))
+        return state
+
+    @use_case("auditor")
+    async def search(self, ctx: Context, request: PastSearch) -> PastSearchResults:
+        """Search an owner's memories as they were at a time in the past."""
+        scope = Scope(ctx.tenant, request.agent, request.invoker)
+        with _refuse_invalid_question():
+            results = await self.ports.audits.search(
+                scope, request.query, request.threshold, request.top, request.as_of, ctx.on_progress
+            )
+        self.ports.record_usage(
+            ctx, "audit", len(results["value"]), agent=request.agent, invoker=request.invoker, query=request.query
+        )
+        return PastSearchResults.model_validate(results)
+
+    @use_case("auditor")
+    async def usage(self, ctx: Context, request: UsageQuery) -> UsageRecords:
+        """Tell who read what, when and how often."""
+        since, before = (None if time is None else from_text(time) for time in (request.since, request.before))
+        wanted = UsageFilter(ctx.tenant, request.agent, request.invoker, request.stream, request.actor, since, before)
+
+        async def read_records(usage: Usage) -> tuple[Sequence[UsageRecord], int]:
+            newest = await usage.records(wanted, request.limit)
+            return newest, len(newest) if len(newest) < request.limit else await usage.count(wanted)
+
+        records, total = await self.ports.use_usage_log(read_records)
+        self.ports.record_usage(
+            ctx, "audit", len(records), agent=request.agent, invoker=request.invoker, stream=request.stream
+        )
+        return UsageRecords(records=[record.to_json() for record in records], total=total)
+
+    @use_case("auditor")
+    async def changes(self, ctx: Context, request: ChangesQuery) -> Changes:
+        """List the newest changes or those before a cursor, newest first; or those after a cursor, oldest first."""
+        wanted = _make_change_filter(ctx, request)
+        with _refuse_invalid_question():
+            if request.after is None:
+                page = await require_port(self.ports.server.changes).page(wanted, request.before, request.limit)
+                changes = Changes(entries=list(page.entries), next=page.before, latest=page.after)
+            else:
+                changes = await self._read_changes_after(wanted, request.after, request.limit)
+        self.ports.record_usage(ctx, "audit", len(changes.entries))
+        return changes
+
+    @use_case("auditor")
+    async def follow_changes(
+        self, ctx: Context, query: ChangesQuery, resume: str | None = None
+    ) -> tuple[FeedItem, AsyncGenerator[FeedItem, None]]:
+        """Return the first item of a live feed, and the endless rest. `resume` is the last cursor of a lost feed."""
+        wanted = _make_change_filter(ctx, query)
+        with _refuse_invalid_question():
+            feed = require_port(self.ports.server.changes).follow(wanted, resume or query.after, live=True)
+            first = await anext(feed)  # This refuses an invalid cursor before the caller has sent anything.
+        self.ports.record_usage(ctx, "audit", int(first.entry is not None))
+        return first, feed
+
+    @use_case("auditor")
+    async def overview(self, ctx: Context, request: NoArguments) -> Overview:
+        """Show the server's state, the amount of the tenant's data, and what the next sweep will delete."""
+        del request
+        health = Health(self.ports)
+        queries = self.ports.queries
+        faults = await health.find_faults()
+        checks = [
+            _make_check("log", faults.get("log"), "writes and reads are answered"),
+            _make_check("search", faults.get("search"), "searches are answered", health.explain_search_lag()),
+            *(_make_check(name, fault, "") for name, fault in faults.items() if name not in {"log", "search"}),
+        ]
+        if integrity := await health.describe_integrity():
+            checks.append(_make_integrity_check(integrity))
+        counts = {}
+        if "log" not in faults:
+            counts = {
+                "memories": await queries.count_memories(ctx.tenant, Filter()),
+                "messages": await queries.count_messages(ctx.tenant, Filter()),
+                "spaces": await queries.count_spaces(ctx.tenant),
+            }
+        self.ports.record_usage(ctx, "count", sum(counts.values()))
+        worst = max((check.status for check in checks), key=get_args(Status).index)
+        return Overview(status=worst, checks=checks, counts=counts, nextSweep=await self._preview_next_sweep(ctx))
+
+    @use_case("auditor")
+    async def erasures(self, ctx: Context, request: ErasuresQuery) -> ErasureList:
+        """List the data that waits for erasure, and the erasures of people."""
+        records = require_port(self.ports.server.erasures)
+        with _refuse_invalid_question():
+            items, older = await records.read_page(ctx.tenant, request.before, request.limit)
+        waiting = await records.count_hidden(ctx.tenant, self.ports.rules()) if request.before is None else []
+        self.ports.record_usage(ctx, "audit", len(items))
+        return ErasureList(waiting=waiting, items=items, next=older)
+
+    @use_case("auditor")
+    async def erasure(self, ctx: Context, request: ErasureId) -> ErasureProgress:
+        """Show the progress of an erasure."""
+        progress = await require_port(self.ports.server.erasures).read_progress(ctx.tenant, request.id)
+        if progress is None:
+            raise not_found_error(_ERASURE)
+        self.ports.record_usage(ctx, "audit", 1)
+        return progress
+
+    @use_case("auditor")
+    async def receipt(self, ctx: Context, request: ErasureId) -> ErasureReceipt:
+        """Sign the proof of an erasure, or of a memory or another thing that was erased."""
+        receipt = await require_port(self.ports.server.erasures).sign_receipt(ctx.tenant, request.id)
+        if receipt is None:
+            raise not_found_error(_ERASURE)
+        self.ports.record_usage(ctx, "audit", 1)
+        return ErasureReceipt.model_validate(receipt)
+
+    async def _read_changes_after(self, wanted: ChangeFilter, cursor: str, limit: int) -> Changes:
+        entries: list[Json] = []
+        async with aclosing(require_port(self.ports.server.changes).follow(wanted, cursor, live=False)) as feed:
+            async for item in feed:
+                cursor = item.cursor
+                if item.entry is not None:
+                    entries.append(item.entry)
+                if len(entries) == limit:
+                    break
+        return Changes(entries=entries, next=None, latest=cursor)
+
+    async def _preview_next_sweep(self, ctx: Context) -> NextSweep:
+        at = self.ports.sweeps.find_next(self.ports.clock())
+        policy = await read_policy(self.ports, ctx.tenant, usage_log_days=None)
+        deleted, _ = await count_expired(self.ports, policy, at)
+        return NextSweep(at=to_text(at), memories=deleted["memories"], messages=deleted["messages"])
+
+    def _record_question(self, ctx: Context, question: AuditQuestion, results: int) -> None:
+        stream = question.stream if question.command is None else f"command/{question.command}"
+        self.ports.record_usage(ctx, "audit", results, agent=question.agent, invoker=question.invoker, stream=stream)
+
+
+@contextmanager
+def _refuse_invalid_question() -> Iterator[None]:
+    try:
+        yield
+    except InvalidQuestion as error:
+        raise ServiceError(Reason.INVALID, str(error)) from None
+
+
+def _make_change_filter(ctx: Context, query: ChangesQuery) -> ChangeFilter:
+    if query.before is not None and query.after is not None:
+        detail = "name a place to go back from, or one to go on from, not both"
+        raise invalid_argument(detail, "before")
+    return ChangeFilter(ctx.tenant, frozenset(query.what.split(",") if query.what else ()), (query.find or "").strip())
+
+
+def _make_check(name: str, fault: str | None, if_well: str, lag: str = "") -> Check:
+    return Check(name=name, status="broken" if fault else "watch" if lag else "well", text=fault or lag or if_well)
+
+
+def _make_integrity_check(integrity: Json) -> Check:
+    fault = f"{integrity['differs']} {integrity['advice']}" if "differs" in integrity else None
+    whole = integrity["whole"]
+    if_well = "log and views are whole" if whole else "log and views are being looked through for the first time"
+    return Check.model_validate({**_make_check("integrity", fault, if_well).model_dump(), "whole": whole})

@@ -1,0 +1,208 @@
+"""Requests and results about conversations. A result's `title` is the published name of its schema."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal, Self, cast, get_args
+
+from pydantic import BeforeValidator, Field, model_validator
+
+from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
+from mnemolog.domain.ports.queries import ConversationSpan, MessageRow
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.values.rules import BATCH_LIMIT
+from mnemolog.domain.values.schema import Json, StoredInstant
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.conversations.model_messages import convert_message
+from mnemolog.service.models import (
+    DEFAULT_AGENT,
+    Agent,
+    AnyAgent,
+    Identifier,
+    RequestModel,
+    ResultModel,
+    Text,
+    Timestamp,
+    User,
+    parse_metadata,
+)
+from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
+
+Role = Literal["user", "assistant", "system", "tool"]
+
+
+def _check_role(role: object) -> object:
+    if role not in get_args(Role):
+        message = f"must be one of {', '.join(get_args(Role))}"
+        raise ValueError(message)
+    return role
+
+
+SourceTexts = Annotated[
+    dict[str, str | None],
+    Field(
+        max_length=GIVEN_LIMIT + 1,
+        description="the texts of what the model had, by id; not stored. An answer is withdrawn if it repeats one "
+        "that was erased during the turn, or if one was erased whose text is null.",
+    ),
+]
+
+
+class ConversationName(RequestModel):
+    """A conversation. Its name may be any text."""
+
+    name: Identifier
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+
+
+class NewMessage(RequestModel):
+    """A message. `created` is when it was said, if that was earlier.
+
+    `name` is its speaker, `title` the conversation's from now on, `given` what its writer was given to answer with.
+    A message may also have the form of model APIs: `content` in place of `text`, a list of parts, or an empty reply.
+    """
+
+    role: Annotated[Role, BeforeValidator(_check_role)]
+    text: Text
+    metadata: Json | None = None
+    created: StoredInstant | None = None
+    name: Identifier | None = None
+    title: Identifier | None = None
+    given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
+
+    @model_validator(mode="before")
+    @classmethod
+    def _convert(cls, message: Any) -> Any:
+        return convert_message(message)
+
+
+class NewMessages(ConversationName):
+    """Messages to add to a conversation, in this order.
+
+    With `texts`, the answers to the last question are checked like the answer of a turn.
+    """
+
+    messages: Annotated[list[NewMessage], Field(min_length=1, max_length=BATCH_LIMIT)]
+    texts: SourceTexts | None = None
+
+
+class MessageQuery(ConversationName):
+    """Which messages of a conversation to list: the last ones, or a page."""
+
+    last: int | None = Field(default=None, ge=1, le=MAX_LIMIT, description="only the last messages, at most this many")
+    withdrawn: bool = Field(default=True, description="false leaves out what an undo has withdrawn, as a prompt must")
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class MessageId(RequestModel):
+    """A message by its id."""
+
+    id: str
+
+
+class MessageInConversation(MessageId):
+    """A message by its id, and the conversation that it must be part of."""
+
+    conversation: Annotated[Identifier, Field(description="the name of the message's conversation; required")]
+    user: User = None
+    agent: Agent = DEFAULT_AGENT
+
+
+class ConversationQuery(RequestModel):
+    """Whose conversations to list."""
+
+    user: User = None
+    agent: AnyAgent = None
+    limit: Limit = DEFAULT_LIMIT
+    after: Cursor = None
+
+
+class Message(ResultModel, title="Utterance"):
+    """A message. `number` is its place in the conversation, starting with 0. An undo may have `withdrawn` it."""
+
+    id: str
+    role: Role
+    text: str
+    metadata: Json
+    created: Timestamp
+    number: int
+    conversation: str
+    user: str
+    agent: str
+    name: str | None = None
+    given: list[Given] | None = None
+    withdrawn: bool = False
+
+    @classmethod
+    def from_row(cls, row: MessageRow, **more: Any) -> Self:
+        """Return the message in a row of the views. `more` are the fields of a subclass."""
+        return cls(
+            id=row["id"],
+            role=cast("Role", row["role"].lower()),
+            text="" if row["content"] == NO_WORDS else row["content"],
+            metadata=parse_metadata(row["metadata"]),
+            created=_format_time(row),
+            number=row["number"],
+            conversation=row["group"],
+            user=row["invoker"],
+            agent=row["agent"],
+            name=row.get("name"),
+            given=[Given(**one) for one in row["given"]] if "given" in row else None,
+            **more,
+            withdrawn=row.get("withdrawn", False),
+        )
+
+
+class AddedMessages(ResultModel, title="Said"):
+    """The messages that were added."""
+
+    items: list[Message]
+
+
+class MessagePage(ResultModel, title="Talk"):
+    """A page of messages. There are more as long as `next` is set, even after a page shorter than the limit."""
+
+    items: list[Message]
+    next: str | None
+
+
+class ConversationSummary(ResultModel, title="Conversation"):
+    """A conversation: how many messages it has, and when the first and the last were said.
+
+    A conversation without a `title` has a `first_line`: up to 120 characters of the dialogue's beginning.
+    """
+
+    name: str
+    user: str
+    agent: str
+    messages: int
+    created: Timestamp
+    updated: Timestamp
+    title: str | None = None
+    first_line: str | None = None
+
+    @classmethod
+    def from_talk(cls, talk: ConversationSpan, first_line: str | None = None) -> Self:
+        """Return what the views say of a conversation."""
+        return cls(
+            name=talk.first["group"],
+            user=talk.first["invoker"],
+            agent=talk.first["agent"],
+            messages=talk.messages,
+            created=_format_time(talk.first),
+            updated=_format_time(talk.last),
+            title=talk.title,
+            first_line=first_line,
+        )
+
+
+class ConversationPage(ResultModel, title="Conversations"):
+    """A page of conversations."""
+
+    items: list[ConversationSummary]
+    next: str | None
+
+
+def _format_time(row: MessageRow) -> str:
+    return to_text(row.get("said", row["created"]))

@@ -1,0 +1,199 @@
+"""The messages between an agent and a person. A conversation exists as long as it has messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import count
+from typing import Final
+
+from mnemolog.domain.aggregates import message
+from mnemolog.domain.erasure.message import LEARNED_AT_ONCE
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.first_line import find_first_line
+from mnemolog.service.conversations.late_echoes import withdraw_late_echo
+from mnemolog.service.conversations.models import (
+    AddedMessages,
+    ConversationName,
+    ConversationPage,
+    ConversationQuery,
+    ConversationSummary,
+    Message,
+    MessageId,
+    MessageInConversation,
+    MessagePage,
+    MessageQuery,
+    NewMessages,
+)
+from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error, rejection_error
+from mnemolog.service.models import make_part
+from mnemolog.service.ownership import delete_owned, normalize_id
+from mnemolog.service.paging import (
+    PAGE_BYTES,
+    ROWS_AT_ONCE,
+    Slice,
+    format_cursor,
+    measure_row,
+    parse_cursor,
+    read_page,
+    read_slice,
+)
+from mnemolog.service.use_case import UseCases, use_case
+from mnemolog.service.written import read_added_messages
+
+_MESSAGE: Final = "message"
+
+
+class Conversations(UseCases):
+    """The use cases of conversations and their messages."""
+
+    @use_case()
+    async def append(self, ctx: Context, request: NewMessages) -> AddedMessages:
+        """Add messages to a conversation. If one is refused, all are."""
+        parts = tuple(make_part(message.NewMessage, new, role=new.role.upper()) for new in request.messages)
+        parts = tuple(_address_to_learner(ctx, part) for part in parts)
+        rows = await self.add_rows(ctx, message.AddMessages(target=_make_target(ctx, request), parts=parts))
+        added = [Message.from_row(row) for row in rows]
+        if request.texts is not None:
+            added = await self._withdraw_echoes(ctx, request, added, request.texts)
+        return AddedMessages(items=added)
+
+    @use_case()
+    async def page(self, ctx: Context, request: ConversationQuery) -> ConversationPage:
+        """List a person's conversations, the one with the newest message first."""
+        wanted = Filter(agent=request.agent, invoker=ctx.principal.require_user(request.user))
+        found = await self.ports.queries.list_conversations(
+            ctx.tenant, wanted, request.limit + 1, parse_cursor(request.after)
+        )
+        talks = found[: request.limit]
+        self.ports.record_usage(ctx, "list", len(talks), agent=wanted.agent, invoker=wanted.invoker)
+        cursor = format_cursor(talks[-1].last) if len(found) > len(talks) else None
+        items = [
+            ConversationSummary.from_talk(talk, await find_first_line(self.ports.queries, ctx.tenant, talk))
+            for talk in talks
+        ]
+        return ConversationPage(items=items, next=cursor)
+
+    @use_case()
+    async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:
+        """List the messages of a conversation in order: the last ones, or page by page."""
+        wanted = _make_filter(_make_target(ctx, request))
+        read = self.ports.queries.messages
+        if request.last is None:
+            rows, cursor = await read_page(read, ctx.tenant, wanted, request.limit, request.after)
+            rows = [row for row in rows if request.withdrawn or not row.get("withdrawn")]
+        elif request.model_fields_set & {"after", "limit"}:
+            detail = "cannot be given with `after` or `limit`: it is a page of its own"
+            raise invalid_argument(detail, "last")
+        else:
+            rows = await self._read_last(ctx.tenant, wanted, request.last, withdrawn=request.withdrawn)
+            cursor = None
+        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
+
+    @use_case()
+    async def get_message(self, ctx: Context, request: MessageId) -> Message:
+        """Return a message."""
+        return Message.from_row(await self.get_row(ctx, request.id))
+
+    @use_case(erases=True)
+    async def delete(self, ctx: Context, request: ConversationName) -> None:
+        """Erase a conversation and what was learned from it; a long one takes several commands."""
+        command = message.DeleteConversation(target=_make_target(ctx, request))
+        names = {"user": command.target.invoker, "agent": request.agent, "group": request.name}
+        # A repeat gets the time of the first call, and so spares what was said after that was done.
+        first = await self.ports.people.send_erasure(ctx, self.ports.command_ends, command, "conversation", **names)
+        if isinstance(first, str):  # All its messages are still in the inbox.
+            return
+        facts = first.facts
+        begun = facts[0].time
+        for part in count(1):
+            oldest = await self.ports.queries.messages(ctx.tenant, _make_filter(command.target), 0, 1)
+            if len(facts) < LEARNED_AT_ONCE and (not oldest or oldest[0]["created"] > begun):
+                return
+            (result,) = await self.ports.bus.send_many(ctx, [command], parts=[part])
+            if isinstance(result, Rejected):
+                if result.reason is Reason.NOT_FOUND:
+                    return
+                raise rejection_error(result)
+            facts = result.facts
+
+    @use_case(erases=True)
+    async def delete_message(self, ctx: Context, request: MessageId) -> None:
+        """Erase one message."""
+        target = message.MessageTarget(message=normalize_id(request.id, _MESSAGE))
+        await delete_owned(self.ports, ctx, _MESSAGE, target.message, message.DeleteMessage(target=target))
+
+    @use_case(erases=True)
+    async def delete_message_in(self, ctx: Context, request: MessageInConversation) -> None:
+        """Erase one message of a conversation. That of any other conversation seems not to exist."""
+        ctx.principal = ctx.principal.narrow(ctx.principal.require_user(request.user))
+        row = await self.ports.queries.message(ctx.tenant, normalize_id(request.id, _MESSAGE))
+        if row is not None and (row["agent"], row["group"]) != (request.agent, request.conversation):
+            raise not_found_error(_MESSAGE)
+        await self.delete_message(ctx, request)
+
+    # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
+
+    @use_case()
+    async def add_rows(self, ctx: Context, command: message.AddMessage | message.AddMessages) -> list[MessageRow]:
+        """Add messages, and return them. A repeated call returns those that have not been erased since."""
+        ctx.principal.resolve_user(command.target.invoker)
+        return await read_added_messages(self.ports, ctx.tenant, command, await self.ports.bus.send(ctx, command))
+
+    @use_case()
+    async def get_row(self, ctx: Context, identifier: str) -> MessageRow:
+        """Return a message."""
+        row = await self.ports.queries.message(ctx.tenant, normalize_id(identifier, _MESSAGE))
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            raise not_found_error(_MESSAGE)
+        self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
+        return row
+
+    @use_case()
+    async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MessageRow], int | None]:
+        """List or count messages by offset."""
+        return await read_slice(self.ports, ctx, part, self.ports.queries.messages, self.ports.queries.count_messages)
+
+    async def _withdraw_echoes(
+        self, ctx: Context, conversation: ConversationName, added: list[Message], texts: Mapping[str, str | None]
+    ) -> list[Message]:
+        """Return the added messages, after withdrawing the late echoes among the answers to the last question."""
+        questions = replace(_make_filter(_make_target(ctx, conversation)), role="USER")
+        question = next(iter(await self.ports.queries.latest_messages(ctx.tenant, questions, 1)), None)
+        start = max((place + 1 for place, new in enumerate(added) if new.role == "user"), default=0)
+        return added[:start] + [
+            await withdraw_late_echo(self.ports, ctx, question, new, texts) if new.role == "assistant" else new
+            for new in added[start:]
+        ]
+
+    async def _read_last(self, tenant: str, wanted: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
+        """Return the last messages. More than a page holds are refused, because fewer would pass for all."""
+        step = min(ROWS_AT_ONCE, last)
+        while True:
+            latest = await self.ports.queries.latest_messages(tenant, wanted, step)
+            rows = [row for row in latest if withdrawn or not row.get("withdrawn")][-last:]
+            if sum(map(measure_row, rows)) > PAGE_BYTES:
+                detail = f"last: these messages have more than {PAGE_BYTES} bytes; ask for fewer, or page by page"
+                raise ServiceError(Reason.TOO_LARGE, detail)
+            if len(rows) == last or len(latest) < step:
+                return rows
+            step = min(2 * step, last) if step < last else 2 * step
+
+
+def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:
+    """Name the endpoint that may read a message, if the caller has its own. Imports are never read unasked."""
+    if ctx.own_learner is None or part.created is not None:
+        return part
+    return part.model_copy(update={"learner": ctx.own_learner})
+
+
+def _make_target(ctx: Context, request: ConversationName) -> message.Conversation:
+    user = ctx.principal.require_user(request.user)
+    return message.Conversation(agent=request.agent, invoker=user, group=request.name)
+
+
+def _make_filter(target: message.Conversation) -> Filter:
+    return Filter(agent=target.agent, invoker=target.invoker, group=target.group)

@@ -1,0 +1,1 @@
+"""Take something back: undo, plans that forget one thing, and the answers that repeat it."""

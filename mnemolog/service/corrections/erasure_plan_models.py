@@ -1,0 +1,76 @@
+"""Requests and results about forgetting one thing."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, Self
+
+from pydantic import Field, model_validator
+
+from mnemolog.domain.values.schema import Id
+from mnemolog.service.corrections.undo_models import SharedWords, UndoItem
+from mnemolog.service.memories.models import Where
+from mnemolog.service.models import AnyAgent, RequestModel, ResultModel, User
+
+ITEM_LIMIT = 20_000
+"""The most memories and messages of one plan."""
+Why = Literal[
+    "named", "source", "echo", "learned", "replaced",
+    "text", "title", "name", "metadata", "earlier-version", "condition",
+]  # fmt: skip
+
+
+class ErasurePlanRequest(RequestModel):
+    """What to forget of a person: one thing by its id, or all that contains a text, meets a condition, or both."""
+
+    user: User = None
+    agent: AnyAgent = None
+    about: Id | None = Field(default=None, description="a memory or message; its sources and echoes go with it")
+    containing: str | None = Field(default=None, max_length=10_000, description="a text, in any case")
+    where: Where = None
+
+    @model_validator(mode="after")
+    def _check_conditions(self) -> Self:
+        if self.where == {} or (self.containing is not None and not self.containing.strip()):
+            message = "`containing` and `where` must not be empty, or all would be erased"
+            raise ValueError(message)
+        if (self.about is None) == (self.containing is None and self.where is None):
+            message = "give `about`; or else `containing`, `where` or both"
+            raise ValueError(message)
+        return self
+
+
+class ErasureItem(UndoItem):
+    """A memory or message that goes, with the beginning of its text, and why it goes."""
+
+    kind: Literal["memory", "message"]
+    reason: Why
+    words: SharedWords = []
+    goes_with: list[str] = Field(default=[], description="if it goes only because of these messages, their ids")
+
+
+class ErasurePlan(ResultModel):
+    """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails.
+
+    To leave out an echo, omit its id, and those of the items that go with nothing else. To include one of the
+    `possible` answers, add its id.
+    """
+
+    user: str
+    items: list[ErasureItem]
+    held: bool
+    possible: list[ErasureItem] = Field(default=[], description="answers that may be echoes, likeliest first")
+    warnings: list[str] = []
+
+
+class PlannedErasure(RequestModel):
+    """The ids of a plan's items. Those that are gone, or are not this person's, are passed over."""
+
+    user: User = None
+    ids: Annotated[list[Id], Field(max_length=ITEM_LIMIT)]
+
+
+class ErasedItems(ResultModel):
+    """How many of the memories and messages were still there, and are erased now."""
+
+    memories: int
+    messages: int

@@ -1,0 +1,201 @@
+"""Find all that must go to forget one thing. Only the person's own rows are read, a few at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
+from mnemolog.domain.reversal import list_texts
+from mnemolog.domain.values.conditions import Condition
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.projections.stores.matching import read_metadata
+from mnemolog.projections.words.phrases import Phrase
+from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.service.corrections.echoes import Answer, EchoFinder, warn_of_many_echoes
+from mnemolog.service.corrections.erasure_plan_models import ITEM_LIMIT, ErasureItem, Why
+from mnemolog.service.corrections.undo_models import describe_row
+from mnemolog.service.errors import ServiceError, not_found_error
+from mnemolog.service.ownership import normalize_id
+from mnemolog.service.paging import ROWS_AT_ONCE, iterate_rows
+from mnemolog.service.ports import Ports
+
+_NOUN = "memory or message"
+_SEARCHED_FIELDS: Mapping[str, Why] = {
+    "content": "text",
+    "title": "title",
+    "metadata": "metadata",
+    **dict.fromkeys(("name", "key", "group", "conversation"), "name"),
+}
+
+
+def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> Why | None:
+    """Return where a row, or the fields of a fact, contain a phrase."""
+    for name, why in _SEARCHED_FIELDS.items():
+        if value := fields.get(name):
+            text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+            if phrase.is_in_json(text) if name == "metadata" else phrase.is_in(text):
+                return why
+    return None
+
+
+class ErasurePlanner:
+    """Collects the items of one plan. An `agent` limits what is looked for, but not what goes along with that."""
+
+    def __init__(self, ports: Ports, tenant: str, user: str, agent: str | None) -> None:
+        self._ports = ports
+        self._tenant = tenant
+        self._user = user
+        self._agent = agent
+        self._memories: dict[str, MemoryRow] = {}
+        self._messages: dict[str, MessageRow] = {}
+        self._reasons: dict[str, Why] = {}
+        self._answers: dict[str, Answer] = {}
+        self.warnings: list[str] = []
+
+    async def add_about(self, identifier: str) -> None:
+        """Add a message, or a memory with its copies and sources; then their echoes. Raises ServiceError."""
+        identifier = normalize_id(identifier, _NOUN)
+        queries = self._ports.queries
+        memory = await queries.memory(self._tenant, identifier)
+        message = await queries.message(self._tenant, identifier)
+        named = memory or message
+        if named is None or named["invoker"] != self._user or self._agent not in {None, named["agent"]}:
+            raise not_found_error(_NOUN)
+        if memory is not None:
+            await self._add_with_sources(memory)
+        elif message is not None:
+            self._add_message(message, "named")
+            for row in await self._ports.provenance.find_learned(self._tenant, message):
+                if identifier in row["learned"]["cites"]:
+                    self._add_memory(row, "learned")
+        finder = EchoFinder(self._ports, self._tenant, self._user, self._user, reversible=False)
+        await finder.add_messages(self._messages.values())
+        for memory_id, facts in (await self._ports.audits.read_memories(self._tenant, self._memories)).items():
+            await finder.add_memory(self._memories[memory_id], list_texts(facts))
+        await finder.search(ITEM_LIMIT)
+        for echo in finder.echoes:
+            self._add_message(echo.row, "echo")
+        self._answers = finder.answers
+        self.warnings = warn_of_many_echoes(len(finder.echoes), len(finder.answers))
+
+    async def add_matches(self, containing: str | None, where: Condition | None) -> None:
+        """Add all that contains the text and meets the condition; None means any. Raises ServiceError."""
+        needle, queries = None if containing is None else Phrase(containing), self._ports.queries
+
+        async def match(row: Mapping[str, Any]) -> tuple[bool, Why | None]:
+            await asyncio.sleep(0)  # Short reads never give way to other callers.
+            meets = where is None or where.holds(read_metadata(row))
+            return meets, None if not meets else _find_phrase(needle, row) if needle else "condition"
+
+        async for message in iterate_rows(queries.messages, self._tenant, Filter(self._agent, self._user)):
+            if why := (await match(message))[1]:
+                self._add_message(message, why)
+        changed: dict[str, MemoryRow] = {}
+        async for memory in iterate_rows(queries.memories, self._tenant, Filter(self._agent, self._user, retired=None)):
+            meets, why = await match(memory)
+            if why:
+                self._add_memory(memory, why)
+            elif meets and needle and get_version(memory) > 1:
+                changed[memory["id"]] = memory
+                if len(changed) == ROWS_AT_ONCE:
+                    await self._add_earlier_matches(needle, changed)
+                    changed = {}
+        if needle and changed:
+            await self._add_earlier_matches(needle, changed)
+
+    async def list_items(self) -> list[ErasureItem]:
+        """Return what was added, and what the commands that erase it take along. Raises ServiceError."""
+        provenance = self._ports.provenance
+        learned: dict[str, MemoryRow] = {}
+        goes_with: dict[str, list[str]] = defaultdict(list)
+        for message in self._messages.values():
+            await asyncio.sleep(0)
+            for row in await provenance.find_learned(self._tenant, message):
+                learned[row["id"]] = row
+                goes_with[row["id"]].append(message["id"])
+        # A memory that goes with a message gives back what it had replaced. Any other takes that along.
+        for memory in [row for row in self._memories.values() if row["id"] not in learned]:
+            await asyncio.sleep(0)
+            for row in await provenance.find_predecessors(self._tenant, memory):
+                self._add_memory(row, "replaced")
+        for row in learned.values():
+            self._add_memory(row, "learned")
+        rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
+        items = []
+        for item in sorted(rows, key=lambda row: (row["created"], row["id"])):
+            await asyncio.sleep(0)
+            reason = self._reasons[item["id"]]
+            items.append(
+                ErasureItem(
+                    **describe_row(item),
+                    kind="message" if "role" in item else "memory",
+                    reason=reason,
+                    words=self._answers[item["id"]].spell_words() if reason == "echo" else [],
+                    goes_with=goes_with[item["id"]] if reason == "learned" else [],
+                )
+            )
+        return items
+
+    async def list_possible(self) -> list[ErasureItem]:
+        """Return the answers that may be echoes, likeliest first."""
+        answers = [answer for answer in self._answers.values() if answer.is_possible]
+        items = []
+        for answer in sorted(answers, key=lambda answer: (-answer.score, answer.row["created"]))[:ITEM_LIMIT]:
+            await asyncio.sleep(0)
+            words = answer.spell_words()
+            items.append(ErasureItem(**describe_row(answer.row), kind="message", reason="echo", words=words))
+        return items
+
+    async def _add_with_sources(self, memory: MemoryRow) -> None:
+        provenance = self._ports.provenance
+        self._add_memory(memory, "named")
+        members = {row["id"]: row for row in await provenance.find_lineage(self._tenant, memory)}
+        while memory.get("retired") == "repeated" and (repeat := members.pop(memory.get("successor") or "", None)):
+            memory = repeat
+            self._add_memory(memory, "named")
+        for row in await provenance.find_predecessors(self._tenant, memory):
+            self._add_memory(row, "replaced")
+        for row in list(self._memories.values()):
+            for message in await self._find_sources(row):
+                self._add_message(message, "source")
+
+    async def _find_sources(self, memory: MemoryRow) -> Sequence[MessageRow]:
+        """Return the messages that a memory cites; else those of its conversation with half of its words or more."""
+        if "learned" in memory:
+            return await self._ports.provenance.read_messages(self._tenant, memory["learned"]["cites"])
+        words = find_telling_words(memory["content"]) - find_telling_words(self._user)
+        if "conversation" not in memory or not words:
+            return []
+        conversation = Filter(memory["agent"], self._user, memory["conversation"])
+        sources = []
+        async for row in iterate_rows(self._ports.queries.messages, self._tenant, conversation):
+            await asyncio.sleep(0)
+            if 2 * len(words & find_telling_words(row["content"])) >= len(words):
+                sources.append(row)
+        return sources
+
+    async def _add_earlier_matches(self, needle: Phrase, memories: Mapping[str, MemoryRow]) -> None:
+        for identifier, facts in (await self._ports.audits.read_memories(self._tenant, memories)).items():
+            for fact in facts:
+                await asyncio.sleep(0)
+                if _find_phrase(needle, vars(fact.payload)):
+                    self._add_memory(memories[identifier], "earlier-version")
+                    break
+
+    def _add_memory(self, row: MemoryRow, why: Why) -> None:
+        self._memories[row["id"]] = row
+        self._note_reason(row["id"], why)
+
+    def _add_message(self, row: MessageRow, why: Why) -> None:
+        self._messages[row["id"]] = row
+        self._note_reason(row["id"], why)
+
+    def _note_reason(self, identifier: str, why: Why) -> None:
+        self._reasons.setdefault(identifier, why)
+        if len(self._reasons) > ITEM_LIMIT:
+            detail = f"this is more than {ITEM_LIMIT:,} memories and messages; narrow it by `agent` or `where`"
+            raise ServiceError(Reason.TOO_LARGE, detail)

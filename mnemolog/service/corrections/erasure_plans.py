@@ -1,0 +1,82 @@
+"""Forget one thing about a person: plan what goes, then erase exactly that.
+
+The text to look for is used only for the plan. Applying takes ids, so the text reaches no command and no record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates.memory import DeleteMemory, MemoryTarget
+from mnemolog.domain.aggregates.message import DeleteMessage, MessageTarget
+from mnemolog.domain.aggregates.person import is_held
+from mnemolog.domain.values.conditions import AnyOf, Condition
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.schema import Command
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.erasure_plan_models import (
+    ErasedItems,
+    ErasurePlan,
+    ErasurePlanRequest,
+    PlannedErasure,
+)
+from mnemolog.service.corrections.erasure_planner import ErasurePlanner
+from mnemolog.service.errors import invalid_argument, rejection_error
+from mnemolog.service.memories.use_cases import parse_where
+from mnemolog.service.use_case import UseCases, use_case
+
+
+class ErasurePlans(UseCases):
+    """The use cases of erasure plans."""
+
+    @use_case()
+    async def preview(self, ctx: Context, request: ErasurePlanRequest) -> ErasurePlan:
+        """List what would be erased to forget one memory, a text, or all that meets a condition."""
+        user = ctx.principal.require_user(request.user)
+        planner = ErasurePlanner(self.ports, ctx.tenant, user, request.agent)
+        if request.about is not None:
+            await planner.add_about(request.about)
+        else:
+            where = parse_where(request.where)
+            if where is not None:
+                _refuse_unset_values(where)
+            await planner.add_matches(request.containing, where)
+        items = await planner.list_items()
+        possible = await planner.list_possible()
+        self.ports.record_usage(ctx, "audit", len(items) + len(possible), agent=request.agent, invoker=user)
+        held = bool(await self.ports.people.holds.find(ctx.tenant, user))
+        return ErasurePlan(user=user, items=items, held=held, possible=possible, warnings=planner.warnings)
+
+    @use_case(erases=True)
+    async def apply(self, ctx: Context, request: PlannedErasure) -> ErasedItems:
+        """Erase the items of a plan. Messages go first, so that nothing more is learned from them."""
+        user = ctx.principal.require_user(request.user)
+        provenance = self.ports.provenance
+        if await self.ports.people.holds.find(ctx.tenant, user):
+            raise rejection_error(is_held())
+        ids = dict.fromkeys(identifier.lower() for identifier in request.ids)
+        messages = [row["id"] for row in await provenance.read_messages(ctx.tenant, ids) if row["invoker"] == user]
+        memories = [row["id"] for row in await provenance.read_memories(ctx.tenant, ids) if row["invoker"] == user]
+        await self._erase(ctx, [DeleteMessage(target=MessageTarget(message=identifier)) for identifier in messages])
+        await self._erase(ctx, [DeleteMemory(target=MemoryTarget(memory=identifier)) for identifier in memories])
+        return ErasedItems(memories=len(memories), messages=len(messages))
+
+    async def _erase(self, ctx: Context, commands: Sequence[Command]) -> None:
+        """Send commands. What is not found has gone with something else."""
+        for result in await self.ports.bus.send_steps(ctx, commands):
+            if isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
+                raise rejection_error(result)
+
+
+def _refuse_unset_values(condition: Condition) -> None:
+    """Raise ServiceError for a comparison that an unset variable would make, and that nearly everything meets."""
+    for test in condition.tests:
+        if isinstance(test, AnyOf):
+            for option in test.options:
+                _refuse_unset_values(option)
+        elif test.how == "$in" and None in test.values:
+            detail = f"{test.key[:200]!r} must not be compared with null, or all without this key would be erased"
+            raise invalid_argument(detail, "where")
+        elif test.how in {"$contains", "$icontains"} and test.values == ("",):
+            detail = f"{test.key[:200]!r} must not be searched for an empty text, or all with this key would be erased"
+            raise invalid_argument(detail, "where")

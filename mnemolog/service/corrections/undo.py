@@ -1,0 +1,150 @@
+"""Take back what a writer or a conversation has done, without erasing anything.
+
+An undo is atomic for each command, which has changes of one owner. Its id follows from what it is about, so a call that
+is repeated after a crash completes the same undo.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from mnemolog.domain.aggregates.undo import Step, Undo, UndoTarget
+from mnemolog.domain.codec import canonical_part
+from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.domain.values.rules import BATCH_LIMIT, COMMAND_LIMIT
+from mnemolog.domain.values.times import clamp_time, to_text
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.echoes import warn_of_many_echoes
+from mnemolog.service.corrections.undo_models import UndoPlan, UndoRequest
+from mnemolog.service.corrections.undo_planner import Planner, StepsByOwner
+from mnemolog.service.corrections.undo_selection import select
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument
+from mnemolog.service.use_case import UseCases, use_case
+
+_ROUNDS = 7
+"""Plans of one call: for the messages, for the memories, for the echoes, and again if others write meanwhile."""
+_COMMANDS_AT_ONCE = 8
+_CHOICES = {"keep_answers", "leave_out", "include"}
+"""These fields choose among the answers, and the undo stays the same one."""
+
+
+class Undos(UseCases):
+    """The use cases of undo."""
+
+    @use_case()
+    async def preview(self, ctx: Context, request: UndoRequest) -> UndoPlan:
+        """Show what an undo would change, what it would leave, and which answers were given any of it or repeat it."""
+        return await self._report(ctx, *await self._begin(ctx, request))
+
+    @use_case()
+    async def apply(self, ctx: Context, request: UndoRequest) -> UndoPlan:
+        """Undo, and return what has changed.
+
+        Messages go first, so that nothing more is learned from them. Echoes go last, when no new ones can be written.
+        """
+        request, planner = await self._begin(ctx, request)
+        for _ in range(_ROUNDS):
+            steps = planner.message_steps or planner.memory_steps or planner.echo_steps
+            is_last = steps is planner.echo_steps or not (planner.message_steps or planner.echo_steps)
+            if await self._send(ctx, planner.id, steps) and is_last:
+                return await self._report(ctx, request, planner)
+            earlier = planner
+            planner = Planner(self.ports, ctx, planner.id)
+            await planner.plan(await select(self.ports, ctx.tenant, request))
+            lost = planner.conflicts.keys() - earlier.conflicts.keys()
+            planner.changes = {
+                one: change for one, change in earlier.changes.items() if one not in lost
+            } | planner.changes
+        detail = f"undo {planner.id} is not complete, because its data keeps changing; repeat it to go on"
+        raise ServiceError(Reason.VERSION_MISMATCH, detail)
+
+    async def _begin(self, ctx: Context, request: UndoRequest) -> tuple[UndoRequest, Planner]:
+        """Return the request with its person and a fixed `until`, and the first plan."""
+        user = ctx.principal.resolve_user(request.user)
+        if user is None and request.of is None and "auditor" not in ctx.principal.rights:
+            raise ServiceError(Failure.FORBIDDEN, "name a user; an undo for everybody also needs the right `auditor`")
+        selection = await select(self.ports, ctx.tenant, request.model_copy(update={"user": user}))
+        newest = selection.find_newest()
+        period = selection.period
+        if newest is None and request.of is not None:
+            raise ServiceError(Reason.NOT_FOUND, "there is no undo with this id, or all that it changed is erased")
+        until = min(newest or max(self.ports.clock(), period.start), period.stop - 1)
+        request = selection.request.model_copy(update={"until": to_text(clamp_time(until))})
+        planner = Planner(self.ports, ctx, await self._make_id(ctx.tenant, request))
+        await planner.plan(selection)
+        answer_ids = {answer.id for answer in planner.answers} - {row["id"] for row in selection.messages}
+        if unknown := set(request.leave_out) - answer_ids:
+            detail = f"{min(unknown)} is no echo of this undo"
+            raise invalid_argument(detail, "leave_out")
+        return request, planner
+
+    async def _make_id(self, tenant: str, request: UndoRequest) -> str:
+        """Return the same id for the same request, unless that undo has been reversed since."""
+        identifier = proposal_id("undo", tenant, request.of or request.model_dump_json(exclude=_CHOICES))
+        while not request.of and any(
+            await self.ports.provenance.find_undone(tenant, name_reversal(tenant, identifier))
+        ):
+            identifier = proposal_id("undo again", identifier)
+        return identifier
+
+    async def _send(self, ctx: Context, undo_id: str, steps: StepsByOwner) -> bool:
+        """Send steps, and tell whether all were accepted."""
+        commands = [
+            Undo(target=UndoTarget(agent=agent, invoker=user, undo=undo_id), parts=parts)
+            for (agent, user), things in steps.items()
+            for parts in _split_commands(things)
+        ]
+        # No idempotency key: a repeated call has other steps, and each step names its version.
+        ctx = replace(ctx, idempotency_key=None)
+        accepted = True
+        for start in range(0, len(commands), _COMMANDS_AT_ONCE):
+            results = await self.ports.bus.send_many(ctx, commands[start : start + _COMMANDS_AT_ONCE])
+            accepted &= not any(isinstance(result, Rejected) for result in results)
+        return accepted
+
+    async def _report(self, ctx: Context, request: UndoRequest, planner: Planner) -> UndoPlan:
+        answers = planner.answers
+        shown = len(planner.changes) + len(planner.conflicts) + len(answers)
+        self.ports.record_usage(ctx, "audit", shown, agent=request.agent, invoker=request.user)
+        warnings = warn_of_many_echoes(sum(change.echo for change in planner.changes.values()), len(answers))
+        if request.writer:
+            warnings += await self._warn(ctx.tenant, request.writer, found=shown > 0)
+        return UndoPlan(
+            id=planner.id,
+            until=request.until or "",
+            changes=list(planner.changes.values()),
+            conflicts=list(planner.conflicts.values()),
+            answers=answers,
+            warnings=warnings,
+        )
+
+    async def _warn(self, tenant: str, writer: str, *, found: bool) -> list[str]:
+        if not found:
+            return ["nothing of this writer is left to undo; a writer is an `actor` of a history, such as token/ID"]
+        kind, _, identifier = writer.partition("/")
+        read = {"token": self.ports.queries.all_tokens, "client": self.ports.queries.all_clients}.get(kind)
+        ends = [row.get("ends") for row in (await read(tenant) if read else ()) if row["id"] == identifier]
+        if any(end is None or end > self.ports.clock() for end in ends):
+            return [f"this writer's {kind} is still valid, so it can write again: mnemolog {kind}s revoke {identifier}"]
+        return []
+
+
+def name_reversal(tenant: str, undo_id: str) -> str:
+    """Return the id of the undo that reverses another."""
+    return proposal_id("undo", tenant, undo_id)
+
+
+def _split_commands(things: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ...]]:
+    """Yield the parts of commands within their limits. The steps of one thing stay together."""
+    parts: list[Step] = []
+    size = 0
+    for steps in things:
+        if len(parts) + len(steps) > BATCH_LIMIT or size > COMMAND_LIMIT // 2:
+            yield tuple(parts)
+            parts = []
+            size = 0
+        parts += steps
+        size += sum(len(canonical_part(step)) for step in steps)
+    yield tuple(parts)

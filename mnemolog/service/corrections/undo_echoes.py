@@ -1,0 +1,97 @@
+"""Find the answers that an undo concerns: those that were given any of it, and among them the echoes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.reversal import list_texts, reverse
+from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.echoes import Answer, EchoFinder
+from mnemolog.service.corrections.undo_models import UndoRequest
+from mnemolog.service.corrections.undo_selection import UNDO_LIMIT, Selection, check_size
+from mnemolog.service.errors import invalid_argument
+from mnemolog.service.ports import Ports
+
+
+async def find_answers(ports: Ports, ctx: Context, selection: Selection) -> list[Answer]:
+    """Return the answers, oldest first. What was learned from an echo's words joins the selection.
+
+    Raises ServiceError if there are too many echoes, or if the request chooses an answer that it cannot take.
+    """
+    request = selection.request
+    finder = EchoFinder(ports, ctx.tenant, request.user, ctx.principal.user, reversible=True)
+    await finder.add_messages(() if request.of else selection.messages)
+    memories = selection.memories
+    while True:
+        for row in memories:
+            await finder.add_memory(row, _list_taken_texts(selection, row["id"]))
+        await finder.search(UNDO_LIMIT)
+        check_size(len(finder.echoes))
+        learned = await _find_misled(ports, ctx.tenant, selection, choose_answers(request, finder.answers.values()))
+        if not (memories := await selection.add_learned(ports, ctx.tenant, learned)):
+            for identifier in request.include:
+                if identifier not in finder.answers or not finder.can_be_echo(finder.answers[identifier].row):
+                    detail = f"{identifier} is no answer that this undo can withdraw"
+                    raise invalid_argument(detail, "include")
+            return sorted(finder.answers.values(), key=lambda answer: answer.row["created"])
+
+
+def choose_answers(request: UndoRequest, answers: Iterable[Answer]) -> list[Answer]:
+    """Return the answers to withdraw: the echoes that are not left out, and those that are included."""
+    left_out, included = set(request.leave_out), set(request.include)
+    return [
+        answer
+        for answer in answers
+        if answer.row["id"] in included
+        or (answer.is_echo and not request.keep_answers and answer.row["id"] not in left_out)
+    ]
+
+
+async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) -> set[str]:
+    """Return the ids of the answers that a reversal must not bring back: they repeat what another undo has taken."""
+    own = {row["id"] for row in selection.messages} | {row["id"] for row in selection.memories}
+    given = {item["id"] for row in selection.messages if row.get("withdrawn") for item in row.get("given", ())} - own
+    finder = EchoFinder(ports, ctx.tenant, selection.request.user, ctx.principal.user, reversible=True)
+    messages = await ports.provenance.read_messages(ctx.tenant, given)
+    await finder.add_messages(row for row in messages if row.get("withdrawn") and ctx.principal.sees(row["invoker"]))
+    changed = {
+        row["id"]: row
+        for row in await ports.provenance.read_memories(ctx.tenant, given)
+        if (row["text_version"] or row.get("retired") == "undone") and ctx.principal.sees(row["invoker"])
+    }
+    for identifier, facts in (await ports.audits.read_memories(ctx.tenant, changed)).items():
+        row = changed[identifier]
+        texts = list_texts(facts)
+        undone = {texts.get(fact.version) for fact in facts if getattr(fact.payload, "undo", None)}
+        undone -= set() if row.get("retired") == "undone" else {row["content"]}
+        await finder.add_memory(row, {version: text for version, text in texts.items() if text in undone})
+    await finder.search(UNDO_LIMIT)
+    return {answer.row["id"] for answer in finder.echoes}
+
+
+def _list_taken_texts(selection: Selection, identifier: str) -> dict[int, str]:
+    """Return the versions that are taken back, with their texts. A text that has no echoes to take is empty.
+
+    That is one which the memory had before, and every text of a reversal, which only brings things back.
+    """
+    facts = selection.facts[identifier]
+    versions = reverse(facts, selection.covers).versions
+    texts = list_texts(facts)
+    earlier = {text for version, text in texts.items() if version < min(versions, default=0)}
+    return {
+        version: "" if selection.request.of or texts[version] in earlier else texts[version] for version in versions
+    }
+
+
+async def _find_misled(ports: Ports, tenant: str, selection: Selection, echoes: Iterable[Answer]) -> list[MemoryRow]:
+    """Return the memories that were learned beside an echo, and have its repeated words from no message they cite."""
+    misled = []
+    for echo in echoes:
+        for row in await ports.provenance.find_learned(tenant, echo.row):
+            if row["id"] not in selection.facts and (words := echo.words & find_telling_words(row["content"])):
+                cited = await ports.provenance.read_messages(tenant, row["learned"]["cites"])
+                if words.difference(*(find_telling_words(message["content"]) for message in cited)):
+                    misled.append(row)
+    return misled

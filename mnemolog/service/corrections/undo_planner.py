@@ -1,0 +1,163 @@
+"""Turn a selection into the steps of an undo, and into the changes and conflicts that its caller is shown."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from typing import cast
+
+from mnemolog.domain.aggregates import lineage
+from mnemolog.domain.aggregates.memory import Why, apply_change
+from mnemolog.domain.aggregates.state import MemoryState
+from mnemolog.domain.aggregates.undo import SetStanding, SetText, SetWithdrawn, Step, make_payload
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, is_edited
+from mnemolog.domain.reversal import reverse
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.echoes import Answer
+from mnemolog.service.corrections.undo_echoes import choose_answers, find_answers, find_other_echoes
+from mnemolog.service.corrections.undo_models import (
+    SHOWN_CHARACTERS,
+    Action,
+    UndoAnswer,
+    UndoChange,
+    UndoConflict,
+    describe_row,
+)
+from mnemolog.service.corrections.undo_selection import Selection
+from mnemolog.service.ports import Ports
+
+StepsByOwner = dict[tuple[str, str], list[Sequence[Step]]]
+"""For each agent and person, the steps of one thing after another."""
+
+
+class Planner:
+    """Plans one undo. What has its id already is skipped, so an interrupted undo goes on where it was."""
+
+    def __init__(self, ports: Ports, ctx: Context, undo_id: str) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._tenant = ctx.tenant
+        self.id = undo_id
+        self.message_steps: StepsByOwner = defaultdict(list)
+        self.memory_steps: StepsByOwner = defaultdict(list)
+        self.echo_steps: StepsByOwner = defaultdict(list)
+        self.changes: dict[str, UndoChange] = {}
+        self.conflicts: dict[str, UndoConflict] = {}
+        self.answers: list[UndoAnswer] = []
+        self._states: dict[str, MemoryState] = {}
+        self._keys: set[Filter] = set()
+
+    async def plan(self, selection: Selection) -> None:
+        """Fill in the steps, changes, conflicts and answers. Raises ServiceError if it is too much for one undo."""
+        request = selection.request
+        answers = await find_answers(self._ports, self._ctx, selection)
+        other_echoes = await find_other_echoes(self._ports, self._ctx, selection) if request.of else set()
+        memories, messages = await self._ports.provenance.find_undone(self._tenant, self.id)
+        done = {row["id"] for row in memories} | {row["id"] for row in messages}
+        for message in selection.messages:
+            if message["id"] not in done:
+                self._plan_message(message, request.of, other_echoes)
+        planned = []
+        for row in selection.memories:
+            steps, conflict, _ = reverse(selection.facts[row["id"]], selection.covers)
+            if conflict:
+                self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
+            if steps and row["id"] not in done:
+                planned.append((row, steps, self._apply(row, steps)))
+        planned.sort(key=lambda one: one[2].is_current(self._ports.clock()))  # first what frees a key
+        for row, steps, state in planned:
+            await self._plan_memory(row, steps, state)
+        for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
+            await self._show_lineage(row)
+        chosen = {answer.row["id"] for answer in choose_answers(request, answers)}
+        for answer in answers:
+            await asyncio.sleep(0)
+            self._plan_answer(answer, withdraw=answer.row["id"] in chosen)
+
+    def _plan_message(self, row: MessageRow, of: str | None, other_echoes: Collection[str]) -> None:
+        withdrawn = row.get("withdrawn", False)
+        if of is None and withdrawn:
+            return
+        if of is not None and row["undo"] != of:
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
+        elif withdrawn and row["id"] in other_echoes:
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="echo")
+        else:
+            step = SetWithdrawn(message=row["id"], withdrawn=not withdrawn)
+            self.message_steps[row["agent"], row["invoker"]].append([step])
+            self.changes[row["id"]] = UndoChange(**describe_row(row), action="reinstate" if withdrawn else "withdraw")
+
+    def _plan_answer(self, answer: Answer, *, withdraw: bool) -> None:
+        row = answer.row
+        shown = describe_row(row) | {"words": answer.spell_words()}
+        given = [item["id"] for item in row.get("given", ()) if item["id"] in answer.given]
+        created = to_text(row["created"])
+        self.answers.append(
+            UndoAnswer(**shown, created=created, given=given, echo=answer.is_echo, possible=answer.is_possible)
+        )
+        if withdraw and not row.get("withdrawn"):
+            self.echo_steps[row["agent"], row["invoker"]].append([SetWithdrawn(message=row["id"], withdrawn=True)])
+            self.changes[row["id"]] = UndoChange(**shown, action="withdraw", echo=True)
+
+    async def _plan_memory(self, row: MemoryRow, steps: Sequence[SetText | SetStanding], state: MemoryState) -> None:
+        if "key" in row and state.is_current(self._ports.clock()) and not await self._claim_key(row):
+            self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="key-taken")
+            return
+        self._states[row["id"]] = state
+        self.memory_steps[row["agent"], row["invoker"]].append(steps)
+        shown = describe_row(row)
+        if isinstance(steps[0], SetText):
+            shown |= {"text": steps[0].content[:SHOWN_CHARACTERS], "before": shown["text"]}
+        self.changes[row["id"]] = self._describe_change(row, state, UndoChange(**shown, action="update"))
+
+    def _describe_change(self, row: MemoryRow, after: MemoryState, change: UndoChange) -> UndoChange:
+        """Say what becomes of a memory. One that comes back only to be replaced or expired is not restored."""
+        now = self._ports.clock()
+        was_current = _read_state(row).is_current(now)
+        action: Action = "update"
+        if after.is_current(now):
+            action = "update" if was_current else "restore"
+        elif was_current or after.retired in {"removed", "undone"}:
+            action = "retire"
+        retired = None if after.is_current(now) else cast("Why", after.retired or "expired")
+        return change.model_copy(update={"action": action, "retired": retired})
+
+    async def _claim_key(self, row: MemoryRow) -> bool:
+        """Tell whether a memory's key is free for it after the steps so far."""
+        key = Filter(row["agent"], row["invoker"], key=row["key"])
+        holders = {one["id"] for one in await self._ports.queries.memories(self._tenant, key, 0, 1)}
+        if key in self._keys or holders - {row["id"]} - self._states.keys():
+            return False
+        self._keys.add(key)
+        return True
+
+    async def _show_lineage(self, member: MemoryRow) -> None:
+        """Add the changes that the decision will make by itself."""
+        rows = {row["id"]: row for row in await self._ports.provenance.find_lineage(self._tenant, member)}
+        states = {one: self._states.get(one) or _read_state(row) for one, row in rows.items()}
+        for draft in lineage.settle(states):
+            row = rows[draft.subject]
+            after = apply_change(states[draft.subject], draft.payload)
+            if row["id"] in self.changes or bool(after.retired) != bool(row.get("retired")):
+                change = self.changes.get(row["id"]) or UndoChange(**describe_row(row), action="update")
+                self.changes[row["id"]] = self._describe_change(row, after, change)
+
+    def _apply(self, row: MemoryRow, steps: Sequence[SetText | SetStanding]) -> MemoryState:
+        state = _read_state(row)
+        for step in steps:
+            state = apply_change(state, make_payload(step, state, self.id))
+        return state
+
+
+def _read_state(row: MemoryRow) -> MemoryState:
+    return MemoryState(
+        retired=row.get("retired") or "",
+        successor=row.get("successor") or "",
+        expires=row.get("expires") or 0,
+        lineage=row["learned"]["lineage"] if "learned" in row else "",
+        repeats=row["learned"].get("repeats", "") if "learned" in row else "",
+        edited=is_edited(row),
+        kept=row.get("kept", False),
+    )

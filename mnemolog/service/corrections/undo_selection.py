@@ -1,0 +1,140 @@
+"""Find the messages and the facts of memories that an undo is about.
+
+A conversation covers its messages and the writes that name it; a writer, the facts with this actor. Both also cover
+what was learned from the pieces of their messages, whenever and by whomever.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from mnemolog.domain.aggregates.memory import MemoryAdded
+from mnemolog.domain.aggregates.message import message_of
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, list_pieces
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.times import DAY, from_text
+from mnemolog.service.corrections.undo_models import UndoRequest
+from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.ports import Ports
+
+UNDO_LIMIT = 20_000
+"""The most memories and messages of one undo."""
+_FOREVER = 1 << 62
+
+
+@dataclass
+class Selection:
+    """`period` is in µs. `facts` are all facts of each of the `memories`; `covers` tells which are meant.
+
+    `misled` has the ids of the memories that were learned from echoes.
+    """
+
+    request: UndoRequest
+    period: range
+    messages: Sequence[MessageRow] = ()
+    memories: Sequence[MemoryRow] = ()
+    pieces: set[str] = field(default_factory=set)
+    facts: Mapping[str, Sequence[Fact]] = field(default_factory=dict)
+    misled: set[str] = field(default_factory=set)
+
+    def covers(self, fact: Fact) -> bool:
+        """Tell whether a fact of a memory is to be taken back. Those of an undo are only if it is named."""
+        payload = fact.payload
+        request = self.request
+        if getattr(payload, "undo", None) != request.of:
+            return False
+        if isinstance(payload, MemoryAdded) and payload.learned and payload.learned.piece in self.pieces:
+            return True
+        if isinstance(payload, MemoryAdded) and fact.subject in self.misled:
+            return True
+        named = request.conversation in {None, getattr(payload, "conversation", None)}
+        return named and request.writer in {None, fact.actor} and fact.time in self.period
+
+    async def add_learned(self, ports: Ports, tenant: str, rows: Sequence[MemoryRow]) -> Sequence[MemoryRow]:
+        """Select learned memories as well, and return those that still exist."""
+        by_id = {row["id"]: row for row in rows}
+        facts = await ports.audits.read_memories(tenant, by_id) if by_id else {}
+        added = [by_id[identifier] for identifier in facts]
+        self.facts = {**self.facts, **facts}
+        self.memories = [*self.memories, *added]
+        self.misled |= facts.keys()
+        return added
+
+    def find_newest(self) -> int | None:
+        """Return the time of the newest write that is meant, or None."""
+        times = [fact.time for facts in self.facts.values() for fact in facts if self.covers(fact)]
+        return max((*times, *(row["created"] for row in self.messages)), default=None)
+
+
+async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
+    """Raises ServiceError if it is too much for one undo."""
+    found = Selection(request, _parse_period(request))
+    if request.of is not None:
+        memories, messages = await ports.provenance.find_undone(tenant, request.of)
+    elif request.conversation is not None:
+        memories, messages = await _find_in_conversation(ports, tenant, found, request.conversation)
+    else:
+        subjects = await _find_written(ports, tenant, found)
+        check_size(len(subjects))
+        ids = {subject: message_of(subject) for subject in subjects}
+        memories = [row for one in ids if one == ids[one] and (row := await ports.queries.memory(tenant, one))]
+        messages = [said for one in ids if one != ids[one] and (said := await ports.queries.message(tenant, ids[one]))]
+    found.messages = [row for row in messages if _is_owned(request, row)]
+    by_id = {row["id"]: row for row in memories if _is_owned(request, row)}
+    for pieces, message in {tuple(list_pieces(row)): row for row in found.messages}.items():
+        found.pieces.update(pieces)
+        by_id |= {row["id"]: row for row in await ports.provenance.find_learned(tenant, message)}
+    found.facts = await ports.audits.read_memories(tenant, by_id)
+    found.memories = sorted((by_id[one] for one in found.facts), key=lambda row: (row["created"], row["id"]))
+    return found
+
+
+async def _find_in_conversation(
+    ports: Ports, tenant: str, found: Selection, name: str
+) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
+    user = found.request.user
+    agent = found.request.agent
+    period = found.period
+    rows = await ports.queries.messages(tenant, Filter(agent, user, name), 0, UNDO_LIMIT + 1, PageEnd(period.start, ""))
+    messages = [row for row in rows if row["created"] in period]
+    named = await ports.provenance.find_written_in(tenant, name, user, agent)
+    memories = [row for row in named if row["created"] < period.stop and row["updated"] >= period.start]
+    check_size(len(messages) + len(memories))
+    if found.request.writer is not None:
+        written = set(map(message_of, await _find_written(ports, tenant, found)))
+        messages = [row for row in messages if row["id"] in written]
+    return memories, messages
+
+
+async def _find_written(ports: Ports, tenant: str, found: Selection) -> Sequence[str]:
+    request = found.request
+    slots = None if request.user is None else await ports.provenance.find_slots(tenant, request.user, request.agent)
+    return await ports.audits.find_written(tenant, request.writer or "", found.period, slots)
+
+
+def _is_owned(request: UndoRequest, row: MemoryRow | MessageRow) -> bool:
+    return request.user in {None, row["invoker"]} and request.agent in {None, row["agent"]}
+
+
+def _parse_period(request: UndoRequest) -> range:
+    if request.of is not None:
+        return range(_FOREVER)
+    since = max(0, from_text(request.since)) if request.since else 0
+    end = _FOREVER
+    if request.until is not None:
+        end = from_text(request.until) + (1 if ":" in request.until else DAY)  # a day counts to its end
+    if end <= since:
+        detail = "must not be before `since`"
+        raise invalid_argument(detail, "until")
+    return range(since, end)
+
+
+def check_size(count: int) -> None:
+    """Raise ServiceError if so many memories and messages are too much for one undo."""
+    if count > UNDO_LIMIT:
+        detail = (
+            f"this is more than {UNDO_LIMIT:,} memories and messages; undo them by `user`, or newest first by `since`"
+        )
+        raise ServiceError(Reason.TOO_LARGE, detail)

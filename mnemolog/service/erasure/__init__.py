@@ -1,0 +1,1 @@
+"""Erase for good, hold against erasure, and delete by a retention policy."""

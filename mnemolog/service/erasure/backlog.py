@@ -1,0 +1,128 @@
+"""What still waits in the inbox when an erasure is asked for.
+
+The inbox was acknowledged before the erasure, but all tenants share it, and any producer can hold it up. So an erasure
+does not wait. Its note has the inbox's ends, and it also takes the records from before these ends, as they arrive. What
+was written in another way meanwhile stays, unless it shares a memory with such a record.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Collection, Sequence
+from typing import Protocol
+
+from mnemolog.domain.aggregates.person import Backlog, Extent
+from mnemolog.domain.ports.storage import Row
+from mnemolog.domain.values.records import Position
+from mnemolog.projections.people import HoldOrErasure
+from mnemolog.projections.person_records import RecordFinder, Records, Wanted
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.edge import Edges
+
+_OWNERS_AT_ONCE = 100
+
+
+class Inbox(Protocol):
+    """The inbox, as erasures need it. `ends` have an offset for each of its partitions. All raise Unavailable."""
+
+    async def read_backlog(self) -> list[int]:
+        """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
+        ...
+
+    async def count_waiting(self, ends: Sequence[int]) -> int:
+        """Return how many offsets before these ends the routers have not passed."""
+        ...
+
+    async def command_ends(self) -> Sequence[int]:
+        """Return, for each partition of the commands, the offset after all that were acknowledged."""
+        ...
+
+    async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
+        """Return those offsets of a partition whose commands came from the inbox, from before these ends."""
+        ...
+
+    async def read_sources(self, partition: int, offsets: Sequence[int]) -> set[int]:
+        """Return the packed positions of the commands that have made the facts at these rising offsets."""
+        ...
+
+
+class Backlogs:
+    """Finds the records that an erasure must take although they came after its edge."""
+
+    def __init__(self, inbox: Inbox | None, edges: Edges, finder: RecordFinder, partitions: int) -> None:
+        self._inbox = inbox
+        self._edges = edges
+        self._finder = finder
+        self._partitions = partitions
+
+    async def take(self, **names: str) -> Backlog | None:
+        """Return the present backlog, if there is one. Call this before taking the edge."""
+        ends = await self._inbox.read_backlog() if self._inbox else []
+        return Backlog(ends=ends, **names) if ends else None
+
+    async def count_waiting(self, note: HoldOrErasure) -> int:
+        """Return how many offsets of a note's backlog are not forwarded yet."""
+        return await self._inbox.count_waiting(note.backlog["ends"]) if note.backlog and self._inbox else 0
+
+    async def wait_for_views(self, ctx: Context, note: HoldOrErasure) -> bool:
+        """Wait until the views show what has been forwarded of a note's backlog; return whether they do."""
+        if note.backlog is None or self._inbox is None:
+            return True
+        edge = await self._edges.take(self._inbox.command_ends)
+        return not (await self._edges.wait_briefly(edge) and await self._edges.wait(ctx, edge))
+
+    async def find_records(self, note: HoldOrErasure) -> AsyncIterator[Records]:
+        """Yield the records that a note's backlog has made, in parts."""
+        if note.backlog is None or note.extent is None or self._inbox is None:
+            return
+        backlog, extent = Backlog.model_validate(note.backlog), Extent.model_validate(note.extent)
+        # The offsets of another epoch, as after a repartition, say nothing about this inbox.
+        if (await self._edges.read_position(note.slot)).epoch != Position.unpack(extent.edge[0]).epoch:
+            return
+        later: dict[int, set[int]] = defaultdict(set)
+        rewritten: dict[str, int] = {}
+
+        def note_source(slot: int, row: Row) -> bool:
+            if _is_named(backlog, row) and not extent.covers(slot, source := row.get("source", 0)):
+                later[slot % self._partitions].add(source)
+                if "key" in row and row.get("text_version"):
+                    rewritten[row["id"]] = slot % self._partitions
+            return False
+
+        async for _ in self._scan(note, backlog, note_source):
+            pass
+        forwarded = {
+            (partition, source)
+            for partition, sources in later.items()
+            for source in await _select_sources(self._inbox, backlog, partition, sources)
+        }
+        # By its key, a waiting record can write into a newer memory, whose history then has the text.
+        overwritten = set[str]()
+        for memory, partition in rewritten.items():
+            sources = await self._inbox.read_sources(partition, await self._finder.list_facts(note.tenant, memory))
+            if await _select_sources(self._inbox, backlog, partition, sources):
+                overwritten.add(memory)
+
+        def is_late(slot: int, row: Row) -> bool:
+            return (slot % self._partitions, row.get("source")) in forwarded or row.get("id") in overwritten
+
+        if forwarded or overwritten:
+            async for records in self._scan(note, backlog, is_late):
+                yield records
+
+    async def _scan(self, note: HoldOrErasure, backlog: Backlog, wanted: Wanted) -> AsyncIterator[Records]:
+        if backlog.user is not None:
+            yield await self._finder.find_person(note.tenant, backlog.user, wanted)
+        else:
+            async for part in self._finder.find_tenant(note.tenant, wanted, _OWNERS_AT_ONCE):
+                yield part
+
+
+async def _select_sources(inbox: Inbox, backlog: Backlog, partition: int, sources: Collection[int]) -> set[int]:
+    """Return those packed positions, all of one epoch, whose commands came from a backlog."""
+    by_offset = {Position.unpack(source).offset: source for source in sources}
+    return {by_offset[offset] for offset in await inbox.select_forwarded(backlog.ends, partition, by_offset)}
+
+
+def _is_named(backlog: Backlog, row: Row) -> bool:
+    return backlog.agent in {None, row.get("agent")} and backlog.group in {None, row.get("group")}

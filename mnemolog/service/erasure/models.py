@@ -1,0 +1,15 @@
+"""What the results of all erasures share."""
+
+from __future__ import annotations
+
+from mnemolog.service.models import ResultModel
+
+
+class ErasureCounts(ResultModel):
+    """Agents with data of a person, memory spaces, sessions outside these, events in others' sessions, credentials."""
+
+    agents: int = 0
+    spaces: int = 0
+    sessions: int = 0
+    events: int = 0
+    credentials: int = 0

@@ -1,0 +1,302 @@
+"""Carry out the erasure of a person, whose data lies in many slots.
+
+1. A note in the log records the request with its edge (see `edge`). Whoever finds an open note can go on with it.
+2. Once the views have passed the edge, all that lies before it is hidden; the eraser then removes the facts.
+3. Each command names ids, or the ordinal at which it stops. So a late or repeated one never takes newer data.
+4. Closing the note erases the person's name. While a legal hold keeps something, the note stays open.
+5. It also stays open until all that waited in the inbox has arrived; each part is erased as it does (see `backlog`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Literal, TypeVar
+
+from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
+from mnemolog.domain.aggregates.maintenance import Hide, HideTarget
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.person import (
+    THINGS,
+    Backlog,
+    ClosePerson,
+    ErasePerson,
+    Extent,
+    PersonNote,
+    PersonTarget,
+    Things,
+)
+from mnemolog.domain.aggregates.session import entry
+from mnemolog.domain.erasure.owner import Bound, EraseOwner
+from mnemolog.domain.erasure.ranges import Erase, EraseRange, EraseTarget, ThingTarget
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
+from mnemolog.domain.values.schema import Command, dump_given, nonempty
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.projections.people import HoldOrErasure, StorePeople
+from mnemolog.projections.person_records import EventRef, RecordFinder, Records, before_edge
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.erasure.backlog import Backlogs, Inbox
+from mnemolog.service.erasure.edge import CommandEnds, Edges
+from mnemolog.service.erasure.holds import ACTOR, Holds, name_holders
+from mnemolog.service.errors import Failure, ServiceError, rejection_error
+
+_Key = TypeVar("_Key")
+_BACKLOG_PART = "backlog"
+NOBODY = "(the whole tenant)"
+"""The user of a note that is not about a person."""
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """How much of each kind an erasure has hidden, what legal holds keep, and whether the inbox may bring more.
+
+    `waiting` counts the offsets that the routers have not passed. It is None while the views lack what they have.
+    """
+
+    counts: Mapping[Any, int]
+    left: Records = field(default_factory=Records)
+    waiting: int | None = 0
+
+    @property
+    def waits_for_inbox(self) -> bool:
+        """Whether the inbox may bring more."""
+        return self.waiting != 0
+
+
+class ErasablePeople:
+    """The erasures of people in a deployment."""
+
+    def __init__(self, bus: CommandBus, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
+        self.views = StorePeople(store, partitions)
+        self.finder = RecordFinder(store, partitions)
+        self.edges = Edges(bus, store, partitions)
+        self.holds = Holds(bus, store, partitions)
+        self.backlogs = Backlogs(inbox, self.edges, self.finder, partitions)
+        self._bus = bus
+        self._inbox = inbox
+        self._blocked: dict[str, tuple[frozenset[str], int]] = {}
+        """The erasures that holds or the inbox have stopped, with the holds and the waiting offsets of that time."""
+
+    async def begin(
+        self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
+    ) -> tuple[str, Extent]:
+        """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge."""
+        things = []
+        if records is not None:
+            found: dict[str, Any] = {"counts": records.count()}
+            if backlog is None:  # A backlog may bring data to any slot.
+                found["slots"] = sorted(records.find_slots(ctx.tenant))
+            extent = Extent(**dump_given(extent) | found)
+            things = _shorten(records.list_things(ctx.tenant))
+        part = Things(things=things, extent=extent, **nonempty(backlog=backlog))
+        command = ErasePerson(target=PersonTarget(user=user), parts=(part,))
+        envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
+        (result,) = await self._bus.send_envelopes(ctx, [envelope])
+        if extent.request and (first := await self.finder.find_request(ctx.tenant, extent.request)):
+            return first  # another attempt of the same call may have been faster
+        if isinstance(result, Rejected):
+            raise rejection_error(result)
+        return own_id(result.facts[0].stream), extent
+
+    async def record_tenant_backlog(self, ctx: Context, command_ends: CommandEnds) -> bool:
+        """Have a tenant's part of the inbox erased when it arrives; return whether something still waits."""
+        return await self._record_backlog(ctx, await self._find_backlog(ctx, command_ends)) is not None
+
+    async def send_erasure(
+        self, ctx: Context, command_ends: CommandEnds, command: Command, noun: str, **names: str
+    ) -> Accepted | str:
+        """Send a command that erases what `names` select in a `Backlog`, and have the same erased from the inbox.
+
+        If nothing is stored but something may arrive, return the id of the note. Raises ServiceError.
+        """
+        pending = await self._find_backlog(ctx, command_ends, **names)
+        try:
+            accepted = await self._bus.send(ctx, command, noun)
+        except ServiceError as error:  # After any other refusal, such as by a legal hold, nothing may be erased later.
+            if error.reason is Reason.NOT_FOUND and (note := await self._record_backlog(ctx, pending)):
+                return note
+            raise
+        await self._record_backlog(ctx, pending)
+        return accepted
+
+    async def finish(self, ctx: Context, user: str, identifier: str, extent: Extent) -> Progress:
+        """Carry out a recorded erasure, unless it has ended. Raises ServiceError if the views stay behind its edge."""
+        if lagging := await self.edges.wait(ctx, extent.edge):
+            detail = (
+                f"erasure {identifier} is recorded, but nothing is hidden until partition {lagging[0]} has caught up;"
+                " it then goes on by itself. Repeat the call with the same Idempotency-Key to learn the result"
+            )
+            raise ServiceError(Failure.LATE, detail)
+        for note in await self.views.notes(ctx.tenant, user):
+            if note.id == identifier:
+                return await self._hide_remains(ctx, note)
+        home = slot_of(ctx.tenant)
+        ctx.positions[home] = await self.edges.read_position(home)
+        ended = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
+        return Progress((ended[1] if ended else extent).counts)
+
+    async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
+        """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
+
+        No call waits for a backlog, so an erasure is always resumed when more of its backlog has arrived.
+
+        An idle partition passes an edge behind a transaction's marker only with `probe`, which waits if it is down.
+        """
+        notes = await self.views.notes(tenant)
+        holds = frozenset(note.id for note in notes if note.what == "hold")
+        self._blocked = {note: then for note, then in self._blocked.items() if then[0] == holds}
+        down = set[int]()
+        for note in notes:
+            is_recent = before is not None and note.created >= before
+            if note.what == "hold" or (is_recent and note.backlog is None) or await self._is_still_blocked(note):
+                continue
+            ctx = Context(Principal(note.tenant, note.actor or ACTOR))
+            if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
+                if probe and down.isdisjoint(lagging):
+                    down.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
+                if lagging:
+                    continue
+            progress = await self._hide_remains(ctx, note)
+            if progress.waiting is not None and (progress.left or progress.waiting):
+                self._blocked[note.id] = holds, progress.waiting
+
+    async def explain_delay(self, note: HoldOrErasure) -> Literal["lag", "hold"] | None:
+        """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
+        if note.extent and await self.edges.find_lagging(note.extent["edge"]):
+            return "lag"
+        if await self.backlogs.count_waiting(note):
+            return "lag"
+        if not (held := await self.holds.find_records(note.tenant)):
+            return None
+        records = await self._find_records(note)
+        async for late in self.backlogs.find_records(note):
+            records.merge(late)
+        return "hold" if name_holders(held, records) else None
+
+    async def hide(self, ctx: Context, records: Records) -> Records:
+        """Hide records, so that the eraser removes them; return those that legal holds keep."""
+        left = Records()
+        owners = await self._send(ctx, {owner: _erase_owner(*owner, below) for owner, below in records.owners.items()})
+        left.owners = {owner: records.owners[owner] for owner in owners}
+        left.spaces = set(await self._send(ctx, {one: _erase("space", one) for one in sorted(records.spaces)}))
+        gone = records.spaces - left.spaces
+        sessions = {one: _erase("session", one) for one, space in records.sessions.items() if space not in gone}
+        left.sessions = {one: records.sessions[one] for one in await self._send(ctx, sessions)}
+        left.events = await self._send(
+            ctx, {one: Hide(target=HideTarget(**_describe_target(one))) for one in records.events}
+        )
+        events = sorted(set(records.events).difference(left.events))
+        while events:  # more than once only for an event with hundreds of versions
+            await self._send(ctx, {one: EraseRange(target=EraseTarget(**_describe_target(one))) for one in events})
+            events = await self.finder.find_unfinished(ctx.tenant, events)
+        await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
+        return left
+
+    async def _is_still_blocked(self, note: HoldOrErasure) -> bool:
+        if note.id not in self._blocked:
+            return False
+        _, waiting = self._blocked[note.id]
+        if not waiting or waiting == await self.backlogs.count_waiting(note):
+            return True
+        self._blocked.pop(note.id, None)
+        return False
+
+    async def _find_backlog(
+        self, ctx: Context, command_ends: CommandEnds, **names: str
+    ) -> tuple[Extent, Backlog] | None:
+        backlog = await self.backlogs.take(**names)
+        if backlog is None:
+            return None
+        request = None if ctx.idempotency_key is None else self._bus.make_id(ctx, _BACKLOG_PART)
+        return Extent(edge=await self.edges.take(command_ends), tenant=True, **nonempty(request=request)), backlog
+
+    async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
+        """Return the id of this call's open note, if it has one. A repeat spares what came after the first call."""
+        if self._inbox is not None and ctx.idempotency_key is not None:
+            first = await self.finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
+            if first is not None:
+                return next(
+                    (note.id for note in await self.views.notes(ctx.tenant, NOBODY) if note.id == first[0]), None
+                )
+        if pending is None:
+            return None
+        extent, backlog = pending
+        return (await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog))[0]
+
+    async def _hide_remains(self, ctx: Context, note: HoldOrErasure) -> Progress:
+        """Hide what is left of a note's data, and close the note if that was all."""
+        extent = Extent.model_validate(note.extent) if note.extent else None
+        records = await self._find_records(note)
+        counts = Counter(records.count())
+        counts |= Counter[Any](extent.counts if extent else {})
+        left = await self.hide(ctx, records)
+        waiting = await self.backlogs.count_waiting(note)
+        if not await self.backlogs.wait_for_views(ctx, note):
+            return Progress(counts - Counter(left.count()), left, None)
+        things = [*note.things, *records.list_things(ctx.tenant)]
+        async for late in self.backlogs.find_records(note):
+            left.merge(await self._hide_late(ctx, late))
+            records.merge(late)
+            counts |= Counter(records.count())
+            things += late.list_things(ctx.tenant)
+        if left or waiting:
+            return Progress(counts - Counter(left.count()), left, waiting)
+        listed: dict[str, Any] = {"things": _shorten(dict.fromkeys(things))}
+        if extent:
+            listed["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
+        await self._send(ctx, {note.id: ClosePerson(target=PersonNote(id=note.id), parts=(Things(**listed),))})
+        return Progress(counts)
+
+    async def _hide_late(self, ctx: Context, records: Records) -> Records:
+        """Hide what a backlog has made. Its owners may have newer data, so their rows are erased one by one."""
+        left = await self.hide(ctx, replace(records, owners={}))
+        rows = {row: _erase("memory" if kind_of(row) == "memory" else "message", own_id(row)) for row in records.rows}
+        if await self._send(ctx, rows):
+            left.owners = records.owners
+        return left
+
+    async def _find_records(self, note: HoldOrErasure) -> Records:
+        if note.what == "tenant":
+            return Records()
+        if note.extent is None:  # a note from an earlier version, or from a publisher, has only its time
+            return await self.finder.find_person(note.tenant, note.user, lambda _, row: row["created"] <= note.created)
+        return await self.finder.find_person(note.tenant, note.user, before_edge(Extent.model_validate(note.extent)))
+
+    async def _send(self, ctx: Context, commands: Mapping[_Key, Command]) -> list[_Key]:
+        """Send commands; return the keys of those that holds forbid. What is not found has gone already."""
+        held = []
+        for key, result in zip(commands, await self._bus.send_steps(ctx, list(commands.values())), strict=True):
+            if isinstance(result, Rejected) and result.reason is Reason.HELD:
+                held.append(key)
+            elif isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
+                raise rejection_error(result)
+        return held
+
+
+def _shorten(things: Iterable[str]) -> list[str]:
+    """Return as many as fit into a fact. A receipt finds the others by their slots."""
+    listed = list[str]()
+    room = FACT_VALUE_LIMIT * 3 // 4
+    for thing in things:
+        room -= len(ascii(thing)) + 1
+        if room < 0 or len(listed) == THINGS:
+            break
+        listed.append(thing)
+    return listed
+
+
+def _erase_owner(agent: str, user: str, below: int) -> EraseOwner:
+    return EraseOwner(target=Owner(agent=agent, invoker=user), parts=(Bound(below=below),))
+
+
+def _erase(kind: Literal["space", "session", "memory", "message"], identifier: str) -> Erase:
+    return Erase(target=ThingTarget(kind=kind, id=identifier))
+
+
+def _describe_target(event: EventRef) -> dict[str, Any]:
+    return {"kind": "session", "id": event.session, "entry": entry(event.sequence)}

@@ -1,0 +1,172 @@
+"""Use cases of retention: a tenant's policy, what it would delete, and the operator's sweep.
+
+Every preview, also the console's and that of a dry run, gets its numbers from `count_expired`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from mnemolog.domain.aggregates.policy import RetentionChange, SetRetention, Tenant
+from mnemolog.domain.ports.retention import CATEGORIES, USAGE, OnSwept, Policy, cutoff_of, find_due_usage
+from mnemolog.domain.values.times import SECOND, from_text, to_text
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.retention_models import (
+    OPEN_ERASURE,
+    PolicyChange,
+    PolicyDays,
+    RetentionPolicy,
+    RetentionPreview,
+    RetentionStatus,
+    Sweep,
+    SweepCount,
+    SweepRequest,
+    Unerased,
+)
+from mnemolog.service.errors import invalid_argument
+from mnemolog.service.models import NoArguments, make_part
+from mnemolog.service.ports import Ports
+from mnemolog.service.use_case import UseCases, use_case
+
+
+class Expired(NamedTuple):
+    """By category, the expired records that a sweep would delete, and those that legal holds keep."""
+
+    deleted: Counter[str]
+    held: Counter[str]
+
+
+class Retention(UseCases):
+    """The retention policies, and the sweeps that apply them."""
+
+    @use_case(anybody=True)
+    async def get(self, ctx: Context, request: NoArguments) -> RetentionPolicy:
+        """Show the tenant's retention policy, which exists from the start."""
+        del request
+        return _make_policy(await self.ports.queries.policy(ctx.tenant))
+
+    @use_case("admin")
+    async def update(self, ctx: Context, request: PolicyChange) -> RetentionPolicy:
+        """Change the tenant's retention policy. The next sweep applies it."""
+        command = SetRetention(target=Tenant(), parts=(make_part(RetentionChange, request),))
+        accepted = await self.ports.bus.send(ctx, command, "policy")
+        # The view may show a later change already, so it only supplies what this one leaves as it is.
+        row = await self.ports.queries.policy(ctx.tenant)
+        return _make_policy({**row, **request.model_dump(exclude_unset=True), "updated": accepted.facts[0].time})
+
+    @use_case("admin")
+    async def preview(self, ctx: Context, request: PolicyDays) -> RetentionPreview:
+        """Count what a policy would delete if the sweep ran now."""
+        now = self.ports.clock()
+        policy = await read_policy(self.ports, ctx.tenant, **request.model_dump(exclude_unset=True))
+        deleted, held = await count_expired(self.ports, policy, now)
+        self.ports.record_usage(ctx, "count", deleted.total())
+        return RetentionPreview(
+            as_of=to_text(now),
+            memories=deleted["memories"],
+            messages=deleted["messages"],
+            usage_logs=deleted[USAGE],
+            held=held.total(),
+        )
+
+    @use_case("admin", erases=True)
+    async def sweep(self, ctx: Context, request: SweepRequest) -> Sweep:
+        """Delete what has expired under the policies, as the server does every night."""
+        ctx.principal.require_operator()
+        now = self.ports.clock()
+        as_of = now if request.as_of is None else from_text(request.as_of)
+        if request.dry_run:
+            deleted, refused = await self._count_sweep(as_of, request.tenant)
+        elif as_of > now:
+            detail = "lies in the future: nothing can be deleted before its time, but a dry run can count it"
+            raise invalid_argument(detail, "as_of")
+        else:
+            deleted, refused = await self.ports.sweeps.run(as_of, request.tenant, _report_progress(ctx))
+        return Sweep(
+            as_of=to_text(as_of), dry_run=request.dry_run, records=_list_counts(deleted), refused=_list_counts(refused)
+        )
+
+    @use_case("admin")
+    async def status(self, ctx: Context, request: NoArguments) -> RetentionStatus:
+        """Show what all tenants have hidden but not erased, and which places may still contain erased data."""
+        del request
+        ctx.principal.require_operator()
+        times: dict[tuple[str, str], list[int]] = defaultdict(list)
+        for hidden in await self.ports.due.all_hidden():
+            times[hidden.tenant, hidden.kind].append(hidden.since)
+        for note in await self.ports.people.views.notes():
+            if note.what != "hold":
+                times[note.tenant, OPEN_ERASURE].append(note.created)
+        places = await self.ports.sweeps.find_unpurged()
+        now = self.ports.clock()
+        items = [describe_unerased(*group, len(since), min(since), now) for group, since in sorted(times.items())]
+        items += [describe_unerased(None, place, amount, since, now) for place, amount, since in places if amount]
+        return RetentionStatus(items=items)
+
+    async def _count_sweep(
+        self, as_of: int, tenant: str | None
+    ) -> tuple[Mapping[tuple[str, str], int], Mapping[tuple[str, str], int]]:
+        deleted: dict[tuple[str, str], int] = {}
+        held: dict[tuple[str, str], int] = {}
+        for policy in await self.ports.due.policies():
+            if tenant in {None, policy.tenant}:
+                expired = await count_expired(self.ports, policy, as_of)
+                deleted |= {(policy.tenant, category): count for category, count in expired.deleted.items()}
+                held |= {(policy.tenant, category): count for category, count in expired.held.items() if count}
+        return deleted, held
+
+
+async def read_policy(ports: Ports, tenant: str, **changed_days: int | None) -> Policy:
+    """Return a tenant's policy as it would be after a change."""
+    days: Mapping[str, Any] = {**await ports.queries.policy(tenant), **changed_days}
+    return Policy(tenant, 0, days["memory_days"], days["message_days"], days["usage_log_days"])
+
+
+async def count_expired(ports: Ports, policy: Policy, as_of: int) -> Expired:
+    """Count what a policy does not keep at an instant (µs). A category that it keeps for ever is left out."""
+    expired = Expired(Counter(), Counter())
+    held_users = {note.user for note in await ports.people.holds.find(policy.tenant)}
+    for category in CATEGORIES:
+        if (cutoff := cutoff_of(policy, category, as_of)) is not None:
+            for user in held_users:
+                expired.held[category] += await ports.queries.count_older(policy.tenant, category, cutoff, user)
+            total = await ports.queries.count_older(policy.tenant, category, cutoff)
+            expired.deleted[category] = max(0, total - expired.held[category])
+    if (old_usage := find_due_usage(policy, as_of)) is not None:
+        expired.deleted[USAGE] = await ports.use_usage_log(lambda usage: usage.count(old_usage))
+    return expired
+
+
+def describe_unerased(tenant: str | None, kind: str, count: int, since: int | None, now: int) -> Unerased:
+    """Return an item of the status; times are in µs."""
+    seconds = None if since is None else (now - since) // SECOND
+    return Unerased(tenant=tenant, kind=kind, count=count, since=_format_time(since), seconds=seconds)
+
+
+def _report_progress(ctx: Context) -> OnSwept:
+    swept = Counter[str]()
+
+    def report(tenant: str, category: str, count: int) -> None:
+        step = f"{tenant} {category}"
+        swept[step] += count
+        ctx.on_progress(step, swept[step], 0)
+
+    return report
+
+
+def _make_policy(row: Mapping[str, Any]) -> RetentionPolicy:
+    days = {name: row[name] for name in PolicyDays.model_fields}
+    return RetentionPolicy(**days, created=_format_time(row["created"]), updated=_format_time(row["updated"]))
+
+
+def _format_time(time: int | None) -> str | None:
+    return None if time is None else to_text(time)
+
+
+def _list_counts(counts: Mapping[tuple[str, str], int]) -> list[SweepCount]:
+    return [
+        SweepCount(tenant=tenant, category=category, count=count)
+        for (tenant, category), count in sorted(counts.items())
+    ]

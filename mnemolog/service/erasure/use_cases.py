@@ -1,0 +1,315 @@
+"""Use cases that erase a thing, an agent's data about a person, or a tenant; and their previews.
+
+A person's credential can erase this person's data, a program's anybody's, an eraser's the whole tenant.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import time
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Literal
+
+from pydantic import ConfigDict, Field
+
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.person import Extent
+from mnemolog.domain.erasure.owner import EraseOwner
+from mnemolog.domain.erasure.ranges import Erase, ThingTarget
+from mnemolog.domain.ports.queries import Filter, ThingKind
+from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord, UsageScope
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import slot_in
+from mnemolog.domain.values.schema import Id, Name
+from mnemolog.domain.values.streams import kind_of, own_id
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.person_records import Records, before_edge
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.holds import name_holders, select_held
+from mnemolog.service.erasure.models import ErasureCounts
+from mnemolog.service.erasure.person import NOBODY
+from mnemolog.service.errors import invalid_argument
+from mnemolog.service.models import NoArguments, RequestModel, ResultModel, Timestamp
+from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
+from mnemolog.service.use_case import UseCases, use_case
+
+_PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
+_OWNERS_AT_ONCE = 20
+_POLL_SECONDS = 0.05
+_PROBE_EVERY = 20
+_QUIET_LOOKS = 40
+"""A wait that ends within so many looks is not worth a report."""
+_Preview = tuple[dict[str, int], list[str]]
+"""The counts of a preview, and the people whose holds keep something."""
+
+
+class ErasureRequest(RequestModel):
+    """What to erase: a thing by its id, all data of an agent and invoker, or all of the tenant."""
+
+    kind: Literal["memory", "message", "session", "space", "owner", "tenant"]
+    id: Id | None = None
+    agent: Name | None = None
+    invoker: Name | None = None
+
+
+class ErasurePreview(ResultModel):
+    """What an erasure would take. Only the counts that apply to its kind are present.
+
+    What a legal hold keeps is not counted. `held` is present then, with those of the people that the caller may see.
+    """
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    kind: str
+    as_of: Timestamp = Field(serialization_alias="asOf")
+    memories: int = 0
+    messages: int = 0
+    sessions: int = 0
+    spaces: int = 0
+    usage_logs: int = Field(default=0, serialization_alias="usageLogs")
+    held: list[str] = Field(default_factory=list)
+
+
+class Erasure(ResultModel):
+    """An erasure. Only that of a tenant has more than `kind` and `id`.
+
+    If it is not `done`, `reason` says why. After "time" or "lag", send it again. After "hold", only what is `left`
+    remains, which the legal holds of `held` keep: send it again when they are released.
+    """
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    kind: str
+    id: str
+    owners: int = 0
+    spaces: int = 0
+    hidden_before: int = Field(default=0, serialization_alias="hiddenBefore")
+    usage_logs: int = Field(default=0, serialization_alias="usageLogs")
+    done: bool = True
+    reason: Literal["time", "lag", "hold"] | None = None
+    left: ErasureCounts | None = None
+    held: list[str] = Field(default_factory=list)
+
+
+class TakenAlong(ResultModel):
+    """The ids of the memories that go with a thing."""
+
+    ids: list[str]
+
+
+class Erasures(UseCases):
+    """Erasures other than that of a person."""
+
+    @use_case("person", "program", "eraser")
+    async def preview(self, ctx: Context, request: ErasureRequest) -> ErasurePreview:
+        """Count what an erasure would take now."""
+        _check_request(ctx, request)
+        match request.kind:
+            case "tenant":
+                counts, holders = await self._count_tenant(ctx.tenant)
+            case "owner":
+                counts, holders = await self._count_owner(ctx.tenant, request.agent or "", request.invoker or "")
+            case kind:
+                request = request.model_copy(update={"id": (request.id or "").lower()})  # as `erase` reads it
+                await require_owner(self.ports, ctx, kind, request.id or "")
+                counts, holders = await self._count_thing(ctx.tenant, kind, request)
+        stream = request.id and f"{request.kind}/{request.id}"
+        self.ports.record_usage(
+            ctx, "count", sum(counts.values()), agent=request.agent, invoker=request.invoker, stream=stream
+        )
+        held = {"held": [user for user in holders if ctx.principal.sees(user)]} if holders else {}
+        return ErasurePreview.model_validate(
+            {"kind": request.kind, "as_of": to_text(self.ports.clock()), **counts, **held}
+        )
+
+    @use_case("person", "program", "eraser", erases=True)
+    async def erase(self, ctx: Context, request: ErasureRequest, *, seconds: float = math.inf) -> Erasure:
+        """Hide data at once; the eraser then removes it. For a tenant, stop after about `seconds`."""
+        _check_request(ctx, request)
+        match request.kind:
+            case "tenant":
+                return await self._erase_tenant(ctx, time.monotonic() + seconds)
+            case "owner":
+                owner = Owner(agent=request.agent or "", invoker=request.invoker or "")
+                names = {"user": owner.invoker, "agent": owner.agent}
+                ends = self.ports.command_ends
+                result = await self.ports.people.send_erasure(ctx, ends, EraseOwner(target=owner), "owner", **names)
+                return Erasure(kind="owner", id=result if isinstance(result, str) else own_id(result.facts[0].stream))
+            case kind:
+                identifier = normalize_id(request.id or "", kind)
+                command = Erase(target=ThingTarget(kind=kind, id=identifier))
+                await delete_owned(self.ports, ctx, kind, identifier, command)
+                return Erasure(kind=kind, id=identifier)
+
+    async def find_taken_along(self, tenant: str, request: ErasureRequest) -> set[str]:
+        """Return the ids of the memories that go with a thing: those learned from it, or replaced by it."""
+        queries = self.ports.queries
+        provenance = self.ports.provenance
+        if request.kind == "message" and (message := await queries.message(tenant, request.id or "")):
+            return {row["id"] for row in await provenance.find_learned(tenant, message)}
+        if request.kind == "memory" and (memory := await queries.memory(tenant, request.id or "")):
+            return {row["id"] for row in await provenance.find_predecessors(tenant, memory)}
+        return set()
+
+    @use_case("eraser")
+    async def list_taken_along(self, ctx: Context, request: ErasureRequest) -> TakenAlong:
+        """List the memories that an erasure takes besides the thing that it names."""
+        ctx.principal.require_operator()
+        return TakenAlong(ids=sorted(await self.find_taken_along(ctx.tenant, request)))
+
+    @use_case("eraser", erases=True)
+    async def wait(self, ctx: Context, request: NoArguments) -> None:
+        """Wait until the things that are being erased now have left the facts."""
+        del request
+        ctx.principal.require_operator()
+        finder = self.ports.people.finder
+        waiting = await finder.find_erasing(ctx.tenant)
+        looks = itertools.count(1)
+        while waiting:
+            look = next(looks)
+            if look > _QUIET_LOOKS:
+                ctx.on_progress("hidden and being erased", len(waiting), 0)
+            if look % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
+                await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
+            await asyncio.sleep(_POLL_SECONDS)
+            waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}
+
+    async def _count_tenant(self, tenant: str) -> _Preview:
+        queries = self.ports.queries
+        held = await self.ports.people.holds.find_records(tenant)
+        held_kinds = Counter(kind_of(row) for records in held.values() for row in records.rows)
+        spaces = {space for records in held.values() for space in (*records.spaces, *records.sessions.values())}
+        held_spaces = sum([await queries.live(tenant, "space", space) for space in spaces])
+        reads = await self.ports.use_usage_log(lambda usage: usage.records(UsageFilter(tenant, spared=frozenset(held))))
+        counts = {
+            "memories": await queries.count_memories(tenant, Filter(retired=None)) - held_kinds["memory"],
+            "messages": await queries.count_messages(tenant, Filter()) - (held_kinds.total() - held_kinds["memory"]),
+            "spaces": await queries.count_spaces(tenant) - held_spaces,
+            "usage_logs": sum(_anonymize_record(record) != record for record in reads),
+        }
+        holders = [user for user, records in held.items() if records.owners or records.spaces or records.sessions]
+        return {name: max(0, count) for name, count in counts.items()}, holders
+
+    async def _count_owner(self, tenant: str, agent: str, user: str) -> _Preview:
+        counts = dict.fromkeys(("memories", "messages", "spaces", "usage_logs"), 0)
+        owner = Records(owners={(agent, user): 0})
+        if holders := await self.ports.people.holds.find_holders(tenant, owner):
+            return counts, holders
+        rows = Filter(agent, user, retired=None)
+        counts["memories"] = await self.ports.queries.count_memories(tenant, rows)
+        counts["messages"] = await self.ports.queries.count_messages(tenant, rows)
+        counts["usage_logs"] = await self.ports.use_usage_log(lambda log: log.count(UsageFilter(tenant, agent, user)))
+        return counts, []
+
+    async def _count_thing(self, tenant: str, kind: ThingKind, request: ErasureRequest) -> _Preview:
+        queries = self.ports.queries
+        identifier = request.id or ""
+        if not await queries.live(tenant, kind, identifier):
+            return {_PLURALS[kind]: 0}, []
+        if kind in {"memory", "message"}:
+            row = await (queries.memory if kind == "memory" else queries.message)(tenant, identifier)
+            thing = Records(owners={} if row is None else {(row["agent"], row["invoker"]): 0})
+        else:
+            thing = Records(spaces={identifier}) if kind == "space" else Records(sessions={identifier: ""})
+        if holders := await self.ports.people.holds.find_holders(tenant, thing):
+            return {_PLURALS[kind]: 0}, holders
+        counts = {_PLURALS[kind]: 1}
+        if taken := await self.find_taken_along(tenant, request):
+            counts["memories"] = counts.get("memories", 0) + len(taken)
+        return counts, []
+
+    async def _erase_tenant(self, ctx: Context, deadline: float) -> Erasure:
+        people, counts = self.ports.people, Counter(owners=0, spaces=0, hidden_before=0)
+
+        def report(**more: object) -> Erasure:
+            fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
+            return Erasure.model_validate(fields)
+
+        # Counted before the first write, which starts the eraser of a folder that a command holds.
+        erasing_at_first = 0
+        with suppress(Unavailable):  # The erasure must be recorded even if a view is away.
+            erasing_at_first = len(await people.finder.find_erasing(ctx.tenant))
+        waits_for_inbox = await people.record_tenant_backlog(ctx, self.ports.command_ends)
+        extent = await self._find_tenant_edge(ctx)
+        if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
+            return report(reason="lag")
+        held = await people.holds.find_records(ctx.tenant)
+        # This comes first, too: the records that still name an owner are deleted as soon as the owner is hidden.
+        counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))
+        left = Records()
+        deleted = await people.finder.find_deleted(ctx.tenant)
+        counts["hidden_before"] = max(erasing_at_first, len(await people.finder.find_erasing(ctx.tenant)))
+        worked = False
+        async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _OWNERS_AT_ONCE):
+            left.merge(_take_held(part, held))
+            if part and time.monotonic() > deadline and worked:
+                return report(reason="time")
+            worked = worked or bool(part)
+            left.merge(await people.hide(ctx, part))
+            gone = (part.spaces - left.spaces) | (part.sessions.keys() - left.sessions.keys())
+            counts["owners"] += len(part.owners.keys() - left.owners.keys())
+            counts["spaces"] += len((gone & part.spaces) - deleted)
+            counts["hidden_before"] += len(gone & deleted)
+        counts["usage_logs"] += await self._anonymize_reads(ctx.tenant, list(held))
+        if not left:
+            return report(reason="lag") if waits_for_inbox else report()
+        names = [user for user in name_holders(held, left) if ctx.principal.sees(user)]
+        return report(reason="hold", left=left.count(), held=names)
+
+    async def _anonymize_reads(self, tenant: str, holders: Sequence[str]) -> int:
+        if self.ports.recorder is not None:
+            await asyncio.to_thread(self.ports.recorder.anonymize, tenant, holders)
+        return await self.ports.use_usage_log(partial(_anonymize_usage, tenant, holders))
+
+    async def _find_tenant_edge(self, ctx: Context) -> Extent:
+        """Return the present edge, or that of the first call with this idempotency key, which a note keeps."""
+        people = self.ports.people
+        if ctx.idempotency_key is None:
+            return Extent(edge=await people.edges.take(self.ports.command_ends))
+        command = self.ports.bus.make_id(ctx)
+        first = await people.finder.find_request(ctx.tenant, command)
+        if first is None:
+            extent = Extent(edge=await people.edges.take(self.ports.command_ends), request=command, tenant=True)
+            first = await people.begin(ctx, NOBODY, extent, None)
+        return first[1]
+
+
+def _check_request(ctx: Context, request: ErasureRequest) -> None:
+    """Raise ServiceError if it is not clear what to erase, or if the caller may not erase it."""
+    given = (request.id is not None, request.agent is not None, request.invoker is not None)
+    needed, field, detail = {
+        "tenant": ((False, False, False), "kind", "all of the tenant has neither an id nor an agentID or invokerID"),
+        "owner": ((False, True, True), "agentID", "an owner is an agentID and an invokerID, and has no id"),
+    }.get(request.kind, ((True, False, False), "id", "what is not an owner is named by its id alone"))
+    if given != needed:
+        raise invalid_argument(detail, field)
+    if request.kind == "tenant":
+        ctx.principal.require_right("eraser")
+    else:
+        ctx.principal.require_right("person", "program")
+        ctx.principal.resolve_user(request.invoker)
+
+
+def _take_held(part: Records, under_hold: dict[str, Records]) -> Records:
+    """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
+    kept = select_held(part, under_hold)
+    part.owners = {owner: below for owner, below in part.owners.items() if owner not in kept.owners}
+    part.sessions = {session: space for session, space in part.sessions.items() if session not in kept.sessions}
+    part.spaces -= kept.spaces
+    return kept
+
+
+def _anonymize_record(record: UsageRecord) -> UsageRecord:
+    return replace(record, scope=UsageScope(), queries=())
+
+
+async def _anonymize_usage(tenant: str, holders: Sequence[str], usage: Usage) -> int:
+    """Keep who read how much, but not of whom or what was searched; return how many records had that.
+
+    So whoever may erase a tenant cannot erase the traces of reading it.
+    """
+    return await usage.redact(_anonymize_record, UsageFilter(tenant, spared=frozenset(holders)))

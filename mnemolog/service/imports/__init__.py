@@ -1,0 +1,1 @@
+"""Import a person's export."""

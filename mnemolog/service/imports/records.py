@@ -1,0 +1,335 @@
+"""Plan the import of memories and messages: what is stored already stays, and gets the facts that it lacks.
+
+1. A memory follows the export as long as its history here is the beginning of the exported one.
+2. A message that was erased here from the middle of a conversation stays erased. Nothing that was learned from such a
+   message is added, nor from one that was withdrawn here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pydantic import ValidationError
+
+from mnemolog.domain.aggregates import importing
+from mnemolog.domain.aggregates.importing import Added, ImportStep, MemoryChange, MessageChange, Read, Said, Withdrawal
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.export_format import ExportedMemory, ExportedMessage, Reading, format_history
+from mnemolog.domain.export_parts import Record, slice_history
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, is_current, list_pieces
+from mnemolog.domain.values.schema import Json, dump_given, nonempty
+from mnemolog.domain.values.times import from_text
+from mnemolog.service.context import Context
+from mnemolog.service.corrections.undo import name_reversal
+from mnemolog.service.imports.ids import IdMaker, OwnerIds, get_fingerprint
+from mnemolog.service.imports.models import ImportPlan, Write
+from mnemolog.service.models import parse_metadata
+from mnemolog.service.ports import Ports
+
+_PAGE_ROWS = 500
+_PASSES = 20
+_SUCCESSORS = ("by", "instead_of")
+_Identity = tuple[str, int]
+"""An agent and a fingerprint."""
+
+
+class _StoredMessage(NamedTuple):
+    """What a plan needs of a message here."""
+
+    id: str
+    number: int = 0
+    withdrawn: bool = False
+    undo: str | None = None
+    pieces: Sequence[str] = ()
+    is_read: bool = False
+
+
+class RecordPlanner:
+    """Plans for one person. The records are in the order of their storing."""
+
+    def __init__(self, ports: Ports, ctx: Context, user: str, plan: ImportPlan) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._user = user
+        self._plan = plan
+        self._now = ports.clock()
+        self._id_maker = IdMaker(self._now)
+        self._owners: dict[str, OwnerIds] = {}
+        self._memories: dict[_Identity, MemoryRow] = {}
+        self._histories: dict[_Identity, list[Json]] = {}
+        self._reserved: dict[_Identity, str] = {}
+        self._key_holders: dict[tuple[str, str], str] = {}
+        self._messages: dict[_Identity, _StoredMessage] = {}
+        self._numbers: dict[tuple[str, str], set[int]] = defaultdict(set)
+        self._sources: dict[str, list[str]] = defaultdict(list)
+        self._others: set[str] = set()
+
+    async def plan(self, records: Sequence[Record]) -> None:
+        """Add the writes to the plan."""
+        memories = [row for row in records if isinstance(row, ExportedMemory)]
+        messages = [row for row in records if isinstance(row, ExportedMessage)]
+        await self._read_stored()
+        await self._read_histories(memories)
+        await self._find_others(messages)
+        erased = set(self._find_erased(messages))
+        for row in records:
+            await asyncio.sleep(0)  # Other callers must not wait for a whole part.
+            try:
+                if isinstance(row, ExportedMessage):
+                    self._plan_message(row, is_erased=row.id in erased)
+                else:
+                    for part in slice_history(row, self._plan.problems.append):
+                        self._plan_memory(part)
+            except ValidationError as error:
+                self._plan.add_invalid(_label(row), error)
+
+    # ---- what is here ------------------------------------------------------------------------------------------------
+
+    def _get_ids(self, agent: str) -> OwnerIds:
+        if agent not in self._owners:
+            self._owners[agent] = OwnerIds(self._ctx.tenant, agent, self._user)
+        return self._owners[agent]
+
+    async def _read_stored(self) -> None:
+        """One command stores memories and messages. Both are read on until none of its facts can be missing."""
+        queries = self._ports.queries
+        tenant = self._ctx.tenant
+        wanted = Filter(invoker=self._user, retired=None)
+        last_memory: PageEnd | None = None
+        last_message: PageEnd | None = None
+        for nth in range(_PASSES):
+            before = last_memory
+            while memories := await queries.memories(tenant, wanted, 0, _PAGE_ROWS, last_memory):
+                for memory in memories:
+                    self._note_memory(memory)
+                last_memory = PageEnd(memories[-1]["created"], memories[-1]["id"])
+            if nth and last_memory == before:
+                return
+            while messages := await queries.messages(tenant, wanted, 0, _PAGE_ROWS, last_message):
+                for message in messages:
+                    self._note_message(message)
+                last_message = PageEnd(messages[-1]["created"], messages[-1]["id"])
+                await asyncio.sleep(0)
+
+    def _note_memory(self, row: MemoryRow) -> None:
+        ids = self._get_ids(row["agent"])
+        self._memories[row["agent"], get_fingerprint(ids.add_id(row["id"]))] = row
+        if "key" in row and is_current(row, self._now):
+            self._key_holders[row["agent"], row["key"]] = row["id"]
+        if "learned" in row:
+            ids.add_pieces([row["learned"]["piece"]])
+            ids.add_lineage(row["learned"]["lineage"])
+
+    def _note_message(self, row: MessageRow) -> None:
+        ids = self._get_ids(row["agent"])
+        pieces = list_pieces(row)
+        stored = _StoredMessage(
+            ids.add_id(row["id"]), row["number"], bool(row.get("withdrawn")), row.get("undo"), pieces, "piece" in row
+        )
+        self._messages[row["agent"], get_fingerprint(row["id"])] = stored
+        self._numbers[row["agent"], row["group"]].add(row["number"])
+        ids.add_pieces(pieces)
+        for piece in () if stored.withdrawn else pieces:
+            self._sources[piece].append(row["id"])
+
+    async def _read_histories(self, exported: Sequence[ExportedMemory]) -> None:
+        """Read those of the export's memories, and those that may name one of them as their successor."""
+        identities = {_identify(row) for row in exported}
+        lineages = {get_fingerprint(row.learned.lineage) for row in exported if row.learned}
+        wanted = {
+            row["id"]: identity
+            for identity, row in self._memories.items()
+            if identity in identities or ("learned" in row and get_fingerprint(row["learned"]["lineage"]) in lineages)
+        }
+        facts = await self._ports.audits.read_memories(self._ctx.tenant, wanted) if wanted else {}
+        for identifier, (agent, fingerprint) in wanted.items():
+            history = self._histories[agent, fingerprint] = format_history(facts.get(identifier, ()))
+            for successor in filter(None, (change.get(name) for change in history for name in _SUCCESSORS)):
+                self._reserved[agent, get_fingerprint(successor)] = successor
+
+    async def _find_others(self, messages: Sequence[ExportedMessage]) -> None:
+        """Find what answers were given of other people's data here."""
+        ids = {given.id for row in messages for given in row.given or () if not self._find_own(row.agent, given.id)}
+        provenance = self._ports.provenance
+        tenant = self._ctx.tenant
+        memories = await provenance.read_memories(tenant, ids)
+        rows: list[MemoryRow | MessageRow] = [*memories, *await provenance.read_messages(tenant, ids)]
+        self._others = {row["id"] for row in rows if self._ctx.principal.sees(row["invoker"])}
+
+    def _find_own(self, agent: str, exported: str) -> str | None:
+        owners = (self._get_ids(agent), *self._owners.values())
+        return next(filter(None, (ids.find_id(exported) for ids in owners)), None)
+
+    def _find_erased(self, messages: Sequence[ExportedMessage]) -> Iterator[str]:
+        """Yield the ids of the missing messages before a stored one, or in a gap after one."""
+        missing: dict[tuple[str, str], list[str]] = defaultdict(list)
+        last_numbers: dict[tuple[str, str], int] = {}
+        for row in messages:
+            talk = row.agent, row.group
+            if stored := self._messages.get(_identify(row)):
+                yield from missing.pop(talk, ())
+                last_numbers[talk] = stored.number
+            else:
+                missing[talk].append(row.id)
+        for talk, last in last_numbers.items():
+            following = min((number for number in self._numbers[talk] if number > last), default=last + 1)
+            yield from missing[talk][: following - last - 1]
+
+    # ---- messages ----------------------------------------------------------------------------------------------------
+
+    def _plan_message(self, row: ExportedMessage, *, is_erased: bool) -> None:
+        ids = self._get_ids(row.agent)
+        stored = self._messages.get(_identify(row))
+        if is_erased or (stored and stored.withdrawn and not row.withdrawn):
+            self._plan.taken_back.update(_list_pieces(row.read))
+            self._plan.kept += 1
+            return
+        changes: list[MessageChange] = [] if stored else [self._translate_message(row)]
+        message = stored or _StoredMessage(ids.add_id(self._id_maker.make_id(ids.slot, row.id)))
+        pieces = [piece for piece in map(ids.translate_piece, _list_pieces(row.read)) if piece not in message.pieces]
+        if row.read and (pieces or not message.is_read):
+            changes.append(_translate_reading(row.read, ids, [*message.pieces, *pieces]))
+        undo = ids.translate_undo(row.undo or row.group)
+        if self._needs_withdrawal(row, stored, undo) if stored else row.withdrawn or row.undo:
+            changes.append(Withdrawal(change="withdrawn" if row.withdrawn else "reinstated", undo=undo))
+        self._messages[_identify(row)] = message._replace(
+            pieces=[*message.pieces, *pieces],
+            is_read=message.is_read or bool(row.read),
+            withdrawn=message.withdrawn or row.withdrawn,
+        )
+        for piece in pieces:
+            self._sources[piece] += [] if row.withdrawn else [message.id]
+        for piece in message.pieces if row.withdrawn else ():
+            self._sources[piece] = [source for source in self._sources[piece] if source != message.id]
+        if changes:
+            steps = [ImportStep(id=message.id, fact=change) for change in changes]
+            self._plan.writes.append(Write(self._make_target(row), steps, _label(row), None if stored else "messages"))
+
+    def _needs_withdrawal(self, row: ExportedMessage, stored: _StoredMessage, undo: str) -> bool:
+        """Tell whether the export has withdrawn a stored message by an undo that nobody has reversed here."""
+        reversals = {name_reversal(self._ctx.tenant, one) for one in (undo, row.undo) if one}
+        return row.withdrawn and not stored.withdrawn and stored.undo not in reversals
+
+    def _translate_message(self, row: ExportedMessage) -> Said:
+        fields = row.model_dump(include={"metadata", "name", "title"}, exclude_none=True)
+        if row.given is not None:
+            fields["given"] = [Given(id=self._translate_given(row, one.id), version=one.version) for one in row.given]
+        return Said(change="said", group=row.group, role=row.role, content=row.content, created=row.created, **fields)
+
+    def _translate_given(self, answer: ExportedMessage, exported: str) -> str:
+        if own := self._find_own(answer.agent, exported):
+            return own
+        return exported if exported in self._others else self._get_ids(answer.agent).translate_id(exported)
+
+    # ---- memories ----------------------------------------------------------------------------------------------------
+
+    def _plan_memory(self, row: ExportedMemory) -> None:
+        identity = _identify(row)
+        stored = self._histories.get(identity)
+        history = stored or []
+        exported = [dump_given(change) for change in row.history]
+        overlap = zip(history[row.skipped :], exported, strict=False)
+        follows = (stored is None or history) and len(history) >= row.skipped
+        follows = follows and all(_normalize(ours) == _normalize(theirs) for ours, theirs in overlap)
+        changes = row.history[len(history) - row.skipped :] if follows else []
+        if not changes:
+            if not row.skipped and identity in self._memories:
+                self._plan.kept += _differs(row, self._memories[identity])
+            return
+        if isinstance(changes[0], Added) == bool(history) or any(isinstance(one, Added) for one in changes[1:]):
+            self._plan.problems.append(f"{_label(row)}: its history must begin with `added`, and have that only once")
+            return
+        ids = self._get_ids(row.agent)
+        is_taken_back = not history and row.learned is not None and row.learned.piece in self._plan.taken_back
+        identifier = ids.find_id(row.id) or self._reserve_id(row.agent, row.id)
+        if is_taken_back or not self._claim_key(row, identifier):
+            self._plan.kept += 1
+            return
+        ids.add_id(identifier)
+        facts = [self._translate_change(row, change) for change in changes]
+        origin = facts[0].learned if isinstance(facts[0], Added) else None
+        sources = self._sources[origin.piece][: PIECE_LIMIT + CONTEXT_LIMIT] if origin else None
+        steps = [ImportStep(id=identifier, fact=facts[0], **nonempty(expected=len(history), sources=sources))]
+        steps += [ImportStep(id=identifier, fact=fact) for fact in facts[1:]]
+        self._histories[identity] = history + [dump_given(change) for change in changes]
+        self._plan.writes.append(Write(self._make_target(row), steps, _label(row), None if history else "memories"))
+
+    def _reserve_id(self, agent: str, exported: str) -> str:
+        """Return the id that a memory gets when it is stored. Its predecessor may have named it before."""
+        identity = agent, get_fingerprint(exported)
+        if identity not in self._reserved:
+            self._reserved[identity] = self._id_maker.make_id(self._get_ids(agent).slot, exported)
+        return self._reserved[identity]
+
+    def _claim_key(self, row: ExportedMemory, identifier: str) -> bool:
+        """Tell whether a memory's key is free for it. A memory that is not current needs none."""
+        if row.key is None:
+            return True
+        key = row.agent, row.key
+        if not row.retired and not (row.expires and from_text(row.expires) <= self._now):
+            return self._key_holders.setdefault(key, identifier) == identifier
+        if self._key_holders.get(key) == identifier:
+            del self._key_holders[key]
+        return True
+
+    def _translate_change(self, row: ExportedMemory, change: MemoryChange) -> MemoryChange:
+        ids = self._get_ids(row.agent)
+        fields: dict[str, Any] = dump_given(change)
+        for name in _SUCCESSORS:
+            if successor := fields.get(name):
+                fields[name] = ids.find_id(successor) or self._reserve_id(row.agent, successor)
+        if fields.get("undo"):
+            fields["undo"] = ids.translate_undo(fields["undo"])
+        if isinstance(change, Added):
+            fields = {name: value for name, value in fields.items() if name not in {"key", "learned"}}
+            fields |= nonempty(created=row.created, key=row.key, learned=self._translate_origin(row))
+        return type(change).model_validate(fields)
+
+    def _translate_origin(self, row: ExportedMemory) -> importing.Origin | None:
+        if (origin := row.learned) is None:
+            return None
+        ids = self._get_ids(row.agent)
+        return importing.Origin(
+            piece=ids.translate_piece(origin.piece),
+            cites=[ids.translate_id(cited) for cited in origin.cites],
+            model=origin.model,
+            lineage=ids.translate_lineage(origin.lineage),
+            **nonempty(repeats=origin.repeats and ids.translate_id(origin.repeats), late=origin.late),
+        )
+
+    def _make_target(self, row: Record) -> Owner:
+        return Owner(agent=row.agent, invoker=self._user)
+
+
+def _identify(row: Record) -> _Identity:
+    return row.agent, get_fingerprint(row.id)
+
+
+def _label(row: Record) -> str:
+    return f"{'memory' if isinstance(row, ExportedMemory) else 'message'} {row.id!r}"
+
+
+def _list_pieces(reading: Reading | None) -> list[str]:
+    return list(dict.fromkeys(filter(None, [*reading.seen_by, reading.piece]))) if reading else []
+
+
+def _translate_reading(reading: Reading, ids: OwnerIds, seen_by: list[str]) -> Read:
+    piece = reading.piece and ids.translate_piece(reading.piece)
+    others = seen_by if seen_by != [piece] else None
+    return Read(change="read", **nonempty(piece=piece, seen_by=others, partly=reading.partly, unread=reading.unread))
+
+
+def _normalize(change: Mapping[str, Any]) -> Json:
+    """Return a change without the ids, which differ from place to place."""
+    return {name: bool(value) if name in {"undo", *_SUCCESSORS} else value for name, value in change.items()}
+
+
+def _differs(exported: ExportedMemory, stored: MemoryRow) -> bool:
+    theirs = exported.content, exported.metadata or {}, bool(exported.pinned)
+    ours = stored["content"], parse_metadata(stored["metadata"]), bool(stored.get("pinned"))
+    return theirs != ours or bool(exported.retired) != bool(stored.get("retired"))

@@ -1,0 +1,169 @@
+"""Plan the import of memory spaces and sessions. One that is stored already stays as it is, and gets new events.
+
+A session in somebody else's space goes into that space if it is here. Otherwise the caller opens a stand-in for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pydantic import ValidationError
+
+from mnemolog.domain.aggregates.importing import STEP_LIMIT
+from mnemolog.domain.aggregates.session_commands import InSpace
+from mnemolog.domain.aggregates.space_importing import SpaceStep
+from mnemolog.domain.export_format import ExportedEvent, ExportedSession, ExportedSpace, PersonExport
+from mnemolog.domain.ports.queries import EventFilter
+from mnemolog.domain.values.ids import slot_in, slot_of
+from mnemolog.domain.values.schema import Json
+from mnemolog.service.context import Context
+from mnemolog.service.imports.ids import IdMaker, get_fingerprint
+from mnemolog.service.imports.models import ImportPlan, Kind, Write
+from mnemolog.service.ports import Ports
+
+_SPACE_FIELDS = ("description", "llm_model_name", "llm_base_url", "custom_instructions")
+_SESSION_FIELDS = ("description", "metadata", "lifecycle_strategies")
+_EVENT_FIELDS = ("body", "type", "emitter")
+_EARLIER_LIMIT = STEP_LIMIT - 4
+"""A command also needs room for the first values, a version and an extraction."""
+
+
+class SpacePlanner:
+    """Plans for one person, who gets the name `user`."""
+
+    def __init__(self, ports: Ports, ctx: Context, user: str, export: PersonExport, plan: ImportPlan) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._user = user
+        self._export = export
+        self._plan = plan
+        self._id_maker = IdMaker(ports.clock())
+        self._stored_spaces: dict[int, str] = {}
+        self._stored_sessions: dict[int, tuple[str, str]] = {}
+        self._targets: dict[str, InSpace | None] = {}
+        self._new_sessions: dict[str, tuple[InSpace, str]] = {}
+
+    async def plan(self) -> None:
+        """Add the writes to the plan."""
+        stored = await self._ports.people.finder.find_person(self._ctx.tenant, self._user)
+        self._stored_spaces = {get_fingerprint(space): space for space in stored.spaces}
+        self._stored_sessions = {get_fingerprint(one): (space, one) for one, space in stored.sessions.items()}
+        for space in self._export.spaces:
+            await self._plan_space(space, self._user)
+        for session in self._export.sessions:
+            await self._plan_session(session)
+
+    async def _plan_space(self, row: ExportedSpace, user: str) -> None:
+        tenant = self._ctx.tenant
+        key = row.deduplication_key
+        identifier = self._stored_spaces.get(get_fingerprint(row.id))
+        if identifier is None and key:
+            with_key = await self._ports.queries.spaces(tenant, user, key, 0, 1)
+            identifier = next((space["id"] for space in with_key.items), None)
+        if identifier is not None:
+            self._targets[row.id] = await self._locate_space(identifier)
+            return
+        slot = slot_of(tenant, user, key or str(get_fingerprint(row.id)))
+        target = InSpace(space=self._id_maker.make_id(slot, row.id), user=user)
+        label = f"memory space {row.id!r}"
+        first, *changes = self._list_changes(row, _SPACE_FIELDS, label)
+        facts = [first | row.model_dump(include={"deduplication_key"}, exclude_none=True), *changes]
+        adds: Kind | None = None if row.was_sent else "spaces"
+        is_valid = self._add_write(target, target.space, [{"change": "space", **one} for one in facts], label, adds)
+        self._targets[row.id] = target if is_valid else None
+
+    async def _locate_space(self, identifier: str) -> InSpace | None:
+        row = await self._ports.queries.space(self._ctx.tenant, self._ctx.principal.user, identifier)
+        return InSpace(space=identifier, user=row["user"]) if row else None
+
+    async def _find_target(self, exported: str) -> InSpace | None:
+        if exported not in self._targets:
+            self._targets[exported] = await self._locate_space(exported)
+            if self._targets[exported] is None:
+                stand_in = ExportedSpace(id=exported, deduplication_key=f"imported/{get_fingerprint(exported):x}")
+                await self._plan_space(stand_in, self._ctx.principal.speaker)
+        return self._targets[exported]
+
+    async def _plan_session(self, row: ExportedSession) -> None:
+        label = f"session {row.id!r}"
+        events = row.events
+        if stored := self._stored_sessions.get(get_fingerprint(row.id)):
+            space, identifier = stored
+            target = await self._locate_space(space)
+            if target is None or await self._ports.queries.session(self._ctx.tenant, space, identifier) is None:
+                self._plan.kept += 1
+                return
+            last = await self._ports.queries.events(self._ctx.tenant, identifier, EventFilter(last=1))
+            events = [event for event in events if all(event.sequence > old["sequence"] for old in last.items)]
+        elif row.space is None:
+            self._plan.problems.append(f"{label}: left out {len(events):,} events, as it is another person's session")
+            return
+        elif opened := self._new_sessions.get(row.id) or await self._open_session(row, row.space, label):
+            target, identifier = self._new_sessions[row.id] = opened
+        else:
+            return
+        for event in events:
+            await asyncio.sleep(0)  # Other callers must not wait for a whole part.
+            self._plan_event(target, identifier, event, f"{label}, event {event.sequence}")
+        if row.extraction == "due" and (not stored or await self._may_become_due(*stored)):
+            self._add_write(target, identifier, [{"change": "due"}], label, None)
+
+    async def _may_become_due(self, space: str, identifier: str) -> bool:
+        return "extraction_due" not in (await self._ports.queries.session(self._ctx.tenant, space, identifier) or {})
+
+    async def _open_session(self, row: ExportedSession, space: str, label: str) -> tuple[InSpace, str] | None:
+        if (target := await self._find_target(space)) is None:
+            self._plan.kept += 1
+            return None
+        identifier = self._id_maker.make_id(slot_in(target.space), row.id)
+        first, *changes = self._list_changes(row, _SESSION_FIELDS, label)
+        first |= row.model_dump(include={"deduplication_key"}, exclude_none=True)
+        facts = [{"change": "opened", "participants": [*map(self._rename, row.participants)], **first}]
+        if row.version > 1 and not changes:
+            changes = [{}]
+        versions = [*range(2, len(changes) + 1), max(row.version, len(changes) + 1)]
+        facts += [{"change": "changed", "version": n, **change} for n, change in zip(versions, changes, strict=False)]
+        facts += [{"change": "due"}, {"change": "done"}] if row.extraction == "done" else []
+        return (target, identifier) if self._add_write(target, identifier, facts, label, "sessions") else None
+
+    def _plan_event(self, target: InSpace, session: str, row: ExportedEvent, label: str) -> None:
+        values: Json = {"change": "event", "sequence": row.sequence}
+        facts = []
+        for change in self._list_changes(row, _EVENT_FIELDS, label):
+            values = values | change
+            if isinstance(emitter := values.get("emitter"), dict) and "id" in emitter:
+                facts.append(values | {"emitter": emitter | {"id": self._rename(emitter["id"])}})
+            else:
+                facts.append(values)
+        self._add_write(target, session, facts, label, "events")
+
+    def _rename(self, name: object) -> object:
+        return self._user if name == self._export.user else name
+
+    def _list_changes(
+        self, row: ExportedSpace | ExportedSession | ExportedEvent, names: Sequence[str], label: str
+    ) -> list[Json]:
+        """Return a thing's first values, and then those that each change has set."""
+        if len(row.earlier) > _EARLIER_LIMIT:
+            self._plan.problems.append(f"{label}: left out all but the last {_EARLIER_LIMIT} earlier versions")
+        values = row.model_dump(include=set(names), exclude_defaults=True)
+        changes = []
+        for old in reversed(row.earlier[-_EARLIER_LIMIT:]):
+            replaced = {name: old[name] for name in names if name in old}
+            changes.append({name: values.get(name) for name in replaced})
+            values |= replaced
+        return [values, *reversed(changes)]
+
+    def _add_write(
+        self, target: InSpace, identifier: str, facts: Sequence[Mapping[str, Any]], label: str, adds: Kind | None
+    ) -> bool:
+        """Plan a thing's facts, and tell whether they are valid."""
+        try:
+            steps = [SpaceStep.model_validate({"id": identifier, "fact": fact}) for fact in facts]
+        except ValidationError as error:
+            self._plan.add_invalid(label, error)
+            return False
+        self._plan.writes.append(Write(target, steps, label, adds))
+        return True

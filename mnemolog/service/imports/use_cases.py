@@ -1,0 +1,154 @@
+"""Import a person's export. A call can be repeated, also after it was killed, and beside another with the same export.
+
+Each thing is stored by one command with all that has happened to it, so nobody ever reads a withdrawn message as a
+current one. A command's id follows from its first thing. Of two imports that race, one is therefore told that the
+command has been sent before, and plans again.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from mnemolog.domain.aggregates.importing import ImportRecords, ImportStep
+from mnemolog.domain.aggregates.memory import Owner
+from mnemolog.domain.aggregates.space_importing import ImportSpace
+from mnemolog.domain.export_parts import PART_BYTES, measure, order_records, read_export
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.ids import proposal_id, slot_in
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.rules import BATCH_LIMIT
+from mnemolog.service.context import Context
+from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.imports.ids import get_fingerprint
+from mnemolog.service.imports.models import Imported, ImportPlan, ImportRequest, Kind, Write
+from mnemolog.service.imports.records import RecordPlanner
+from mnemolog.service.imports.spaces import SpacePlanner
+from mnemolog.service.ports import Ports
+from mnemolog.service.use_case import UseCases, use_case
+
+_ROUNDS = 1_000
+_LISTED_PROBLEMS = 100
+_NO_HOLD = (
+    "the export's legal hold is not placed, so its data can be erased here: this credential lacks the right `admin`;"
+    " import it again with one that has it, or run `mnemolog people hold`"
+)
+_CHANGED_HERE = frozenset({Reason.VERSION_MISMATCH, Reason.KEY_TAKEN, Reason.NOT_FOUND})
+
+
+class Imports(UseCases):
+    """The use case that reads what `people.export` returns."""
+
+    @use_case()
+    async def apply(self, ctx: Context, request: ImportRequest) -> Imported:
+        """Store what is new in an export. Its legal hold is placed only for a caller who may place holds."""
+        user = ctx.principal.require_user(request.user)
+        sender = _Sender(self.ports, ctx)
+        for _ in range(_ROUNDS):
+            plan = await self._plan(ctx, user, request)
+            if request.dry_run:
+                sender.count(plan.writes)
+            if request.dry_run or await sender.send(plan):
+                break
+        else:
+            raise ServiceError(Reason.VERSION_MISMATCH, "others keep importing this export; repeat the call to go on")
+        if (hold := request.export.hold) is not None:
+            if "admin" not in ctx.principal.rights:
+                plan.problems.append(_NO_HOLD)
+            elif not request.dry_run:
+                await self.ports.people.holds.place(ctx, user, hold.reason)
+        problems = plan.problems[-_LISTED_PROBLEMS:]
+        if unlisted := len(plan.problems) - len(problems):
+            problems.insert(0, f"{unlisted:,} further things could not be stored")
+        return Imported(**sender.added, kept=plan.kept, problems=problems, taken_back=sorted(plan.taken_back))
+
+    async def _plan(self, ctx: Context, user: str, request: ImportRequest) -> ImportPlan:
+        try:
+            export = read_export(request.export)
+        except Malformed as error:
+            raise invalid_argument(str(error), "export") from None
+        plan = ImportPlan(set(request.taken_back))
+        if records := [*order_records(export)]:
+            if request.agent is not None:
+                records = [row.model_copy(update={"agent": request.agent}) for row in records]
+            await RecordPlanner(self.ports, ctx, user, plan).plan(records)
+        if export.spaces or export.sessions:
+            await SpacePlanner(self.ports, ctx, user, export, plan).plan()
+        return plan
+
+
+class _Sender:
+    """Sends the plans of one call, and counts what was `added`."""
+
+    def __init__(self, ports: Ports, ctx: Context) -> None:
+        self._bus = ports.bus
+        self._ctx = replace(ctx, request_bytes=None)
+        self._generation = 0
+        self._clashes: set[str] = set()
+        self.added: Counter[str] = Counter()
+
+    def count(self, writes: Sequence[Write]) -> None:
+        kinds: list[Kind] = [write.adds for write in writes if write.adds]
+        self.added.update(kinds)
+
+    async def send(self, plan: ImportPlan) -> bool:
+        """Return False if the plan is out of date."""
+        for batch in _split_batches(plan.writes):
+            if not await self._send_batch(batch, plan):
+                return False
+        return True
+
+    async def _send_batch(self, batch: Sequence[Write], plan: ImportPlan) -> bool:
+        """The things of a refused batch are sent one by one."""
+        first = batch[0].steps[0]
+        place = first.expected if isinstance(first, ImportStep) else getattr(first.fact, "sequence", None)
+        name = f"{slot_in(first.id)} {get_fingerprint(first.id)} {first.fact.change} {place}"
+        if name in self._clashes:  # It is still missing, so the earlier command's facts have been erased since.
+            self._generation += 1
+            self._clashes.clear()
+        result = await self._propose(proposal_id("import", self._ctx.tenant, name, str(self._generation)), batch)
+        if result.repeated if isinstance(result, Accepted) else result.reason is Reason.KEY_REUSED:
+            self._clashes.add(name)
+            return False
+        if isinstance(result, Accepted):
+            self.count(batch)
+        elif len(batch) > 1:
+            for write in batch:
+                if not await self._send_batch([write], plan):
+                    return False
+        elif result.reason in _CHANGED_HERE:
+            plan.kept += 1
+        else:
+            plan.problems.append(f"{batch[0].label}: {result.detail}")
+        return True
+
+    async def _propose(self, identifier: str, batch: Sequence[Write]) -> Accepted | Rejected:
+        target = batch[0].target
+        kind = ImportRecords if isinstance(target, Owner) else ImportSpace
+        command = kind.model_validate({"target": target, "parts": [step for write in batch for step in write.steps]})
+        try:
+            envelope = self._bus.make_envelope(self._ctx, identifier, command)
+        except ServiceError as error:
+            return Rejected(Reason.TOO_LARGE, error.detail)
+        (result,) = await self._bus.send_envelopes(self._ctx, [envelope])
+        return result
+
+
+def _split_batches(writes: Sequence[Write]) -> Iterator[list[Write]]:
+    """Yield the writes in their order, as many for one target as fit into a command."""
+    batch: list[Write] = []
+    steps = size = 0
+    for write in writes:
+        write_bytes = sum(map(measure, write.steps))
+        is_full = steps + len(write.steps) > BATCH_LIMIT or size + write_bytes > PART_BYTES
+        continues = any(getattr(step, "expected", None) for step in write.steps)  # It names a stored version.
+        if batch and (is_full or continues or write.target != batch[0].target):
+            yield batch
+            batch = []
+            steps = size = 0
+        batch.append(write)
+        steps += len(write.steps)
+        size += write_bytes
+    if batch:
+        yield batch

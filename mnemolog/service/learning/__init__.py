@@ -1,0 +1,1 @@
+"""Learn memories from conversations with a language model."""

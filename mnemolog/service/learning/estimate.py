@@ -1,0 +1,31 @@
+"""Estimate the tokens that learning a piece will cost, without a tokenizer and without asking the model."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.extraction.comparing import make_comparison
+from mnemolog.extraction.model import Prompt
+from mnemolog.extraction.pieces import TranscriptLine
+from mnemolog.extraction.reading import make_prompt
+from mnemolog.service.learning.stored_memories import NEAREST
+
+_BYTES_PER_TOKEN = 3.5
+_SENTENCES_PER_PIECE = 5
+"""At most, and one for each line of the person; how many a model really finds is not known beforehand."""
+_SENTENCE_TOKENS = 20
+
+
+def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compares: bool) -> int:
+    """Return the tokens for reading some lines; if the model `compares`, also those for that."""
+    sentences = min(_SENTENCES_PER_PIECE, sum(line.by == "user" for line in lines))
+    if not sentences:  # the model is not asked
+        return 0
+    reading = _measure(make_prompt(lines, instructions)) + sentences * _SENTENCE_TOKENS
+    comparing = _measure(make_comparison({})) + sentences * NEAREST * _SENTENCE_TOKENS
+    return reading + comparing * compares
+
+
+def _measure(prompt: Prompt) -> int:
+    texts = [prompt.instructions, *(text for example in prompt.examples for text in example), prompt.question]
+    return round(sum(len(text.encode()) for text in texts) / _BYTES_PER_TOKEN)

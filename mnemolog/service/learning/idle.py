@@ -1,0 +1,97 @@
+"""Learn from conversations that have been idle for a while.
+
+Only marked messages are read: those that were written, and not imported, while `MNEMOLOG_LEARN_AFTER` was set.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Container, Iterable
+
+from mnemolog.domain.aggregates.message import Conversation
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import SECOND
+from mnemolog.extraction.backoff import Backoff
+from mnemolog.projections.owner_paging import Place
+from mnemolog.projections.provenance import Provenance, WaitingConversation
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.learning.learner import Learner
+from mnemolog.service.learning.piece import is_unread
+from mnemolog.service.paging import parse_cursor
+
+ACTOR = "operator/learning"
+_log = logging.getLogger("mnemolog.service.idle_learning")
+_PIECES = 10
+"""Of one conversation in a row, so that a long one does not hold up the others."""
+
+
+class IdleLearning:
+    """Learns after `idle` seconds without a new message.
+
+    It reads only the messages for the endpoints with these `tags`. None stands for the writers without an endpoint.
+    """
+
+    def __init__(
+        self,
+        learner: Learner,
+        provenance: Provenance,
+        clock: Callable[[], int],
+        idle: float,
+        tags: Container[str | None] = (None,),
+    ) -> None:
+        self._tags = tags
+        self._learner = learner
+        self._provenance = provenance
+        self._clock = clock
+        self._idle = int(idle * SECOND)
+        self._backoffs: dict[int, Backoff] = {}  # by hash, so that no erased name stays here
+        self._cursors: dict[int, Place | None] = {}
+
+    async def learn_due(self, partitions: Iterable[int]) -> None:
+        """Learn from the next idle conversations; a long backlog takes several calls. Raises Unavailable."""
+        self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
+        for one in partitions:
+            before = self._clock() - self._idle
+            waiting, self._cursors[one] = await self._provenance.find_waiting(
+                one, before, self._cursors.get(one), self._tags
+            )
+            for talk in waiting:
+                if not await self._try_learning(talk, before):
+                    break
+
+    async def _try_learning(self, talk: WaitingConversation, before: int) -> bool:
+        """Learn unless the conversation rests. Return False if others would fare no better now."""
+        backoff = self._backoffs.setdefault(hash(talk), Backoff())
+        if backoff.resting:
+            return True
+        try:
+            await self._learn(talk, before)
+        except ServiceError as error:
+            backoff.rest(error.retry_after or 0)
+            _log.warning("a conversation of %s waits for %d s: %s", talk.tenant, backoff.seconds, error)
+            return error.reason is not Failure.AWAY
+        except Unavailable:
+            backoff.rest()
+            raise
+        del self._backoffs[hash(talk)]
+        return True
+
+    async def _learn(self, talk: WaitingConversation, before: int) -> None:
+        newest = await self._learner.queries.latest_messages(talk.tenant, Filter(talk.agent, talk.user, talk.name), 1)
+        if not newest or newest[0]["created"] > before:
+            return
+        ctx = Context(Principal(talk.tenant, ACTOR))
+        after = None
+        target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
+        for _ in range(_PIECES):
+            learned = await self._learner.learn_piece(
+                ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after
+            )
+            if (after := parse_cursor(learned.next)) is None:
+                return
+
+
+def _is_waiting(row: MessageRow) -> bool:
+    return "learn" in row and is_unread(row)

@@ -1,0 +1,317 @@
+"""Learn one piece of a conversation: read it, hold it against what is stored, and send one command.
+
+Before that command nothing is stored, and afterwards everything is. A request and the workers all come here. Sessions
+share the reading, the budget and the check for known sentences; they only store in another way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+from mnemolog.domain.aggregates.learning import SENTENCE_LIMIT, Learn, Piece, Sentence
+from mnemolog.domain.aggregates.message import Conversation
+from mnemolog.domain.ports.queries import MessageRow, PageEnd, Queries
+from mnemolog.domain.ports.search import Mode, Search
+from mnemolog.domain.ports.storage import Embedder, Scope
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.outcomes import Landed, Reason, Rejected
+from mnemolog.domain.values.schema import dump_given, nonempty
+from mnemolog.domain.values.streams import kind_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.extraction.model import ATTEMPTS, INTERRUPTIONS, InvalidAnswer, Meter, ModelReader, ModelUnavailable
+from mnemolog.extraction.pieces import TranscriptLine
+from mnemolog.extraction.reading import ExtractedSentence, PieceReader, Reading, normalize
+from mnemolog.projections.provenance import Provenance
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.learning.models import Dropped, Learned
+from mnemolog.service.learning.piece import (
+    MessagePiece,
+    Wanted,
+    choose_context,
+    get_time_said,
+    is_unread,
+    list_pieces_to_read,
+)
+from mnemolog.service.learning.stored_memories import Link, StoredMemories
+from mnemolog.service.learning.token_budget import TokenBudget
+from mnemolog.service.memories.models import Entry
+from mnemolog.service.paging import format_cursor
+
+_log = logging.getLogger("mnemolog.service.learner")
+_REST_SECONDS = 60
+"""Before a model is asked again: so long that clients do not repeat a request, and pay, by themselves."""
+_UNFINISHED_PIECES = 1_000
+_BREAKS_OF_LAST_TRY = 16
+"""Enough to find one line among a hundred by halving."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What earlier tries of a piece or session have paid for, and how many have broken off in a row."""
+
+    readings: dict[int, Reading] = field(default_factory=dict)
+    interruptions: int = 0
+
+    def count_interruption(self, error: ModelUnavailable) -> None:
+        """Count a try that has broken off. Raises the error again, unless the next try is to follow at once.
+
+        It does if the endpoint works and has failed quickly, because a short program would never reach the last try.
+        """
+        self.interruptions += error.counts  # A fault of the endpoint never gives a text up.
+        if error.timed_out or not error.counts:
+            raise error
+
+
+class Task(NamedTuple):
+    """How to read: with further `instructions`, with another `model` than the usual one, or as a retry."""
+
+    instructions: str = ""
+    model: str | None = None
+    retry: bool = False
+
+
+class _Findings(NamedTuple):
+    """What is to be stored of a piece. The model has read nothing of the `failed` messages."""
+
+    sentences: Sequence[Sentence]
+    dropped: Sequence[Dropped]
+    failed: Sequence[MessageRow]
+    partly: bool
+
+
+class _PieceChanged(MnemologError):
+    """Something that the model saw has changed meanwhile."""
+
+
+@dataclass(kw_only=True)
+class Learner:
+    """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones.
+
+    `is_upgrading` tells whether an earlier release may still read the log.
+    """
+
+    reader: ModelReader
+    budget: TokenBudget
+    bus: CommandBus
+    queries: Queries
+    provenance: Provenance
+    search: Search
+    embedder: Embedder | None = None
+    mode: Mode = "both"
+    replaces: bool
+    is_upgrading: Callable[[], Awaitable[bool]] | None = None
+    _turns: WeakValueDictionary[Scope, asyncio.Lock] = field(default_factory=WeakValueDictionary, init=False)
+    _unfinished: dict[str, Progress] = field(default_factory=dict, init=False)
+
+    # ---- for conversations and sessions ------------------------------------------------------------------------------
+
+    def measure_room(self, task: Task) -> int:
+        """Return how many bytes of a conversation the model reads at once."""
+        return max(self.reader.piece - len(task.instructions.encode()), self.reader.piece // 2)
+
+    async def require_finished_upgrade(self) -> None:
+        """Raise ServiceError while an earlier release's projectors may run: they stop at the facts of learning."""
+        if self.is_upgrading is not None and await self.is_upgrading():
+            detail = (
+                "learning waits for the end of an upgrade, and nothing is lost; once the earlier release has stopped,"
+                " an operator runs `mnemolog projections drop-old`"
+            )
+            raise ServiceError(Failure.AWAY, detail, retry_after=_REST_SECONDS)
+
+    async def read(
+        self, tenant: str, lines: Sequence[TranscriptLine], task: Task, progress: Progress, meter: Meter
+    ) -> Reading:
+        """Have the model read some lines, unless that is paid for already.
+
+        Raises ModelUnavailable if they are to be tried again, and ServiceError if the tenant's tokens are spent.
+        """
+        key = hash((task, *lines))
+        while key not in progress.readings:
+            await self.budget.require_tokens(tenant, meter)
+            piece_reader = PieceReader(
+                reader=replace(self.reader, model=task.model or self.reader.model),
+                meter=meter,
+                custom=task.instructions,
+                embed=self._embed,
+                vary=task.retry,
+                breaks=_BREAKS_OF_LAST_TRY if progress.interruptions >= INTERRUPTIONS - 1 else 0,
+            )
+            try:
+                progress.readings[key] = await piece_reader.read(lines)
+            except ModelUnavailable as error:
+                progress.count_interruption(error)
+                continue
+            except InvalidAnswer as error:
+                _log.warning("the model has failed on a piece of %s: %s", tenant, error)
+                progress.readings[key] = Reading(failed=[line for line in lines if not line.earlier])
+            progress.interruptions = 0
+        return progress.readings[key]
+
+    def open_memories(self, scope: Scope) -> StoredMemories:
+        """Return what is stored about a person, to hold new sentences against it."""
+        return StoredMemories(
+            queries=self.queries, provenance=self.provenance, search=self.search, mode=self.mode, scope=scope
+        )
+
+    async def _embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]] | None:
+        try:
+            return await asyncio.to_thread(self.embedder.embed, texts) if self.embedder else None
+        except MnemologError as error:
+            _log.warning("sentences cannot be cited by their meaning now: %s", error)
+            return None
+
+    # ---- for conversations -------------------------------------------------------------------------------------------
+
+    async def learn_piece(
+        self, ctx: Context, talk: Conversation, wanted: Wanted, after: PageEnd | None, instructions: str = ""
+    ) -> Learned:
+        """Learn the next messages that are `wanted`. Raises ServiceError, Unavailable."""
+        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+        task = Task(instructions)
+        await self.require_finished_upgrade()
+        # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
+        async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
+            for attempt in range(1, ATTEMPTS + 1):
+                room = self.measure_room(task)
+                async with aclosing(list_pieces_to_read(self.queries, ctx.tenant, talk, wanted, room, after)) as pieces:
+                    piece = await anext(pieces, None)
+                if piece is None:
+                    return Learned(tokens=meter.tokens)
+                if attempt < ATTEMPTS:  # the last one goes without, in case the context is what is refused
+                    piece.context = choose_context(await self.provenance.find_earlier(ctx.tenant, piece.rows[0]))
+                try:
+                    return await self._learn(ctx, talk, piece, task, meter)
+                except _PieceChanged:
+                    continue
+        detail = "this conversation or the person's memories keep changing while the model reads; try again"
+        raise ServiceError(Reason.VERSION_MISMATCH, detail)
+
+    async def _learn(self, ctx: Context, talk: Conversation, piece: MessagePiece, task: Task, meter: Meter) -> Learned:
+        first = piece.rows[0]["id"]
+        progress = self._unfinished.pop(first, Progress())
+        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+        try:
+            task = task._replace(retry=not all(map(is_unread, piece.rows)))
+            findings = await self._find(scope, piece, task, progress, meter)
+        except (ModelUnavailable, ServiceError) as error:
+            self._unfinished[first] = progress
+            if len(self._unfinished) > _UNFINISHED_PIECES:
+                del self._unfinished[next(iter(self._unfinished))]
+            if isinstance(error, ServiceError):
+                raise
+            _log.warning("the model has not read the piece %s: %s", first, error)
+            detail = f"the language model has not read this piece, and nothing is lost: {error}"
+            raise ServiceError(Failure.AWAY, detail, retry_after=max(_REST_SECONDS, int(error.retry_after))) from None
+        facts = await self._store(ctx, talk, piece, findings, meter)
+        return await self._report(ctx.tenant, piece, findings, facts, meter)
+
+    async def _find(self, scope: Scope, piece: MessagePiece, task: Task, progress: Progress, meter: Meter) -> _Findings:
+        parts = piece.list_parts()
+        readings = [await self.read(scope.tenant, lines, task, progress, meter) for lines in parts]
+        await self._require_unchanged(scope.tenant, piece)
+        stored = self.open_memories(scope)
+        kept, dropped = await _drop_known(stored, [sentence for reading in readings for sentence in reading.sentences])
+        links = await self._link(stored, kept, progress, meter)
+        failed_lines = {line for reading in readings for line in reading.failed}
+        read_numbers = {line.number for lines in parts for line in lines if line not in failed_lines}
+        failed_numbers = {line.number for line in failed_lines}
+        return _Findings(
+            sentences=[_make_sentence(piece, sentence, link) for sentence, link in zip(kept, links, strict=True)],
+            dropped=dropped,
+            failed=[piece.get_row(number) for number in sorted(failed_numbers - read_numbers)],
+            partly=bool(failed_numbers & read_numbers) or any(drop.reason == "unsupported" for drop in dropped),
+        )
+
+    async def _link(
+        self, stored: StoredMemories, sentences: Sequence[ExtractedSentence], progress: Progress, meter: Meter
+    ) -> list[Link]:
+        """If comparing keeps breaking off, the sentences are stored without it."""
+        while True:
+            reader = self.reader if self.replaces and progress.interruptions < INTERRUPTIONS else None
+            try:
+                return await stored.link(sentences, reader, meter)
+            except ModelUnavailable as error:
+                progress.count_interruption(error)
+
+    async def _require_unchanged(self, tenant: str, piece: MessagePiece) -> None:
+        """Raise _PieceChanged if a message is erased or withdrawn.
+
+        The decision would refuse the command, but by then its sentences would be in the log of commands.
+        """
+        ids = [row["id"] for row in (*piece.context, *piece.rows)]
+        if sum(not row.get("withdrawn") for row in await self.provenance.read_messages(tenant, ids)) < len(ids):
+            raise _PieceChanged
+
+    async def _store(
+        self, ctx: Context, talk: Conversation, piece: MessagePiece, findings: _Findings, meter: Meter
+    ) -> Sequence[Landed]:
+        """Send one command for the messages that were read, and one for those that have failed for the first time."""
+        await self._require_unchanged(ctx.tenant, piece)
+        common = {**dump_given(talk), "model": self.reader.model}
+        commands = []
+        if read := [row["id"] for row in piece.rows if row not in findings.failed]:
+            context = [row["id"] for row in piece.context if findings.sentences]
+            outcome = nonempty(tokens=meter.tokens, context=context, partly=findings.partly)
+            commands.append(Learn(target=Piece(**common, messages=read, **outcome), parts=tuple(findings.sentences)))
+        if failed := [row["id"] for row in findings.failed if is_unread(row)]:
+            commands.append(Learn(target=Piece(**common, messages=failed, failed=True)))
+        # No idempotency key: a model says something else each time, and the state refuses a second reading anyway.
+        results = await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), commands)
+        if results and isinstance(results[0], Rejected):
+            raise _PieceChanged
+        return [fact for result in results if not isinstance(result, Rejected) for fact in result.facts]
+
+    async def _report(
+        self, tenant: str, piece: MessagePiece, findings: _Findings, facts: Sequence[Landed], meter: Meter
+    ) -> Learned:
+        changed = dict.fromkeys(fact.subject for fact in facts if kind_of(fact.stream) == "memory")
+        added = {fact.subject for fact in facts if not fact.version}
+        rows = [row for identifier in changed if (row := await self.queries.memory(tenant, identifier))]
+        return Learned(
+            added=tuple(Entry.from_row(row) for row in rows if row["id"] in added),
+            replaced=tuple(Entry.from_row(row) for row in rows if row["id"] not in added),
+            dropped=tuple(findings.dropped),
+            failed=tuple(row["id"] for row in (piece.rows if findings.partly else findings.failed)),
+            messages=len(piece.rows),
+            tokens=meter.tokens,
+            next=format_cursor(piece.rows[-1]) if piece.more else None,
+        )
+
+
+async def _drop_known(
+    stored: StoredMemories, sentences: Sequence[ExtractedSentence]
+) -> tuple[list[ExtractedSentence], list[Dropped]]:
+    """Return the sentences to store, each text once and in the order of their lines, and those that are dropped."""
+    supported = {normalize(sentence.text): sentence for sentence in sentences if not sentence.dropped}
+    dropped = [
+        Dropped(text=text, reason=reason)
+        for text, _, reason in sentences
+        if reason and normalize(text) not in supported
+    ]
+    kept: list[ExtractedSentence] = []
+    for sentence in sorted(supported.values(), key=lambda sentence: sentence.cites[-1]):
+        if len(kept) == SENTENCE_LIMIT:
+            dropped.append(Dropped(text=sentence.text, reason="too many"))
+        elif await stored.find_known(sentence.text):
+            dropped.append(Dropped(text=sentence.text, reason="known"))
+        else:
+            kept.append(sentence)
+    return kept, dropped
+
+
+def _make_sentence(piece: MessagePiece, sentence: ExtractedSentence, link: Link) -> Sentence:
+    cited = [piece.get_row(number) for number in sentence.cites]
+    return Sentence(
+        content=sentence.text,
+        cites=[row["id"] for row in cited],
+        created=to_text(max(map(get_time_said, cited))),
+        **link,
+    )

@@ -1,0 +1,73 @@
+"""Requests and results about learning."""
+
+from __future__ import annotations
+
+from pydantic import Field
+
+from mnemolog.extraction.reading import DropReason
+from mnemolog.service.conversations.models import ConversationName, Message
+from mnemolog.service.memories.models import Entry
+from mnemolog.service.models import ResultModel
+from mnemolog.service.paging import Cursor
+
+INSTRUCTIONS_LENGTH = 4_000
+
+
+class EstimateRequest(ConversationName):
+    """A conversation whose unread messages are to be learned."""
+
+    failed: bool = Field(default=False, description="also try the messages for which the model has failed before")
+    instructions: str = Field(
+        default="", max_length=INSTRUCTIONS_LENGTH, description="what else the model is to note, or to leave out"
+    )
+
+
+class LearnRequest(EstimateRequest):
+    """A conversation whose next unread piece is to be learned."""
+
+    after: Cursor = None
+
+
+class LearningEstimate(ResultModel):
+    """How many `messages` are unread, about how many `tokens` they will cost, and how many are left today."""
+
+    messages: int
+    tokens: int
+    tokens_left: int | None
+
+
+class Dropped(ResultModel):
+    """A sentence of the model that was not stored."""
+
+    text: str
+    reason: DropReason
+
+
+class Learned(ResultModel):
+    """The result of one piece. As long as `next` is set, repeat the request with it as `after`.
+
+    `messages` is how many the piece has. `failed` has the ids of those that a request with `failed` tries again: there
+    was no valid answer, or a sentence was dropped as unsupported. `cut` is empty, because messages are read whole.
+    """
+
+    added: tuple[Entry, ...] = ()
+    replaced: tuple[Entry, ...] = ()
+    dropped: tuple[Dropped, ...] = ()
+    cut: tuple[str, ...] = ()
+    failed: tuple[str, ...] = ()
+    messages: int = 0
+    tokens: int = 0
+    next: str | None = None
+
+
+class Origin(ResultModel):
+    """A memory, current or retired, with the `model` that learned it and the cited messages that still exist.
+
+    `replaced` are its predecessors, newest first; they are erased with it.
+    """
+
+    memory: Entry
+    model: str | None
+    sources: list[Message]
+    replaced: list[Entry]
+    successor: Entry | None

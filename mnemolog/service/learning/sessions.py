@@ -1,0 +1,252 @@
+"""Do the due `extract_memories` of DataRobot's sessions, which else wait for an agent.
+
+1. A session is read piece by piece, what the model has found is written, and only then the session is marked as done.
+   That is refused if events came meanwhile. A later try asks only about what is new, changed or left.
+2. A memory's key is made of its session and its number there: another try replaces what the one before has written, and
+   erases what that has written more.
+3. Each write names the version that was there before the model was asked. So of two workers with one session, the later
+   one notices the other and takes back what it has written. The same happens if the session was deleted meanwhile.
+4. If the model keeps failing on some lines, the others are stored, and the session stays due and visible. Those lines
+   are not tried again until the worker restarts.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from mnemolog.domain.aggregates.maintenance import EXTRACTION, CompleteExtraction, ExtractedTarget
+from mnemolog.domain.aggregates.memory import DeleteMemory, Keyed, MemoryTarget, NewMemory, PutMemory
+from mnemolog.domain.ports.queries import EventFilter, EventRow, Filter, SessionRow, SpaceRow, get_version
+from mnemolog.domain.ports.retention import DueExtraction, RetentionIndex
+from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.speech import strip_machinery
+from mnemolog.domain.values.conditions import parse
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
+from mnemolog.domain.values.packing import pack
+from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.times import to_text
+from mnemolog.extraction.backoff import Backoff
+from mnemolog.extraction.model import ModelUnavailable
+from mnemolog.extraction.pieces import TranscriptLine, format_date, split_line
+from mnemolog.extraction.reading import ExtractedSentence, Reading, normalize
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.learning.learner import Learner, Progress, Task
+
+ACTOR = "operator/extraction"
+"""Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
+_log = logging.getLogger("mnemolog.service.session_learning")
+_AGENT = "assistant"
+_PAGE_EXTRACTIONS = 100
+
+_Versions = dict[str, tuple[str, int]]
+"""By key, the id and version of each memory that an earlier try has written."""
+
+
+class _Refused(MnemologError):
+    def __init__(self, rejected: Rejected) -> None:
+        super().__init__(rejected.detail)
+        self.reason = rejected.reason
+
+
+@dataclass(slots=True)
+class _Tries:
+    """What earlier tries of a due session have left. `pieces` are the readings by the hashes of their lines.
+
+    `held` are the sentences that were stored when a legal hold kept the session from being completed.
+    """
+
+    pieces: dict[frozenset[int], Reading] = field(default_factory=dict)
+    progress: Progress = field(default_factory=Progress)
+    stored: Sequence[ExtractedSentence] = ()
+    held: Sequence[ExtractedSentence] | None = None
+    backoff: Backoff = field(default_factory=Backoff)
+
+
+class _Session(NamedTuple):
+    """A session, and where its memories go."""
+
+    scope: Scope
+    space: SpaceRow
+    row: SessionRow
+    metadata: Mapping[str, Any]
+
+    @property
+    def source(self) -> dict[str, str]:
+        """What the metadata of each memory say."""
+        return {"space": self.space["id"], "session": self.row["id"]}
+
+    @property
+    def key_prefix(self) -> str:
+        """How the keys of its memories begin."""
+        return f"session/{self.row['id']}/"
+
+
+class SessionLearning:
+    """Learns from the sessions that are due, one after another."""
+
+    def __init__(self, learner: Learner, due: RetentionIndex) -> None:
+        self._learner = learner
+        self._queries = learner.queries
+        self._due = due
+        self._tries: dict[DueExtraction, _Tries] = {}
+
+    async def learn_due(self, partitions: Iterable[int]) -> int:
+        """Learn from the sessions that are due and not resting; return from how many. Raises Unavailable."""
+        waiting = [due for partition in partitions for due in await self._find_due(partition)]
+        self._tries = {due: self._tries.get(due) or _Tries() for due in waiting}
+        done = 0
+        for due, tries in self._tries.items():
+            if tries.backoff.resting or (session := await self._load(due)) is None:
+                continue
+            try:
+                done += await self._learn(due, session, tries)
+            except (MnemologError, OSError, ValueError) as error:
+                if isinstance(error, _Refused) and error.reason is Reason.STALE_EVENT:
+                    continue
+                tries.backoff.rest(error.retry_after or 0 if isinstance(error, ModelUnavailable | ServiceError) else 0)
+                why = str(error) or type(error).__name__
+                _log.warning(
+                    "no memories of session %s yet, again in %d s: %s", due.session, tries.backoff.seconds, why
+                )
+                if isinstance(error, ModelUnavailable) and not error.counts:  # the others would fare no better now
+                    break
+        return done
+
+    async def _find_due(self, partition: int) -> Sequence[DueExtraction]:
+        waiting: list[DueExtraction] = []
+        while page := await self._due.extractions(partition, len(waiting), _PAGE_EXTRACTIONS):
+            waiting += page
+        return waiting
+
+    async def _load(self, due: DueExtraction) -> _Session | None:
+        """Return what is known of a session, None if it has gone."""
+        space = await self._queries.space(due.tenant, None, due.space)
+        row = await self._queries.session(due.tenant, due.space, due.session)
+        if space is None or row is None:
+            return None
+        strategies = (strategy for strategy in row["lifecycle_strategies"] if strategy["type"] == EXTRACTION)
+        options: Mapping[str, Any] = next(filter(None, (strategy.get("opts") for strategy in strategies)), {})
+        scope = Scope(due.tenant, options.get("agentId") or _AGENT, row["participants"][0])
+        return _Session(scope, space, row, options.get("metadata") or {})
+
+    async def _learn(self, due: DueExtraction, session: _Session, tries: _Tries) -> bool:
+        """Ask, write, and mark the session as done; tell whether it is."""
+        await self._learner.require_finished_upgrade()
+        before = await self._read_versions(session)
+        events = await self._read_events(session)
+        sentences = await self._drop_known(session, await self._read(session, events, tries))
+        if events != await self._read_events(session) or await self._load(due) is None:
+            return False  # People are still talking, or no sentence about them may reach the log any more.
+        if not any(reading.failed for reading in tries.pieces.values()):
+            through = max((event["created"] for event in events), default=0)
+            try:
+                await self._store(session, sentences, before, through, is_written=sentences == tries.held)
+            except _Refused as refusal:
+                tries.held = sentences if refusal.reason is Reason.HELD else None
+                raise
+            return True
+        if sentences != tries.stored:
+            _log.error("the model fails on some events of session %s, which stays due", due.session)
+            await self._store(session, sentences, before, None)
+            tries.stored = sentences
+        tries.backoff.rest()
+        return False
+
+    async def _read(self, session: _Session, events: Sequence[EventRow], tries: _Tries) -> list[ExtractedSentence]:
+        """Ask about the lines that are not paid for yet. Return what was found in all of them, the same text once."""
+        tenant = session.scope.tenant
+        task = Task(session.space["custom_instructions"] or "", session.space["llm_model_name"])
+        size = self._learner.measure_room(task)
+        lines = {hash(part): part for event in events for part in split_line(_make_line(session, event), size)}
+        tries.pieces = {piece: reading for piece, reading in tries.pieces.items() if piece <= lines.keys()}
+        paid = set[int]().union(*tries.pieces)
+        for piece in pack((line for name, line in lines.items() if name not in paid), size, TranscriptLine.measure):
+            async with self._learner.budget.open_meter(tenant) as meter:
+                reading = await self._learner.read(tenant, piece, task, tries.progress, meter)
+            tries.pieces[frozenset(map(hash, piece))] = reading
+        sentences = (sentence for reading in tries.pieces.values() for sentence in reading.sentences)
+        return list({normalize(sentence.text): sentence for sentence in sentences if not sentence.dropped}.values())
+
+    async def _drop_known(self, session: _Session, sentences: Sequence[ExtractedSentence]) -> list[ExtractedSentence]:
+        """What an earlier try of this session has written is not known: it is about to be replaced."""
+        stored = self._learner.open_memories(session.scope)
+        return [
+            sentence
+            for sentence in sentences
+            if all(row.get("key", "").startswith(session.key_prefix) for row in await stored.find_known(sentence.text))
+        ]
+
+    async def _store(
+        self,
+        session: _Session,
+        sentences: Sequence[ExtractedSentence],
+        before: _Versions,
+        through: int | None,
+        *,
+        is_written: bool = False,
+    ) -> None:
+        """Write the memories. With `through`, the time of the newest event, the session is complete."""
+        _, agent, user = session.scope
+        written: list[Accepted] = []
+        try:
+            for number, sentence in enumerate(sentences):
+                key = f"{session.key_prefix}{number}"
+                target = Keyed(agent=agent, invoker=user, key=key, expected=before.pop(key, ("", 0))[1])
+                metadata = {**session.metadata, **session.source, "events": list(sentence.cites)}
+                put = PutMemory(target=target, parts=(NewMemory(content=sentence.text, metadata=metadata),))
+                if not is_written:
+                    written.append(await self._require(session, put))
+            if through is None:
+                return
+            for memory, version in before.values():
+                await self._require(session, DeleteMemory(target=MemoryTarget(memory=memory, expected=version)))
+            done = ExtractedTarget(**session.source, user=session.space["user"], through=to_text(through))
+            await self._require(session, CompleteExtraction(target=done))
+        except _Refused as refusal:
+            if refusal.reason is Reason.HELD:  # The memories are right; the session is completed after the release.
+                raise
+            for accepted in written:
+                (fact,) = accepted.facts
+                taken = MemoryTarget(memory=fact.subject, expected=fact.version + 1)
+                await self._send(session, DeleteMemory(target=taken))  # refused where another has written since
+            raise
+
+    async def _read_versions(self, session: _Session) -> _Versions:
+        tenant, agent, user = session.scope
+        wanted = Filter(agent=agent, invoker=user, where=parse({"session": session.row["id"]}))
+        rows = await self._queries.memories(tenant, wanted, 0, None)
+        own = (row for row in rows if row.get("key", "").startswith(session.key_prefix))
+        return {row["key"]: (row["id"], get_version(row)) for row in own}
+
+    async def _read_events(self, session: _Session) -> Sequence[EventRow]:
+        events: list[EventRow] = []
+        while True:
+            wanted = EventFilter(skip=len(events), limit=_PAGE_EXTRACTIONS)
+            page = await self._queries.events(session.scope.tenant, session.row["id"], wanted)
+            events += page.items
+            if len(page.items) < _PAGE_EXTRACTIONS:
+                return events
+
+    async def _require(self, session: _Session, command: Command) -> Accepted:
+        """Return the acceptance of a command. Raises _Refused, ServiceError."""
+        result = await self._send(session, command)
+        if isinstance(result, Rejected):
+            raise _Refused(result)
+        return result
+
+    async def _send(self, session: _Session, command: Command) -> Accepted | Rejected:
+        (result,) = await self._learner.bus.send_many(Context(Principal(session.scope.tenant, ACTOR)), [command])
+        return result
+
+
+def _make_line(session: _Session, event: EventRow) -> TranscriptLine:
+    name = event["emitter"].get("id")
+    by_user = event["emitter"]["type"] == "user" or name == session.scope.invoker
+    text = strip_machinery(event["body"]["content"], by_assistant=not by_user)
+    date = format_date(event["created"]) if by_user else None
+    return TranscriptLine(event["sequence"], "user" if by_user else "assistant", text, name, date)

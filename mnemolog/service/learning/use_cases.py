@@ -1,0 +1,86 @@
+"""Learn from conversations, and tell where a memory came from."""
+
+from __future__ import annotations
+
+from mnemolog.domain.aggregates.message import Conversation
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import Message
+from mnemolog.service.errors import ServiceError, not_found_error
+from mnemolog.service.learning.estimate import estimate_tokens
+from mnemolog.service.learning.learner import Learner, Task
+from mnemolog.service.learning.models import EstimateRequest, Learned, LearningEstimate, LearnRequest, Origin
+from mnemolog.service.learning.piece import is_unread, list_pieces_to_read, may_be_retried
+from mnemolog.service.memories.models import Entry, EntryId
+from mnemolog.service.ownership import normalize_id
+from mnemolog.service.paging import parse_cursor
+from mnemolog.service.ports import Ports
+from mnemolog.service.use_case import UseCases, use_case
+
+_NOUN = "memory"
+_NO_MODEL = (
+    "learning needs a language model: set MNEMOLOG_EXTRACT_URL (such as http://127.0.0.1:11434/v1) and"
+    " MNEMOLOG_EXTRACT_MODEL for the server or the program, or give `Memory` an extract_url and an extract_model"
+)
+
+
+class Learning(UseCases):
+    """The use cases of learned memories. There is a `learner` only if a language model is set."""
+
+    def __init__(self, ports: Ports, learner: Learner | None) -> None:
+        super().__init__(ports)
+        self.learner = learner
+
+    @use_case()
+    async def learn(self, ctx: Context, request: LearnRequest) -> Learned:
+        """Have the language model read the next unread piece of a conversation."""
+        talk = _make_target(ctx, request)
+        wanted = may_be_retried if request.failed else is_unread
+        after = parse_cursor(request.after)
+        return await self._require_learner().learn_piece(ctx, talk, wanted, after, request.instructions)
+
+    @use_case()
+    async def estimate(self, ctx: Context, request: EstimateRequest) -> LearningEstimate:
+        """Count the unread messages of a conversation, and estimate their tokens. No model is asked."""
+        talk = _make_target(ctx, request)
+        learner = self._require_learner()
+        wanted = may_be_retried if request.failed else is_unread
+        room = learner.measure_room(Task(request.instructions))
+        messages = tokens = 0
+        async for piece in list_pieces_to_read(self.ports.queries, ctx.tenant, talk, wanted, room, None):
+            messages += len(piece.rows)
+            for lines in piece.list_parts():
+                tokens += estimate_tokens(lines, request.instructions, compares=learner.replaces)
+        self.ports.record_usage(ctx, "count", messages, agent=talk.agent, invoker=talk.invoker)
+        return LearningEstimate(
+            messages=messages, tokens=tokens, tokens_left=await learner.budget.count_left(ctx.tenant)
+        )
+
+    def _require_learner(self) -> Learner:
+        if self.learner is None:
+            raise ServiceError(Reason.INVALID, _NO_MODEL)
+        return self.learner
+
+    @use_case()
+    async def origin(self, ctx: Context, request: EntryId) -> Origin:
+        """Return the messages that a memory cites, what it has replaced, and what has replaced it."""
+        queries = self.ports.queries
+        row = await queries.memory(ctx.tenant, normalize_id(request.id, _NOUN))
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            raise not_found_error(_NOUN)
+        entry = Entry.from_row(row)
+        sources = [await queries.message(ctx.tenant, cited) for cited in entry.sources]
+        replaced = await self.ports.provenance.find_predecessors(ctx.tenant, row)
+        successor = await queries.memory(ctx.tenant, entry.replaced_by) if entry.replaced_by else None
+        self.ports.record_usage(ctx, "read", 1 + len(sources) + len(replaced), agent=entry.agent, invoker=entry.user)
+        return Origin(
+            memory=entry,
+            model=row["learned"]["model"] if "learned" in row else None,
+            sources=[Message.from_row(source) for source in sources if source],
+            replaced=[Entry.from_row(old) for old in replaced],
+            successor=Entry.from_row(successor) if successor else None,
+        )
+
+
+def _make_target(ctx: Context, request: EstimateRequest) -> Conversation:
+    return Conversation(agent=request.agent, invoker=ctx.principal.require_user(request.user), group=request.name)

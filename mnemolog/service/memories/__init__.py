@@ -1,0 +1,1 @@
+"""Add, read, change and search memories."""

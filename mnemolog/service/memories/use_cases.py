@@ -1,0 +1,285 @@
+"""Add, read, change, retire, erase, list and search memories.
+
+`user` is the person whom a memory is about, `agent` the agent that keeps it. A person's credential may omit the user,
+and cannot see other people's memories: their ids seem not to exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from mnemolog.domain.aggregates import memory
+from mnemolog.domain.aggregates.retirement import RestoreMemory, RetireMemory
+from mnemolog.domain.ports.audit import AuditQuestion, InvalidQuestion
+from mnemolog.domain.ports.queries import Filter, MemoryRow, is_current
+from mnemolog.domain.ports.search import FoundMemory, SearchAnswer, SearchQuestion
+from mnemolog.domain.ports.storage import NOT_LOADED, Scope
+from mnemolog.domain.ports.usage import Action
+from mnemolog.domain.values.conditions import Condition, parse
+from mnemolog.domain.values.errors import Unavailable, Unready
+from mnemolog.domain.values.outcomes import Accepted, Reason
+from mnemolog.domain.values.schema import Json
+from mnemolog.service.context import Context
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error, rejection_error
+from mnemolog.service.memories.expired_keys import retire_former_holders
+from mnemolog.service.memories.models import (
+    BatchProblem,
+    BatchResult,
+    Entries,
+    Entry,
+    EntryChange,
+    EntryCount,
+    EntryFilter,
+    EntryId,
+    EntryQuery,
+    ExpectedEntry,
+    Hit,
+    Hits,
+    NewEntries,
+    NewEntry,
+    SearchRequest,
+    Version,
+    Versions,
+)
+from mnemolog.service.models import make_part
+from mnemolog.service.ownership import delete_owned, normalize_id, require_owner
+from mnemolog.service.paging import Slice, read_page, read_slice
+from mnemolog.service.use_case import UseCases, use_case
+from mnemolog.service.written import read_added_memory, read_changed_memory
+
+_NOUN: Final = "memory"
+_PUBLIC_NAMES = {"content": "text", "invoker": "user"}
+
+
+class Memories(UseCases):
+    """The use cases of memories."""
+
+    @use_case()
+    async def add(self, ctx: Context, request: NewEntry) -> Entry:
+        """Add a memory, or replace the one with the same key."""
+        return Entry.from_row(await self.add_row(ctx, _make_command(ctx, request)))
+
+    @use_case()
+    async def add_many(self, ctx: Context, request: NewEntries) -> BatchResult:
+        """Add memories. Invalid input is refused as a whole; a conflict concerns its memory only."""
+        commands = [_make_command(ctx, new, "memories", index) for index, new in enumerate(request.memories)]
+        items: list[Entry | None] = []
+        problems: list[BatchProblem] = []
+        for index, result in enumerate(await self.ports.bus.send_many(ctx, commands)):
+            if isinstance(result, Accepted):
+                items.append(Entry.from_row(await self._finish_adding(ctx, commands[index], result)))
+            else:
+                items.append(None)
+                problems.append({"index": index, **rejection_error(result).to_problem()})
+        return BatchResult(items=items, problems=problems)
+
+    @use_case()
+    async def get(self, ctx: Context, request: EntryId) -> Entry:
+        """Return a memory."""
+        return Entry.from_row(await self.get_row(ctx, request.id))
+
+    @use_case()
+    async def update(self, ctx: Context, request: EntryChange) -> Entry:
+        """Replace a memory's text, metadata or pin."""
+        change = make_part(memory.MemoryChange, request)
+        return Entry.from_row(await self.update_row(ctx, _make_target(request), change))
+
+    @use_case()
+    async def retire(self, ctx: Context, request: ExpectedEntry) -> Entry:
+        """Take a memory out of lists and searches. It can be restored until the grace has passed."""
+        return Entry.from_row(await self._change(ctx, RetireMemory(target=_make_target(request))))
+
+    @use_case()
+    async def restore(self, ctx: Context, request: ExpectedEntry) -> Entry:
+        """Bring a retired memory back, unless another one has its key now."""
+        row = await self._change(ctx, RestoreMemory(target=_make_target(request)))
+        await retire_former_holders(self.ports, ctx, row)
+        return Entry.from_row(row)
+
+    @use_case(erases=True)
+    async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
+        """Erase a memory with its history, and those that it has replaced."""
+        target = _make_target(request)
+        await delete_owned(self.ports, ctx, _NOUN, target.memory, memory.DeleteMemory(target=target))
+
+    @use_case()
+    async def page(self, ctx: Context, request: EntryQuery) -> Entries:
+        """List memories by time of creation."""
+        wanted = _make_filter(ctx, request)
+        rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
+        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        return Entries(items=[Entry.from_row(self._mark_expired(row)) for row in rows], next=cursor)
+
+    @use_case()
+    async def count(self, ctx: Context, request: EntryFilter) -> EntryCount:
+        """Count the memories that all pages of a list would have."""
+        wanted = _make_filter(ctx, request)
+        count = await self.ports.queries.count_memories(ctx.tenant, wanted)
+        self.ports.record_usage(ctx, "count", count, agent=wanted.agent, invoker=wanted.invoker)
+        return EntryCount(count=count)
+
+    @use_case()
+    async def search(self, ctx: Context, request: SearchRequest) -> Hits:
+        """Search the memories that an agent keeps about a person, best first."""
+        scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
+        if request.as_of is None:
+            found = await self._search_present(scope, request)
+        else:
+            found = await self._search_past(scope, request, request.as_of)
+        action: Action = "search" if request.as_of is None else "audit"
+        self.ports.record_usage(
+            ctx, action, len(found.hits), agent=scope.agent, invoker=scope.invoker, query=request.query
+        )
+        hits = [Hit.from_row(hit.memory, score=hit.score, similarity=hit.similarity) for hit in found.hits]
+        return Hits(items=hits, missing=found.waiting)
+
+    @use_case()
+    async def history(self, ctx: Context, request: EntryId) -> Versions:
+        """Return all versions of a memory, oldest first."""
+        row = await self._load(ctx, normalize_id(request.id, _NOUN))
+        facts = (await self.ports.audits.history(AuditQuestion(ctx.tenant, stream=row["id"])))["entries"]
+        self.ports.record_usage(ctx, "audit", len(facts), agent=row["agent"], invoker=row["invoker"], stream=row["id"])
+        fields: Json = {"text": ""}
+        retired = None
+        items = []
+        for fact in facts:
+            changes = [one | {"field": _PUBLIC_NAMES.get(one["field"], one["field"])} for one in fact["changes"]]
+            fields |= {change["field"]: change.get("after") for change in changes}
+            retired = {"memory-retired": fields.get("why"), "memory-restored": None}.get(fact["what"], retired)
+            written = {"version": fact["version"] + 1, "time": fact["time"], "actor": fact["actor"]}
+            items.append(Version(**written, text=fields["text"], changes=changes, retired=retired))
+        return Versions(items=items)
+
+    # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
+
+    @use_case()
+    async def add_row(self, ctx: Context, command: memory.AddMemory | memory.PutMemory) -> MemoryRow:
+        """Add or replace a memory, and return it as it was written."""
+        ctx.principal.resolve_user(command.target.invoker)
+        outcome = await self.ports.bus.send(ctx, command, _NOUN)
+        ctx.replaced = outcome.facts[0].version > 0
+        return await self._finish_adding(ctx, command, outcome)
+
+    @use_case()
+    async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
+        """Return a memory."""
+        row = await self._load(ctx, normalize_id(identifier, _NOUN))
+        if why := row.get("retired"):
+            raise ServiceError(Reason.NOT_FOUND, f"there is no current memory with this id: it is retired as {why}")
+        self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
+        return row
+
+    @use_case()
+    async def update_row(self, ctx: Context, target: memory.MemoryTarget, change: memory.MemoryChange) -> MemoryRow:
+        """Change a memory, and return it as it was written."""
+        return await self._change(ctx, memory.UpdateMemory(target=target, parts=(change,)))
+
+    @use_case()
+    async def slice_rows(self, ctx: Context, part: Slice) -> tuple[Sequence[MemoryRow], int | None]:
+        """List or count memories by offset."""
+        return await read_slice(self.ports, ctx, part, self.ports.queries.memories, self.ports.queries.count_memories)
+
+    @use_case()
+    async def search_rows(
+        self, ctx: Context, agent: str, user: str, query: str, threshold: float, top: int
+    ) -> Sequence[FoundMemory]:
+        """Search by meaning alone. Somebody whom the caller may not see seems to have no memories."""
+        if not ctx.principal.sees(user):
+            return []
+        try:
+            found = await self.ports.search.search(Scope(ctx.tenant, agent, user), query, threshold, top)
+        except Unready as error:
+            raise ServiceError(Failure.AWAY, f"search is not ready, see /health/ready: {error}") from None
+        except Unavailable:
+            detail = "the search index is away or has not come to the last change of this scope; search again shortly"
+            raise ServiceError(Failure.AWAY, detail) from None
+        self.ports.record_usage(ctx, "search", len(found), agent=agent, invoker=user, query=query)
+        return found
+
+    async def _finish_adding(
+        self, ctx: Context, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
+    ) -> MemoryRow:
+        row = await read_added_memory(self.ports, ctx.tenant, command, outcome)
+        if row is not None and not outcome.facts[0].version:
+            await retire_former_holders(self.ports, ctx, row)
+        return self._require_visible(ctx, row)
+
+    async def _change(self, ctx: Context, command: memory.UpdateMemory | RetireMemory | RestoreMemory) -> MemoryRow:
+        await require_owner(self.ports, ctx, _NOUN, command.target.memory)
+        outcome = await self.ports.bus.send(ctx, command, _NOUN)
+        row = await read_changed_memory(self.ports, ctx.tenant, command.target.memory, outcome)
+        return self._require_visible(ctx, row)
+
+    async def _load(self, ctx: Context, identifier: str) -> MemoryRow:
+        return self._require_visible(ctx, await self.ports.queries.memory(ctx.tenant, identifier))
+
+    def _require_visible(self, ctx: Context, row: MemoryRow | None) -> MemoryRow:
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            raise not_found_error(_NOUN)
+        return self._mark_expired(row)
+
+    def _mark_expired(self, row: MemoryRow) -> MemoryRow:
+        """Show an expired memory as retired, whether or not the retention worker has come yet."""
+        return row if row.get("retired") or is_current(row, self.ports.clock()) else {**row, "retired": "expired"}
+
+    async def _search_present(self, scope: Scope, request: SearchRequest) -> SearchAnswer:
+        """Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories."""
+        question = _make_question(request)
+        try:
+            return await self.ports.search.find(scope, question)
+        except (Unavailable, TimeoutError):
+            reasons = await self.ports.ready()
+        if request.strict is None and "search" not in reasons:
+            return await self.ports.search.find(scope, replace(question, strict=False))
+        detail = reasons.get("search", "the search index has not come to the last change of these memories yet")
+        if detail.startswith(NOT_LOADED):  # clients that wait for a while need not begin to
+            raise ServiceError(Failure.AWAY, detail, retry_after=3_600)
+        raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
+
+    async def _search_past(self, scope: Scope, request: SearchRequest, as_of: str) -> SearchAnswer:
+        """Memories that have been erased since are missing."""
+        question = _make_question(request)
+        try:
+            return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
+        except InvalidQuestion as error:
+            raise ServiceError(Reason.INVALID, str(error).replace("asOf", "as_of")) from None
+
+
+def _make_filter(ctx: Context, request: EntryFilter) -> Filter:
+    user = ctx.principal.resolve_user(request.user)
+    where = parse_where(request.where)
+    return Filter(request.agent, user, key=request.key, where=where, retired=request.retired, pinned=request.pinned)
+
+
+def _make_question(request: SearchRequest) -> SearchQuestion:
+    if request.mode == "words" and request.threshold is not None:
+        detail = "is a least similarity, which a search by words alone does not know: leave one of them"
+        raise invalid_argument(detail, "threshold")
+    where = parse_where(request.where)
+    strict = request.strict is not False
+    return SearchQuestion(request.query, request.mode, where, request.threshold, request.limit, strict=strict)
+
+
+def parse_where(where: Json | None) -> Condition | None:
+    """Return the condition on the metadata. Raises ServiceError if it is invalid."""
+    try:
+        return None if where is None else parse(where)
+    except ValueError as error:
+        raise invalid_argument(str(error), "where") from None
+
+
+def _make_command(ctx: Context, new: NewEntry, *at: str | int) -> memory.AddMemory | memory.PutMemory:
+    """Return the command that adds a memory; `at` is its place in the request."""
+    user, part = ctx.principal.require_user(new.user, *at), make_part(memory.NewMemory, new)
+    if new.key is not None:
+        return memory.PutMemory(target=make_part(memory.Keyed, new, agent=new.agent, invoker=user), parts=(part,))
+    if new.expected is not None:
+        detail = "is for memories with a key: give one, or change the memory by its id"
+        raise invalid_argument(detail, *at, "expected")
+    return memory.AddMemory(target=memory.Owner(agent=new.agent, invoker=user), parts=(part,))
+
+
+def _make_target(request: ExpectedEntry) -> memory.MemoryTarget:
+    return make_part(memory.MemoryTarget, request, memory=normalize_id(request.id, _NOUN))

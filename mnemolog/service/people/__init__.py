@@ -1,0 +1,1 @@
+"""List, show, export, hold and erase people."""

@@ -1,0 +1,185 @@
+"""Requests and results of the use cases about people."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from pydantic import ConfigDict, Field, SerializerFunctionWrapHandler, model_serializer
+
+from mnemolog.domain.values.schema import NAME_LIMIT
+from mnemolog.service.erasure.models import ErasureCounts
+from mnemolog.service.models import RequestModel, ResultModel, Timestamp
+
+Similar = Annotated[list[str], Field(description="other users whose names contain this one; they are not included")]
+Compared = Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]
+
+
+class PeopleQuery(RequestModel):
+    """A page of people."""
+
+    after: Annotated[str | None, Field(description="the `next` of the previous page")] = None
+    limit: Annotated[int, Field(ge=1, le=1_000, description="how many at most")] = 100
+    prefix: Annotated[str | None, Field(max_length=NAME_LIMIT, description="only names that begin so")] = None
+
+
+class PersonRef(RequestModel):
+    """A person."""
+
+    user: str
+
+
+class NewHold(PersonRef):
+    """A legal hold. Auditors can read its reason, such as a case number."""
+
+    model_config = ConfigDict(extra="ignore")  # a hold must not fail for a remark beside it
+    reason: Annotated[str, Field(max_length=1_000)] | None = None
+
+
+class PersonSummary(ResultModel):
+    """How much is stored about a person."""
+
+    user: str
+    memories: int
+    messages: int
+    spaces: int
+    sessions: int
+
+
+class PeoplePage(ResultModel, title="People"):
+    """A page of people, by name."""
+
+    items: list[PersonSummary]
+    next: str | None = None
+
+
+class LegalHold(ResultModel):
+    """Why and since when a person's data cannot be deleted."""
+
+    reason: str | None
+    created: Timestamp
+
+
+class PersonAgent(ResultModel):
+    """How much an agent has stored about a person."""
+
+    agent: str
+    memories: int
+    messages: int
+
+
+class PersonSpace(ResultModel):
+    """A memory space of a person."""
+
+    id: str
+    description: str | None
+    created: Timestamp
+
+
+class PersonSession(ResultModel):
+    """A session in the space of `owner`. `own`: the person is a participant. `said` counts the person's events."""
+
+    id: str
+    space: str
+    owner: str
+    own: bool
+    said: int
+    sequences: list[int]
+    created: Timestamp
+
+
+class PersonCredential(ResultModel):
+    """A valid credential of a person."""
+
+    kind: str
+    id: str
+    created: Timestamp
+
+
+class Person(ResultModel):
+    """An overview of what is stored about a person."""
+
+    user: str
+    hold: LegalHold | None
+    agents: list[PersonAgent]
+    spaces: list[PersonSpace]
+    sessions: list[PersonSession]
+    credentials: list[PersonCredential]
+
+
+class Held(ResultModel):
+    """A person under a hold. Callers who may see the person also get the other fields of `Person`."""
+
+    model_config = ConfigDict(extra="allow")
+    user: str
+    hold: LegalHold
+
+
+class PersonCopy(ResultModel):
+    """Everything that can be read about a person; with `hold`, if there is one."""
+
+    model_config = ConfigDict(extra="allow")
+    user: str
+    memories: list[dict[str, Any]]
+    messages: list[dict[str, Any]]
+    spaces: list[dict[str, Any]]
+    sessions: list[dict[str, Any]]
+    credentials: list[dict[str, Any]]
+    searches: list[dict[str, Any]]
+    similar: Similar
+    compared: Compared
+
+
+class LeftCounts(ErasureCounts):
+    """What an erasure has left: what legal holds keep, and the number of conversations in `spoke_in`."""
+
+    model_config = ConfigDict(json_schema_serialization_defaults_required=False)
+    conversations: int = 0
+
+    @model_serializer(mode="wrap")
+    def _omit_no_conversations(self, serialize: SerializerFunctionWrapHandler):  # type: ignore[no-untyped-def]  # noqa: ANN202 -- a type would replace the schema
+        return {name: count for name, count in serialize(self).items() if count or name != "conversations"}
+
+
+class SpokenIn(ResultModel):
+    """A conversation of another user, and how many of its messages have the person's name as their speaker."""
+
+    user: str
+    agent: str
+    conversation: str
+    messages: int
+
+
+SpokeIn = Annotated[
+    list[SpokenIn],
+    Field(description="up to 1,000 conversations of other users in which this name is a speaker; they are not erased"),
+]
+
+
+class PersonPreview(ResultModel):
+    """What the erasure of a person concerns. Of it, the legal holds of `held` would keep what is `left`."""
+
+    user: str
+    found: ErasureCounts
+    memories: int
+    messages: int
+    held: list[str]
+    spoke_in: SpokeIn
+    left: ErasureCounts | None = Field(default=None, exclude_if=lambda left: left is None)
+    similar: Similar
+
+
+class PersonErased(ResultModel):
+    """What an erasure has hidden. If it is not `done`, the legal holds of `held` keep what is `left` until they end.
+
+    Without `held`, Kafka's inbox still has records from before; the person's are erased as soon as they arrive.
+    `/audit/erasures/{id}` tells when the bytes are gone.
+    """
+
+    id: str
+    erased: ErasureCounts
+    done: bool
+    left: LeftCounts
+    held: list[str]
+    spoke_in: SpokeIn
+    similar: Similar
+    compared: Compared

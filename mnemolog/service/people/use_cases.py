@@ -1,0 +1,239 @@
+"""Use cases about people: list, show, export, hold and erase them.
+
+A person's credential can only see this person. It cannot erase the person, because that also changes others' spaces.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, NamedTuple
+
+from mnemolog.domain.aggregates.access import RIGHTS
+from mnemolog.domain.aggregates.person import Extent, is_held
+from mnemolog.domain.export_format import format_history
+from mnemolog.domain.person_copy import add_earlier_versions, changeable
+from mnemolog.domain.ports.people import KnownPerson
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.usage import UsageFilter
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.schema import NAME_LIMIT, Json, nonempty
+from mnemolog.domain.values.streams import kind_of
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.person_records import before_edge
+from mnemolog.service.context import Context
+from mnemolog.service.erasure.holds import name_holders, select_held
+from mnemolog.service.erasure.models import ErasureCounts
+from mnemolog.service.errors import ServiceError, rejection_error
+from mnemolog.service.people.models import (
+    Held,
+    LeftCounts,
+    NewHold,
+    PeoplePage,
+    PeopleQuery,
+    Person,
+    PersonCopy,
+    PersonErased,
+    PersonPreview,
+    PersonRef,
+    PersonSummary,
+    SpokenIn,
+)
+from mnemolog.service.use_case import UseCases, use_case
+
+_COMPARED = 10_000
+"""The most names that exports and erasures compare with the person's, so that they stay fast in a large tenant."""
+_NAMED = 10
+_SPOKEN_IN = 1_000
+_NOUN = "person"
+
+
+class People(UseCases):
+    """The people of a tenant."""
+
+    @use_case()
+    async def page(self, ctx: Context, request: PeopleQuery) -> PeoplePage:
+        """List the people about whom something is stored, by name."""
+        views = self.ports.people.views
+        after = request.after or ""
+        prefix = request.prefix or ""
+        if (user := ctx.principal.user) is not None:
+            own = await views.person(ctx.tenant, user)
+            found = [own.summarize()] if own.known and user > after and user.startswith(prefix) else []
+        else:
+            found = list(await views.people(ctx.tenant, after, request.limit + 1, prefix))
+            self.ports.record_usage(ctx, "list", min(request.limit, len(found)))
+        items = [PersonSummary(**one._asdict()) for one in found[: request.limit]]
+        return PeoplePage(items=items, next=items[-1].user if len(found) > request.limit else None)
+
+    @use_case()
+    async def get(self, ctx: Context, request: PersonRef) -> Person:
+        """Show what is stored about a person."""
+        ctx.principal.require_access(request.user, _NOUN)
+        person = await self.ports.people.views.person(ctx.tenant, request.user)
+        if not person.known:
+            raise _make_unknown_person_error([])
+        self.ports.record_usage(ctx, "read", 1, invoker=request.user)
+        return _make_person(person)
+
+    @use_case()
+    async def export(self, ctx: Context, request: PersonRef) -> PersonCopy:
+        """Copy a person's data, with its earlier versions and the stored search texts."""
+        user = request.user
+        ctx.principal.require_access(user, _NOUN)
+        copy = await self.ports.people.views.copy(ctx.tenant, user)
+        copy["searches"] = await self._find_searches(ctx, user)
+        similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        if not any(rows for rows in copy.values() if isinstance(rows, list)):
+            raise _make_unknown_person_error(similar)
+        self.ports.record_usage(ctx, "read", 1, invoker=user)
+        earlier = await self.ports.audits.read_earlier_values(ctx.tenant, changeable(copy))
+        changed = {row["id"]: row for row in copy["memories"] if "version" in row}
+        histories = await self.ports.audits.read_memories(ctx.tenant, changed) if changed else {}
+        for identifier, facts in histories.items():
+            changed[identifier] |= nonempty(history=format_history(facts[: changed[identifier]["version"]]))
+        return PersonCopy(**add_earlier_versions(copy, earlier), similar=similar, compared=compared)
+
+    @use_case("program")
+    async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
+        """Count what the erasure of a person concerns now."""
+        people = self.ports.people
+        user = request.user
+        ctx.principal.require_access(user, _NOUN)
+        records = await people.finder.find_person(ctx.tenant, user)
+        similar, _ = await self._find_similar(ctx, user)
+        spoke_in = await self._find_speech(ctx, user)
+        if not (records or similar or spoke_in or await self._find_searches(ctx, user)):
+            raise _make_unknown_person_error([])
+        if records:  # otherwise, checking that somebody is gone would store the name again
+            self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
+        memories = sum(kind_of(row) == "memory" for row in records.rows)
+        held = await people.holds.find_records(ctx.tenant)
+        kept = records if user in held else select_held(records, held)
+        return PersonPreview(
+            user=user,
+            found=ErasureCounts(**records.count()),
+            memories=memories,
+            messages=len(records.rows) - memories,
+            spoke_in=spoke_in,
+            held=[*filter(ctx.principal.sees, name_holders(held, records))],
+            left=ErasureCounts(**kept.count()) if kept else None,
+            similar=similar,
+        )
+
+    @use_case("program", erases=True)
+    async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
+        """Erase all that was acknowledged about a person before this call. A repeat returns the first erasure."""
+        people = self.ports.people
+        user = request.user
+        ctx.principal.require_access(user, _NOUN)
+        if not user.strip() or len(user) > NAME_LIMIT:
+            raise _make_unknown_person_error([])
+        # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
+        ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
+        first = await people.finder.find_request(ctx.tenant, command) if command else None
+        identifier, extent = first or await self._begin_erasure(ctx, user, command)
+        progress = await people.finish(ctx, user, identifier, extent)
+        similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        spoke_in = await self._find_speech(ctx, user)
+        holders = name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else []
+        return PersonErased(
+            id=identifier,
+            erased=ErasureCounts(**progress.counts),
+            done=not (progress.left or progress.waits_for_inbox),
+            left=LeftCounts(**progress.left.count(), conversations=len(spoke_in)),
+            held=[*filter(ctx.principal.sees, holders)],
+            spoke_in=spoke_in,
+            similar=similar,
+            compared=compared,
+        )
+
+    @use_case("admin")
+    async def hold(self, ctx: Context, request: NewHold) -> Held:
+        """Protect a person's data from deletion."""
+        people = self.ports.people
+        user = request.user
+        if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
+            raise _make_unknown_person_error([])
+        await people.holds.place(ctx, user, request.reason)
+        person = _make_person(await people.views.person(ctx.tenant, user))
+        return Held(**person.model_dump(include=None if ctx.principal.sees(user) else {"user", "hold"}))
+
+    @use_case("admin")
+    async def release(self, ctx: Context, request: PersonRef) -> None:
+        """End a person's hold, and go on with the erasures that it has delayed."""
+        people = self.ports.people
+        if ctx.principal.user not in {None, request.user} or not await people.holds.release(ctx, request.user):
+            raise ServiceError(Reason.NOT_FOUND, "this person is not held")
+        await people.resume(ctx.tenant)
+
+    async def _begin_erasure(self, ctx: Context, user: str, command: str | None) -> tuple[str, Extent]:
+        people = self.ports.people
+        backlog = await people.backlogs.take(user=user)
+        edge = await people.edges.take(self.ports.command_ends)
+        extent = Extent(edge=edge, request=command) if command else Extent(edge=edge)
+        if await people.holds.find(ctx.tenant, user):
+            raise rejection_error(is_held())
+        records = None
+        if not await people.edges.wait_briefly(edge):
+            records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
+            if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
+                raise await self._explain_absence(ctx, user)
+        begun = await people.begin(ctx, user, extent, records, backlog)
+        if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
+            await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
+        return begun
+
+    async def _explain_absence(self, ctx: Context, user: str) -> ServiceError:
+        """Return the error for a person of whom nothing is kept, with the likely cause if there is one."""
+        error = _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
+        # Only a caller without a credential names the tenant, and so can misspell it.
+        if ctx.principal.rights == RIGHTS and not await self.ports.people.views.people(ctx.tenant, "", 1, ""):
+            return ServiceError(error.reason, f"{error.detail}, nor of anybody else in the tenant {ctx.tenant!r}")
+        return error
+
+    async def _find_similar(self, ctx: Context, user: str, limit: int | None = None) -> tuple[list[str], bool]:
+        if ctx.principal.user is not None:
+            return [], False
+        names, compared = await self.ports.people.finder.find_similar(ctx.tenant, user, limit)
+        return list(names), compared
+
+    async def _find_speech(self, ctx: Context, user: str) -> list[SpokenIn]:
+        """A speaker's name is free text and may be somebody else's, so these messages are only reported."""
+        if ctx.principal.user is not None:
+            return []
+        return [
+            SpokenIn(**speech._asdict())
+            for speech in await self.ports.people.finder.find_speech(ctx.tenant, user, _SPOKEN_IN)
+            # The index still has what an unfinished erasure hides.
+            if await self.ports.queries.count_messages(
+                ctx.tenant, Filter(speech.agent, speech.user, group=speech.conversation)
+            )
+        ]
+
+    async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
+        if not self.ports.search_texts:
+            return []
+        wanted = UsageFilter(ctx.tenant, invoker=user)
+        unwritten = self.ports.recorder.find(wanted) if self.ports.recorder else ()
+        stored = await self.ports.use_usage_log(lambda usage: usage.records(wanted))
+        return [
+            {"agent": one.scope.agent, "first": to_text(one.first), "last": to_text(one.last), "texts": [*one.queries]}
+            for one in {record.key: record for record in (*stored, *unwritten)}.values()
+            if one.queries
+        ]
+
+
+def _make_unknown_person_error(similar: list[str]) -> ServiceError:
+    names = ", ".join(map(repr, similar[:_NAMED]))
+    hint = f", but these users have similar names: {names}" if names else ""
+    return ServiceError(Reason.NOT_FOUND, f"nothing is kept of this person{hint}")
+
+
+def _make_person(person: KnownPerson) -> Person:
+    def format_row(row: NamedTuple) -> dict[str, Any]:
+        return {name: to_text(value) if name == "created" else value for name, value in row._asdict().items()}
+
+    fields = {name: [*map(format_row, getattr(person, name))] for name in ("agents", "spaces", "credentials")}
+    sessions = [format_row(one) | {"said": len(one.said), "sequences": one.said} for one in person.sessions]
+    hold = None if person.hold is None else format_row(person.hold)
+    return Person.model_validate({"user": person.user, "hold": hold, "sessions": sessions, **fields})

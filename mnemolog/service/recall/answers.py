@@ -1,0 +1,132 @@
+"""What an answer was given, and which answers were given something.
+
+A record is its writer's statement, and may name any id. So ids are resolved with the reader's rights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, get_version, is_current
+from mnemolog.domain.values.times import to_text
+from mnemolog.projections.recall.query import keep_ends
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import Message, MessageId, MessagePage
+from mnemolog.service.conversations.use_cases import Conversations
+from mnemolog.service.errors import not_found_error
+from mnemolog.service.memories.models import EntryId, SearchRequest
+from mnemolog.service.memories.use_cases import Memories
+from mnemolog.service.ownership import normalize_id
+from mnemolog.service.paging import ROWS_AT_ONCE, read_page
+from mnemolog.service.recall.models import AnswerQuery, GivenItem, GivenRecord, Status
+from mnemolog.service.use_case import UseCases, use_case
+
+_MAX_QUERY_CHARACTERS = 5_000
+_TEXT_BYTES = 8 << 20
+_TRUNCATED_LENGTH = 500
+
+
+class Answers(UseCases):
+    """The use cases of the field `given` of messages."""
+
+    @use_case()
+    async def page(self, ctx: Context, request: AnswerQuery) -> MessagePage:
+        """List the messages whose writers were given a memory or a message, oldest first."""
+        queries = self.ports.queries
+        noun = "memory"
+        identifier = normalize_id(request.id, noun)
+        source = await queries.memory(ctx.tenant, identifier) or await queries.message(ctx.tenant, identifier)
+        if source is None or not ctx.principal.sees(source["invoker"]):
+            raise not_found_error(noun)
+        wanted = Filter(given=identifier, invoker=ctx.principal.user)
+        rows, cursor = await read_page(queries.messages, ctx.tenant, wanted, request.limit, request.after)
+        self.ports.record_usage(ctx, "list", len(rows), agent=source["agent"], invoker=source["invoker"])
+        return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
+
+    @use_case()
+    async def given(self, ctx: Context, request: MessageId) -> GivenRecord:
+        """Return what an answer was given, and what has become of it."""
+        answer = await Conversations(self.ports).get_row(ctx, request.id)
+        if "given" in answer:
+            items = await self._resolve_all(ctx, [(one["id"], one["version"]) for one in answer["given"]])
+            return GivenRecord(source="recorded", query=None, items=items)
+        query = await self._find_question(ctx.tenant, answer)
+        items = []
+        if query:
+            as_of = to_text(answer.get("said", answer["created"]))
+            search = SearchRequest(query=query, user=answer["invoker"], agent=answer["agent"], as_of=as_of)
+            # The query is a message's text and not the caller's, so the usage log must not get a copy of it.
+            hits = await Memories(replace(self.ports, recorder=None)).search(ctx, search)
+            self.ports.record_usage(ctx, "audit", len(hits.items), agent=answer["agent"], invoker=answer["invoker"])
+            items = await self._resolve_all(ctx, [(hit.id, hit.version) for hit in hits.items])
+        return GivenRecord(source="reconstructed", query=query, items=items)
+
+    async def _resolve_all(self, ctx: Context, given: Sequence[tuple[str, int]]) -> list[GivenItem]:
+        """Return every item, so that no reader needs pages. Texts beyond the limit are truncated."""
+        items = []
+        room = _TEXT_BYTES
+        for identifier, version in given:
+            item = await self._resolve(ctx, identifier, version)
+            texts = {name: text for name in ("text", "current_text") if (text := getattr(item, name)) is not None}
+            size = sum(len(text.encode()) for text in texts.values())
+            if size > room and any(len(text) > _TRUNCATED_LENGTH for text in texts.values()):
+                beginnings = {name: text[:_TRUNCATED_LENGTH] for name, text in texts.items()}
+                item = item.model_copy(update={**beginnings, "truncated": True})
+            else:
+                room -= size
+            items.append(item)
+        return items
+
+    async def _resolve(self, ctx: Context, identifier: str, version: int) -> GivenItem:
+        status: Status
+        memory = await self.ports.queries.memory(ctx.tenant, identifier)
+        if memory is not None and ctx.principal.sees(memory["invoker"]):
+            status = "unchanged" if version == get_version(memory) else "changed"
+            text: str | None = memory["content"]
+            if not memory["text_version"] < version <= get_version(memory):
+                history = await Memories(self.ports).history(ctx, EntryId(id=identifier))
+                text = next((one.text for one in history.items if one.version == version), None)
+            if not is_current(memory, self.ports.clock()):
+                status = "retired"
+            return GivenItem(
+                id=identifier,
+                version=version,
+                status=status,
+                kind="memory",
+                text=text,
+                current_text=memory["content"],
+                user=memory["invoker"],
+                agent=memory["agent"],
+            )
+        row = await self.ports.queries.message(ctx.tenant, identifier)
+        if row is None or not ctx.principal.sees(row["invoker"]):
+            return GivenItem(id=identifier, version=version, status="erased")
+        message = Message.from_row(row)
+        status = "withdrawn" if message.withdrawn else "unchanged"
+        return GivenItem(
+            id=identifier,
+            version=version,
+            status=status,
+            kind="message",
+            text=row["content"],
+            user=message.user,
+            agent=message.agent,
+            conversation=message.conversation,
+            role=message.role,
+            name=message.name,
+            created=message.created,
+        )
+
+    async def _find_question(self, tenant: str, answer: MessageRow) -> str | None:
+        """Return the text of the person's last message before an answer."""
+        wanted = Filter(agent=answer["agent"], invoker=answer["invoker"], group=answer["group"], role="USER")
+        question = None
+        after = None
+        while rows := await self.ports.queries.messages(tenant, wanted, 0, ROWS_AT_ONCE, after):
+            for row in rows:
+                if row["number"] >= answer["number"]:
+                    return question
+                question = keep_ends(row["content"], _MAX_QUERY_CHARACTERS)
+            after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+        return question

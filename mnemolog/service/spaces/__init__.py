@@ -1,0 +1,1 @@
+"""Memory spaces, their sessions and their events, as DataRobot's SDKs use them."""

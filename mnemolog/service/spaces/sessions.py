@@ -1,0 +1,196 @@
+"""Use cases of sessions and their events. Whoever may see a memory space may see and change its sessions.
+
+A write returns what it wrote, whatever others write meanwhile. Only the repeat of an earlier write is answered from
+the views, so that it shows nothing that has been deleted since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple, cast
+
+from mnemolog.domain.aggregates import session_commands as commands
+from mnemolog.domain.aggregates import strategy
+from mnemolog.domain.aggregates.maintenance import CompleteExtraction, ExtractedTarget
+from mnemolog.domain.aggregates.session import sequence_of
+from mnemolog.domain.ports.audit import AuditQuestion
+from mnemolog.domain.ports.queries import CountedPage, EventFilter, EventRow, SessionFilter, SessionRow
+from mnemolog.domain.values.outcomes import Accepted
+from mnemolog.domain.values.schema import dump_given, nonempty
+from mnemolog.domain.values.times import to_text
+from mnemolog.service.context import Context
+from mnemolog.service.errors import not_found_error
+from mnemolog.service.models import parse_request
+from mnemolog.service.spaces.use_cases import SPACE, locate_space, read_space
+from mnemolog.service.use_case import UseCases, use_case
+
+SESSION = "session"
+EVENT = "event"
+_SESSION_FIELDS = ("version", *commands.SessionChange.model_fields)
+_EVENT_FIELDS = ("body", "type", "emitter")
+
+
+class SessionRef(NamedTuple):
+    """The ids of a session's space and of the session."""
+
+    space: str
+    session: str
+
+
+class Sessions(UseCases):
+    """The sessions in memory spaces."""
+
+    @use_case()
+    async def create(self, ctx: Context, space: str, new: commands.NewSession) -> SessionRow:
+        """Open a session. Without a lifecycle strategy it gets the default one."""
+        command = commands.CreateSession(target=await locate_space(self.ports, ctx, space), parts=(new,))
+        accepted = await self.ports.bus.send(ctx, command, SPACE)
+        fact = accepted.facts[0]
+        if accepted.repeated:
+            return await self._read_session(ctx, SessionRef(space, fact.subject))
+        row = {"id": fact.subject, "space": space, "version": 1, "created": fact.time, **new.model_dump()}
+        if not new.lifecycle_strategies:
+            # The sequencer's rules have chosen the default, and on Kafka they may differ from this process's.
+            stored = await self.ports.queries.session(ctx.tenant, space, fact.subject)
+            row["lifecycle_strategies"] = (
+                stored["lifecycle_strategies"]
+                if stored is not None and stored["version"] == 1
+                else [strategy.default(self.ports.rules())]
+            )
+        return cast("SessionRow", row)
+
+    @use_case()
+    async def page(
+        self, ctx: Context, space: str, wanted: SessionFilter, skip: int, limit: int
+    ) -> CountedPage[SessionRow]:
+        """List the sessions of a memory space by time of creation."""
+        await read_space(self.ports, ctx, space)
+        page = await self.ports.queries.sessions(ctx.tenant, space, wanted, skip, limit)
+        self.ports.record_usage(ctx, "list", len(page.items), stream=f"space/{space}")
+        return page
+
+    @use_case()
+    async def get(self, ctx: Context, ref: SessionRef) -> SessionRow:
+        """Show a session."""
+        row = await self._read_session(ctx, ref)
+        self.ports.record_usage(ctx, "read", 1, stream=f"session/{ref.session}")
+        return row
+
+    @use_case()
+    async def update(
+        self, ctx: Context, ref: SessionRef, change: commands.SessionChange, expected: int | None = None
+    ) -> SessionRow:
+        """Change a session, with `expected` only if it has this version. A new strategy may hide it at once."""
+        target = commands.VersionedSession(**dump_given(await self._locate(ctx, ref)), version=expected)
+        before = await self.ports.queries.session(ctx.tenant, *ref)
+        accepted = await self.ports.bus.send(ctx, commands.UpdateSession(target=target, parts=(change,)), SESSION)
+        if accepted.repeated or before is None:
+            return await self._read_session(ctx, ref)
+        row = {**before, **dump_given(change), "version": before["version"] + 1}
+        if expected != before["version"]:
+            after = await self.ports.queries.session(ctx.tenant, *ref)
+            if after is None or after["version"] != row["version"]:
+                row |= await self._replay_session(ctx, ref, accepted.facts[0].time)
+        return cast("SessionRow", row)
+
+    @use_case()
+    async def delete(self, ctx: Context, ref: SessionRef) -> None:
+        """Hide a session with its events."""
+        await self.ports.bus.send(ctx, commands.DeleteSession(target=await self._locate(ctx, ref)), SESSION)
+
+    @use_case()
+    async def append_events(self, ctx: Context, ref: SessionRef, events: Sequence[commands.NewEvent]) -> list[EventRow]:
+        """Append events with consecutive sequence ids. If one is refused, all are."""
+        command = commands.AppendEvents(target=await self._locate(ctx, ref), parts=tuple(events))
+        accepted = await self.ports.bus.send(ctx, command, SESSION)
+        if accepted.repeated:
+            return await self._read_events_again(ctx, ref, accepted)
+        return [
+            EventRow(
+                sequence=sequence, body=event.body, type=event.type, emitter=dump_given(event.emitter), created=time
+            )
+            for event, (sequence, time) in zip(events, _list_written_events(accepted), strict=True)
+        ]
+
+    @use_case()
+    async def update_events(
+        self, ctx: Context, ref: SessionRef, changes: Sequence[commands.EventChange]
+    ) -> list[EventRow]:
+        """Change events. If one change is refused, all are."""
+        command = commands.UpdateEvents(target=await self._locate(ctx, ref), parts=tuple(changes))
+        sequences = [change.sequence_id for change in changes]
+        rows_before = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)
+        accepted = await self.ports.bus.send(ctx, command, SESSION)
+        if accepted.repeated:
+            return await self._read_events_again(ctx, ref, accepted)
+        rows_after = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)
+        times = dict(_list_written_events(accepted))
+        rows = []
+        for change, before, after in zip(changes, rows_before, rows_after, strict=True):
+            time = times[change.sequence_id]
+            base = after if after is not None and after["created"] == time else before or after
+            if base is None:
+                raise not_found_error(EVENT)
+            written = {name: value for name, value in dump_given(change).items() if name in _EVENT_FIELDS}
+            rows.append(cast("EventRow", {**base, **written, "created": time}))
+        return rows
+
+    @use_case()
+    async def delete_event(self, ctx: Context, ref: SessionRef, sequence: int) -> None:
+        """Hide an event. Its sequence id is not used again."""
+        target = commands.EventTarget(**dump_given(await self._locate(ctx, ref)), sequence=sequence)
+        await self.ports.bus.send(ctx, commands.DeleteEvent(target=target), EVENT)
+
+    @use_case()
+    async def list_events(self, ctx: Context, ref: SessionRef, wanted: EventFilter) -> CountedPage[EventRow]:
+        """List events by sequence id: a page, or the last ones."""
+        await self._read_session(ctx, ref)
+        page = await self.ports.queries.events(ctx.tenant, ref.session, wanted)
+        self.ports.record_usage(ctx, "list", len(page.items), stream=f"session/{ref.session}")
+        return page
+
+    @use_case()
+    async def list_extractions(self, ctx: Context, space: str, skip: int, limit: int) -> CountedPage[SessionRow]:
+        """List the sessions of a memory space whose memories are due for extraction, the longest due first."""
+        await read_space(self.ports, ctx, space)
+        page = await self.ports.queries.extractions(ctx.tenant, space, skip, limit)
+        self.ports.record_usage(ctx, "list", len(page.items), stream=f"space/{space}")
+        return page
+
+    @use_case()
+    async def complete_extraction(self, ctx: Context, ref: SessionRef, through: str | None) -> None:
+        """Record that the memories of a session have been extracted. By default, this hides the session."""
+        target = parse_request(ExtractedTarget, dump_given(await self._locate(ctx, ref)) | nonempty(through=through))
+        await self.ports.bus.send(ctx, CompleteExtraction(target=target), SESSION)
+
+    async def _locate(self, ctx: Context, ref: SessionRef) -> commands.SessionTarget:
+        return commands.SessionTarget(**dump_given(await locate_space(self.ports, ctx, ref.space)), session=ref.session)
+
+    async def _read_session(self, ctx: Context, ref: SessionRef) -> SessionRow:
+        await read_space(self.ports, ctx, ref.space)
+        row = await self.ports.queries.session(ctx.tenant, *ref)
+        if row is None:
+            raise not_found_error(SESSION)
+        return row
+
+    async def _replay_session(self, ctx: Context, ref: SessionRef, time: int) -> dict[str, Any]:
+        """Return the changeable fields of a session at the time of a write; none if it was hidden by then.
+
+        Beside other writers only the log knows the version. A later one would let `If-Match` overwrite their changes.
+        """
+        state = await self.ports.audits.state(AuditQuestion(ctx.tenant, stream=ref.session), to_text(time))
+        return {name: row[name] for row in state["rows"] if row["kind"] == SESSION for name in _SESSION_FIELDS}
+
+    async def _read_events_again(self, ctx: Context, ref: SessionRef, accepted: Accepted) -> list[EventRow]:
+        """Return the events of an earlier write as they are now. Raises ServiceError if all are deleted."""
+        await self._read_session(ctx, ref)
+        sequences = [sequence for sequence, _ in _list_written_events(accepted)]
+        rows = [row for row in await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences) if row]
+        if not rows:
+            raise not_found_error(EVENT)
+        return rows
+
+
+def _list_written_events(accepted: Accepted) -> list[tuple[int, int]]:
+    """Return the sequence id and the time of each event. The other facts are those of strategies that became due."""
+    return [(sequence_of(fact.subject), fact.time) for fact in accepted.facts if fact.subject.startswith("event/")]

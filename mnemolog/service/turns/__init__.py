@@ -1,0 +1,1 @@
+"""One turn of a chat, from the question to the stored answer."""
