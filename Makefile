@@ -63,7 +63,7 @@ simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)
 
 kill: $(READY) ## Kill every process of the distributed runtime under load, ten times each (ARGS="--runs 2 --only kafka")
-	@$(PY) -m tests.killing $(ARGS)
+	@$(PY) -m tests.support.killing $(ARGS)
 
 load: $(READY) ## Let agents live with a server for a minute (ARGS="--runtime kafka --minutes 5 --rate 50 --report load")
 	@$(PY) -m bench.load $(ARGS)

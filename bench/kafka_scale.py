@@ -44,9 +44,9 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer.loop import BATCH, SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests.doubles.snapshot import MemorySnapshot
-from tests.killing.processes import Deployment, Node
 from tests.support.brokers import Kafka
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.killing.processes import Deployment, Node
 from tests.support.redis_servers import RedisServer
 
 _COMMANDS = 24_000

@@ -32,7 +32,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.process.server_process import ServerProcess, run, run_json
-from tests.killing.processes import METRICS_TOKEN, Node
+from tests.support.killing.processes import METRICS_TOKEN, Node
 
 _PARTITIONS = 4
 _TEXT = "Could you tell me where my order is? It was due on Monday and has not arrived at my house. {:09d}"

@@ -24,8 +24,8 @@ from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.projections.views import keys, memories
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 
 _TENANT = "bench"
 _TIME = 1_795_003_200_000_000

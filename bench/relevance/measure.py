@@ -17,7 +17,7 @@ from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
 from mnemolog.providers.embedding_model import load_embedder
 from mnemolog.settings.settings import Settings
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 
 _SCOPE = Scope("bench", "assistant", "ann")
 _FIRST = 10

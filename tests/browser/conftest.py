@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.browser.chromium import Chromium, program
-from tests.browser.house import House, ann
+from tests.support.browser.chromium import Chromium, program
+from tests.support.browser.house import House, ann
 
 
 @pytest.fixture(scope="module")

@@ -12,8 +12,8 @@ from urllib.parse import quote
 import pytest
 
 from mnemolog.server.console_links import Links
-from tests.browser.chromium import Chromium, Tab
-from tests.browser.house import TENANT, House, last_tuesday, wrote
+from tests.support.browser.chromium import Chromium, Tab
+from tests.support.browser.house import TENANT, House, last_tuesday, wrote
 from tests.support.web import served
 
 pytestmark = pytest.mark.system

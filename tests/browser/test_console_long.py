@@ -11,8 +11,8 @@ from urllib.parse import quote
 import pytest
 
 from mnemolog.audit import verifier
-from tests.browser.chromium import Chromium, Tab
-from tests.browser.house import House, wrote
+from tests.support.browser.chromium import Chromium, Tab
+from tests.support.browser.house import House, wrote
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -11,7 +11,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.integrations.openai_agents import MnemologSession
-from tests.browser.house import House
+from tests.support.browser.house import House
 from tests.support.models import serving
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -13,8 +13,8 @@ from urllib.parse import quote
 import httpx
 import pytest
 
-from tests.browser.chromium import Chromium, Tab
-from tests.browser.house import House, wrote
+from tests.support.browser.chromium import Chromium, Tab
+from tests.support.browser.house import House, wrote
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")

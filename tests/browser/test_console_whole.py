@@ -7,8 +7,8 @@ import sqlite3
 import httpx
 import pytest
 
-from tests.browser.chromium import Chromium
-from tests.browser.house import House, wrote
+from tests.support.browser.chromium import Chromium
+from tests.support.browser.house import House, wrote
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 _EDIT = "UPDATE view_rows SET fields = replace(fields, 'Berlin', 'Moscow') WHERE fields LIKE '%Berlin%'"

@@ -15,8 +15,8 @@ from urllib.parse import quote
 import pytest
 
 from mnemolog.settings.settings import Settings
-from tests.browser.chromium import Chromium, Tab
-from tests.browser.house import House, ann, last_tuesday
+from tests.support.browser.chromium import Chromium, Tab
+from tests.support.browser.house import House, ann, last_tuesday
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 _MOST = 120_000

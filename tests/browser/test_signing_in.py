@@ -8,8 +8,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.browser.chromium import Chromium
-from tests.browser.house import House, wrote
+from tests.support.browser.chromium import Chromium
+from tests.support.browser.house import House, wrote
 from tests.support.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

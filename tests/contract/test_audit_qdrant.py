@@ -24,8 +24,8 @@ from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexer
 from mnemolog.projections.vectors.points import OWNER, TENANT, VERSION
-from tests.doubles.store import MemoryStore
 from tests.support import qdrants
+from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 
 pytestmark = pytest.mark.contract

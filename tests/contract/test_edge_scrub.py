@@ -12,8 +12,8 @@ import pytest
 import qdrant_edge as engine
 
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
-from tests.contract.points import apply, found, identifier, point, reopened, vector
 from tests.support.files import find_files
+from tests.support.points import apply, found, identifier, point, reopened, vector
 
 pytestmark = pytest.mark.contract
 

@@ -13,7 +13,7 @@ from mnemolog.service.learning.piece import is_unread
 from mnemolog.settings.settings import Settings
 from tests.support import models
 from tests.support.redis_servers import RedisServer
-from tests.unit.runtime.extraction.test_extracting import FACTS, Story
+from tests.unit.server.test_learning_loop import FACTS, Story
 
 pytestmark = pytest.mark.contract
 

@@ -30,8 +30,8 @@ from mnemolog.domain.values.records import (
 )
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.sqlite import SqliteLog
-from tests.doubles.log import MemoryLog
 from tests.support.brokers import Kafka
+from tests.support.doubles.log import MemoryLog
 
 pytestmark = pytest.mark.contract
 

@@ -23,10 +23,10 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.server.operator import envelope_of
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
-from tests.doubles.store import MemoryStore
-from tests.support import qdrants, wishes
+from tests.support import qdrants, sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.store import MemoryStore
 from tests.support.given import KEY
 from tests.support.message_histories import Model
 
@@ -64,7 +64,7 @@ class Site:
             pass
 
     async def say(self, text, invoker="ann"):
-        await self.send(wishes.add_message(text, agent=ANN.agent, invoker=invoker))
+        await self.send(sample_commands.add_message(text, agent=ANN.agent, invoker=invoker))
 
     @contextlib.asynccontextmanager
     async def run_worker(self):
@@ -141,7 +141,7 @@ def test_the_worker_embeds_the_messages_of_who_is_searched_and_the_gateway_only_
             await site.say("still not searched", invoker="bob")
             await site.say("warm milk")
             await until(partial(site.has_points, 3))  # without another search
-            await site.send(wishes.delete_message(tea["id"]))
+            await site.send(sample_commands.delete_message(tea["id"]))
             await until(partial(site.has_points, 2))
             assert {hit["content"] for hit in await find_by_meaning(search, "tea")} == {"black coffee", "warm milk"}
         assert sorted(site.worker_model.texts) == ["black coffee", "green tea", "warm milk"]

@@ -40,7 +40,7 @@ from mnemolog.workers.sequencer import snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import Snapshot, State, empty_delta
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 
 pytestmark = pytest.mark.contract
 

@@ -27,7 +27,7 @@ from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.stores.row_cache import RowCache
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
 from tests.support.redis_servers import shared_cluster
 from tests.support.redis_stores import PassingRedisStore

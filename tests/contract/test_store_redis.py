@@ -24,14 +24,14 @@ from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTra
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store import at, story, write
-from tests.doubles.store import MemoryStore
-from tests.simulation.clients import TENANTS
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
 from tests.support.histories import Told
+from tests.support.pipeline import Pipeline
 from tests.support.redis_servers import RedisServer, find_cluster_port
 from tests.support.redis_stores import Corner
-from tests.unit.pipeline import Pipeline
+from tests.support.simulation.clients import TENANTS
 
 pytestmark = pytest.mark.contract
 
@@ -579,7 +579,9 @@ def test_a_message_of_100_characters_takes_1100_bytes_at_most(request):
     """In conversations of ten, each of another person, by Redis' own count."""
     line, server = Pipeline(), RedisServer("--appendonly", "no")
     request.addfinalizer(server.remove)
-    line.say(*(wishes.add_messages(*["x" * 100] * 10, agent="assistant", invoker=f"user-{n}") for n in range(150)))
+    line.say(
+        *(sample_commands.add_messages(*["x" * 100] * 10, agent="assistant", invoker=f"user-{n}") for n in range(150))
+    )
 
     async def measure():
         corner = Corner(server.url)

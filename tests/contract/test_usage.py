@@ -25,7 +25,7 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.ids import make_id
 from mnemolog.workers.usage.kafka import KafkaUsage
 from mnemolog.workers.usage.sqlite import SqliteUsage
-from tests.doubles.usage import MemoryUsage
+from tests.support.doubles.usage import MemoryUsage
 
 pytestmark = pytest.mark.contract
 NOON = 1_795_003_200_000_000

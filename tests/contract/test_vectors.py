@@ -26,7 +26,9 @@ from mnemolog.projections.qdrant_edge_index.folder import SHARD
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests.contract.points import (
+from tests.support import qdrants
+from tests.support.files import read_files
+from tests.support.points import (
     DIMENSION,
     MODEL,
     SCOPE,
@@ -39,8 +41,6 @@ from tests.contract.points import (
     search,
     vector,
 )
-from tests.support import qdrants
-from tests.support.files import read_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -538,7 +538,7 @@ def test_a_removal_cut_off_by_a_crash_is_finished_at_open(tmp_path: Path, monkey
 WRITER = """
 import asyncio, sys
 from pathlib import Path
-from tests.contract.points import identifier, point, reopened
+from tests.support.points import identifier, point, reopened
 
 made = reopened(Path(sys.argv[1]))
 for batch in range(100_000):

@@ -21,10 +21,10 @@ from mnemolog.projections.qdrant_index.client import Collection, CollectionMissi
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.recall import measure_recalls
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests.contract.points import DIMENSION, MODEL, SCOPE, identifier, point, vector
 from tests.support import qdrants
+from tests.support.points import DIMENSION, MODEL, SCOPE, identifier, point, vector
+from tests.support.system.sequencers import story
 from tests.support.web import served
-from tests.system.sequencers import story
 
 pytestmark = pytest.mark.contract
 

@@ -29,8 +29,8 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import to_text
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.snapshot import MemorySnapshot
 
 HERE = Path(__file__).parent
 START = 1_795_000_000_123_456
@@ -103,7 +103,7 @@ class Telling:
         if found is None:
             raise ValueError(session)
         case = DecisionContext(
-            "strategy", "acme", "worker/lifecycle", session.slot, bytes(32), wishes.create_space(), 0, RULES
+            "strategy", "acme", "worker/lifecycle", session.slot, bytes(32), sample_commands.create_space(), 0, RULES
         )
         self._fold(
             *seal(
@@ -126,50 +126,58 @@ def story() -> Telling:
     told = Telling()
     say = told.say
     (space,) = say(
-        wishes.create_space(
+        sample_commands.create_space(
             "user-é", description="Über uns", llm_model_name="m", llm_base_url="https://example.org/v1",
             custom_instructions=None, deduplication_key="K1",
         )
     )  # fmt: skip
     where = {"space": space.subject, "user": "user-é"}
-    say(wishes.update_space(space.subject, "user-é", description=None, custom_instructions="short"))
+    say(sample_commands.update_space(space.subject, "user-é", description=None, custom_instructions="short"))
     (session,) = say(
-        wishes.create_session(
+        sample_commands.create_session(
             **where, participants=["user-é"], lifecycle_strategies=[LIST], description="d",
             metadata={"b": 1, "a": [None]}, deduplication_key="K2",
         )
     )  # fmt: skip
-    one = wishes.event("likes tea ☕", by="user-é", type="note")
-    two = wishes.event("noted", kind="agent", by=None)
+    one = sample_commands.event("likes tea ☕", by="user-é", type="note")
+    two = sample_commands.event("noted", kind="agent", by=None)
     (first, _) = say(
-        wishes.append_events(space.subject, session.subject, one, two, user="user-é"),
+        sample_commands.append_events(space.subject, session.subject, one, two, user="user-é"),
         trace="00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
     )
-    seen = wishes.change(0, "likes green tea", created_at=to_text(first.time))
-    say(wishes.update_events(space.subject, session.subject, seen, wishes.change(1, type="seen"), user="user-é"))
-    say(wishes.update_session(session=session.subject, version=1, **where, metadata=None))
+    seen = sample_commands.change(0, "likes green tea", created_at=to_text(first.time))
+    say(
+        sample_commands.update_events(
+            space.subject, session.subject, seen, sample_commands.change(1, type="seen"), user="user-é"
+        )
+    )
+    say(sample_commands.update_session(session=session.subject, version=1, **where, metadata=None))
     told.execute(session, "extract_memories")
-    say(wishes.delete_event(space.subject, session.subject, 0, "user-é"))
-    say(wishes.erase_range("session", session.subject, "event/0"), by="worker/eraser")
-    say(wishes.delete_session(space.subject, session.subject, "user-é"))
-    say(wishes.delete_space(space.subject, "user-é"))
-    say(wishes.erase_range("space", space.subject), by="worker/eraser")
+    say(sample_commands.delete_event(space.subject, session.subject, 0, "user-é"))
+    say(sample_commands.erase_range("session", session.subject, "event/0"), by="worker/eraser")
+    say(sample_commands.delete_session(space.subject, session.subject, "user-é"))
+    say(sample_commands.delete_space(space.subject, "user-é"))
+    say(sample_commands.erase_range("space", space.subject), by="worker/eraser")
     owner = {"agent": "support-bot", "invoker": "user-é"}
-    (memory,) = say(wishes.add_memory("likes tea", metadata={"b": 1, "a": None}, **owner))
-    say(wishes.update_memory(memory.subject, content="likes green tea"))
-    say(wishes.delete_memory(memory.subject))
-    (hidden,) = say(wishes.add_memory("endless", **owner))
+    (memory,) = say(sample_commands.add_memory("likes tea", metadata={"b": 1, "a": None}, **owner))
+    say(sample_commands.update_memory(memory.subject, content="likes green tea"))
+    say(sample_commands.delete_memory(memory.subject))
+    (hidden,) = say(sample_commands.add_memory("endless", **owner))
     for _ in range(500):
-        say(wishes.update_memory(hidden.subject, content="endless"))
-    say(wishes.delete_memory(hidden.subject))
-    (message, *_) = say(wishes.add_message("hello", group="chat-1", role="ASSISTANT", metadata={}, **owner))
-    say(wishes.add_message("hello again", group="chat-1", **owner))
-    say(wishes.delete_message(message.subject.removeprefix("message/")))
-    say(wishes.set_retention(message_days=30, memory_days=0, usage_log_days=None))
-    say(wishes.create_client("sb-1", identity_zone="acme", subscribers=["a", "b-1"], roles=["auditor"], admin=False))
-    say(wishes.revoke_client("sb-1"))
-    say(wishes.create_token("t-1", user="user-é", roles=[]))
-    say(wishes.revoke_token("t-1"))
+        say(sample_commands.update_memory(hidden.subject, content="endless"))
+    say(sample_commands.delete_memory(hidden.subject))
+    (message, *_) = say(sample_commands.add_message("hello", group="chat-1", role="ASSISTANT", metadata={}, **owner))
+    say(sample_commands.add_message("hello again", group="chat-1", **owner))
+    say(sample_commands.delete_message(message.subject.removeprefix("message/")))
+    say(sample_commands.set_retention(message_days=30, memory_days=0, usage_log_days=None))
+    say(
+        sample_commands.create_client(
+            "sb-1", identity_zone="acme", subscribers=["a", "b-1"], roles=["auditor"], admin=False
+        )
+    )
+    say(sample_commands.revoke_client("sb-1"))
+    say(sample_commands.create_token("t-1", user="user-é", roles=[]))
+    say(sample_commands.revoke_token("t-1"))
     _forget(told, owner)
     _learn(told, owner)
     return told
@@ -178,51 +186,53 @@ def story() -> Telling:
 def _forget(told: Telling, owner: dict[str, str]) -> None:
     """Tell what retention, strategies and operators do."""
     say = told.say
-    (space,) = say(wishes.create_space("user-é"))
+    (space,) = say(sample_commands.create_space("user-é"))
     strategies = [
         {"type": "extract_memories", "trigger": {"eventCount": 1}, "opts": {"softDelete": True}},
         {"type": "soft_delete", "trigger": {"idle": 60}},
     ]
-    (session,) = say(wishes.create_session(space.subject, "user-é", lifecycle_strategies=strategies))
-    say(wishes.append_events(space.subject, session.subject, wishes.event("likes tea"), user="user-é"))
-    say(wishes.execute(session.subject, "soft_delete", START), by="worker/retention")
-    say(wishes.complete_extraction(space.subject, session.subject, "user-é"))
-    say(wishes.erase("session", session.subject))
-    (old,) = say(wishes.add_memory("old", **owner))
-    say(wishes.expire("memory", old.subject, old.time + 1, 3), by="worker/retention")
-    say(wishes.add_memory("forget me", **owner))
-    (hidden,) = say(wishes.erase_owner(**owner))
+    (session,) = say(sample_commands.create_session(space.subject, "user-é", lifecycle_strategies=strategies))
+    say(
+        sample_commands.append_events(space.subject, session.subject, sample_commands.event("likes tea"), user="user-é")
+    )
+    say(sample_commands.execute(session.subject, "soft_delete", START), by="worker/retention")
+    say(sample_commands.complete_extraction(space.subject, session.subject, "user-é"))
+    say(sample_commands.erase("session", session.subject))
+    (old,) = say(sample_commands.add_memory("old", **owner))
+    say(sample_commands.expire("memory", old.subject, old.time + 1, 3), by="worker/retention")
+    say(sample_commands.add_memory("forget me", **owner))
+    (hidden,) = say(sample_commands.erase_owner(**owner))
     for _ in range(2):
-        say(wishes.erase_range("owner", hidden.subject), by="worker/eraser")
-    say(wishes.hide("space", space.subject), by="worker/restore")
-    say(wishes.create_key("k-1"))
-    say(wishes.revoke_key("k-1"))
-    say(wishes.put_memory("diet", "vegetarian", expected=0, created="2025-03-01T08:00:00Z", **owner))
-    say(wishes.add_messages("hello", "are you there?", group="chat-2", **owner))
-    say(wishes.delete_conversation(group="chat-2", **owner))
-    (held,) = say(wishes.hold_person("user-é", space.slot, reason="a lawsuit", agents=["planner"]))
-    say(wishes.close_person(held.subject))
-    (erasing,) = say(wishes.erase_person("user-é"))
-    say(wishes.close_person(erasing.subject, space.stream))
+        say(sample_commands.erase_range("owner", hidden.subject), by="worker/eraser")
+    say(sample_commands.hide("space", space.subject), by="worker/restore")
+    say(sample_commands.create_key("k-1"))
+    say(sample_commands.revoke_key("k-1"))
+    say(sample_commands.put_memory("diet", "vegetarian", expected=0, created="2025-03-01T08:00:00Z", **owner))
+    say(sample_commands.add_messages("hello", "are you there?", group="chat-2", **owner))
+    say(sample_commands.delete_conversation(group="chat-2", **owner))
+    (held,) = say(sample_commands.hold_person("user-é", space.slot, reason="a lawsuit", agents=["planner"]))
+    say(sample_commands.close_person(held.subject))
+    (erasing,) = say(sample_commands.erase_person("user-é"))
+    say(sample_commands.close_person(erasing.subject, space.stream))
 
 
 def _learn(told: Telling, owner: dict[str, str]) -> None:
     """Tell of retirement, learning and undo."""
     say = told.say
-    (brief,) = say(wishes.add_memory("away", expires="2026-01-01T00:00:00Z", **owner))
-    say(wishes.retire_expired(brief.subject, brief.time), by="worker/retention")
-    say(wishes.restore_memory(brief.subject))
-    say(wishes.retire_memory(brief.subject, expected=3))
-    message = say(wishes.add_message("I live in Berlin", **owner))[0].subject.removeprefix("message/")
-    (berlin, _) = say(wishes.learn([message], "Lives in Berlin", tokens=321, **owner))
+    (brief,) = say(sample_commands.add_memory("away", expires="2026-01-01T00:00:00Z", **owner))
+    say(sample_commands.retire_expired(brief.subject, brief.time), by="worker/retention")
+    say(sample_commands.restore_memory(brief.subject))
+    say(sample_commands.retire_memory(brief.subject, expected=3))
+    message = say(sample_commands.add_message("I live in Berlin", **owner))[0].subject.removeprefix("message/")
+    (berlin, _) = say(sample_commands.learn([message], "Lives in Berlin", tokens=321, **owner))
     undone = {"memory": berlin.subject, "expected": 1, "standing": "undone"}
-    say(wishes.undo({"message": message, "withdrawn": True}, undone, **owner))
-    say(wishes.undo({"message": message, "withdrawn": False}, **owner))
-    say(wishes.spend_tokens(321), by="worker/learning")
+    say(sample_commands.undo({"message": message, "withdrawn": True}, undone, **owner))
+    say(sample_commands.undo({"message": message, "withdrawn": False}, **owner))
+    say(sample_commands.spend_tokens(321), by="worker/learning")
     said, taught = (make_id(brief.time, brief.slot, bytes(32), nth) for nth in range(2))
     origin = {"piece": f"{said}.i", "cites": [said], "model": "small", "lineage": taught}
     say(
-        wishes.import_records(
+        sample_commands.import_records(
             {"id": said, "fact": {"change": "said", "group": "old", "role": "USER", "content": "I live in Rome"}},
             {"id": said, "fact": {"change": "read", "piece": origin["piece"]}},
             {"id": said, "fact": {"change": "withdrawn", "undo": "undo-2"}},
@@ -234,7 +244,7 @@ def _learn(told: Telling, owner: dict[str, str]) -> None:
     space, session = (make_id(brief.time, brief.slot, bytes(32), nth) for nth in range(2, 4))
     event = {"change": "event", "sequence": 2, "body": {"content": "hello"}, "emitter": {"type": "agent"}}
     say(
-        wishes.import_space(
+        sample_commands.import_space(
             space,
             {"id": space, "fact": {"change": "space"}},
             {"id": session, "fact": {"change": "opened", "participants": ["ann"]}},

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from mnemolog.domain.codec import encode_command
 from mnemolog.workers.log.sqlite import SqliteLog
-from tests.support import wishes
-from tests.system.sequencers import envelope
-from tests.unit.audit import scenes
+from tests.support import sample_commands
+from tests.support.audit import scenes
+from tests.support.system.sequencers import envelope
 
 FOLDERS = Path(__file__).parent / "folders"
 UNDECIDED = "said before the upgrade, decided after it"
@@ -40,7 +40,7 @@ def make(again: bool) -> str:
 
 async def _undecided(path: Path) -> None:
     log = SqliteLog(path, lambda: 0)
-    spoken = envelope(wishes.add_memory(UNDECIDED), identifier="undecided")
+    spoken = envelope(sample_commands.add_memory(UNDECIDED), identifier="undecided")
     await log.append(0, [encode_command(spoken)])
     await log.scrub()
     await log.close()

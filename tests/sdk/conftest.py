@@ -19,9 +19,9 @@ from datarobot.models.memory import MemorySpace, Session
 from datarobot.rest import RESTClientObject
 from sap_cloud_sdk.agent_memory import AccessStrategy, AgentMemoryClient, AgentMemoryConfig, create_client
 
-from tests.sdk.servers import Credentials, Distributed, Embedded, Runtime, Server
-from tests.sdk.wire import Clients, Connect, Http, bearer, disconnect, known, token_of
 from tests.support import models, qdrants, redis_servers
+from tests.support.sdk.servers import Credentials, Distributed, Embedded, Runtime, Server
+from tests.support.sdk.wire import Clients, Connect, Http, bearer, disconnect, known, token_of
 
 WHOLE = "MNEMOLOG_TEST_SECURED"
 """Set, the whole suite runs on secured servers as well."""

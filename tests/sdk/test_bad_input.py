@@ -14,9 +14,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, bearer, token_of
 from tests.support.effort import scale_examples
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, bearer, token_of
 
 pytestmark = pytest.mark.sdk
 ALL = ("--role", "auditor", "--role", "admin")

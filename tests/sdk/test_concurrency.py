@@ -13,9 +13,9 @@ from datarobot.models.memory import Emitter, MemorySpace, Session
 from sap_cloud_sdk.agent_memory import AgentMemoryClient, MessageRole
 from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryNotFoundError
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Clients, Http, known
 from tests.support.effort import scale_examples
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Clients, Http, known
 
 pytestmark = [pytest.mark.sdk, pytest.mark.timeout(900)]  # hundreds of requests, one after the other
 WRITERS = 8

@@ -16,7 +16,7 @@ from starlette.background import BackgroundTask
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
-from tests.sdk.wire import Http, bearer
+from tests.support.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
 

@@ -10,7 +10,7 @@ import pytest
 from datarobot.errors import ClientError
 from datarobot.models.memory import Emitter, EventUpdate, Session
 
-from tests.sdk.wire import Http, known
+from tests.support.sdk.wire import Http, known
 
 pytestmark = pytest.mark.sdk
 USER: Emitter = {"type": "user", "id": "ann"}

@@ -6,7 +6,7 @@ import pytest
 from datarobot.errors import ClientError
 from datarobot.models.memory import MemorySpace, Session
 
-from tests.sdk.wire import Connect, known
+from tests.support.sdk.wire import Connect, known
 
 pytestmark = pytest.mark.sdk
 SHIPPED = "Your order has shipped and is scheduled to arrive within two business days."

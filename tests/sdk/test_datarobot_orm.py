@@ -24,7 +24,7 @@ from datarobot.application_utils.persistence import (
     DRSession,
 )
 
-from tests.sdk.servers import Server
+from tests.support.sdk.servers import Server
 
 pytestmark = pytest.mark.sdk
 Run = Callable[[Callable[[DRMemoryServiceClient], Awaitable[None]]], None]

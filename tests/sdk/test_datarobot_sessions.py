@@ -9,8 +9,8 @@ import pytest
 from datarobot.errors import ClientError, MemorySessionDeduplicationError
 from datarobot.models.memory import Emitter, MemorySpace, Session
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, known
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, known
 
 pytestmark = pytest.mark.sdk
 DEFAULT = [{"type": "soft_delete", "trigger": {"ttl": 15_552_000}}]

@@ -11,8 +11,8 @@ import pytest
 from datarobot.errors import ClientError, MemorySpaceDeduplicationError
 from datarobot.models.memory import Event, MemorySpace, Session
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Connect, Http, known
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Connect, Http, known
 
 pytestmark = pytest.mark.sdk
 TEXTS = ("description", "llm_model_name", "llm_base_url", "custom_instructions")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mnemolog.client import Memory
-from tests.sdk.wire import Http, bearer
+from tests.support.sdk.wire import Http, bearer
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk

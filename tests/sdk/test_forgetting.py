@@ -10,8 +10,8 @@ from datarobot.errors import ClientError
 from datarobot.models.memory import LifecycleStrategy, MemorySpace, NewEvent, Session
 from sap_cloud_sdk.agent_memory import AgentMemoryClient
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, known
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, known
 
 pytestmark = pytest.mark.sdk
 EVENT: NewEvent = {"body": {"content": "hello"}, "emitter": {"type": "user", "id": "ann"}}

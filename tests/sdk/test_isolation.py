@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import httpx
 import pytest
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, bearer, token_of
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, bearer, token_of
 
 pytestmark = pytest.mark.sdk
 ZONE = "provider"

@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
-from tests.sdk.wire import Http, bearer
+from tests.support.sdk.wire import Http, bearer
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk

@@ -14,9 +14,9 @@ from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
 from mnemolog.process.server_process import ServerProcess
-from tests.sdk import servers
 from tests.support import models
 from tests.support.files import read_files
+from tests.support.sdk import servers
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.sdk, pytest.mark.slow]

@@ -15,7 +15,7 @@ import pytest
 
 from mnemolog.client import Memory
 from mnemolog.process.server_process import ServerProcess
-from tests.sdk.servers import Server
+from tests.support.sdk.servers import Server
 
 pytest.importorskip("mcp", reason="pip install '.[mcp]'")
 

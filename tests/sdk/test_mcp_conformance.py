@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sdk.servers import Server
+from tests.support.sdk.servers import Server
 
 pytestmark = [pytest.mark.sdk, pytest.mark.slow]
 

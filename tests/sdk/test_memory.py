@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from mnemolog.client import Conflict, Invalid, Memory, NotAllowed, NotFound
-from tests.sdk.servers import Server
 from tests.support.memory_stories import Remembers, opened
+from tests.support.sdk.servers import Server
 
 pytestmark = pytest.mark.sdk
 README = Path(__file__).parents[2] / "README.md"

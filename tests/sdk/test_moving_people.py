@@ -14,8 +14,8 @@ import pytest
 from mnemolog.client import AsyncMemory, Conflict, Memory, NotAllowed, NotFound
 from mnemolog.client.person_import import Imported
 from mnemolog.domain import export_parts
-from tests.sdk.wire import Http, bearer
 from tests.support.lives import AGENTS, CHATS, Life, assert_same
+from tests.support.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
 SEEDS = int(os.environ.get("MNEMOLOG_TEST_LIVES", "3"))

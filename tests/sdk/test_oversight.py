@@ -11,8 +11,8 @@ import httpx
 import pytest
 
 from mnemolog.audit import verifier
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, bearer
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, bearer
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk

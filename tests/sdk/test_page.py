@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.sdk.wire import disconnect
 from tests.support.examples import fill_in, read_programs, run_program
+from tests.support.sdk.wire import disconnect
 
 pytestmark = pytest.mark.sdk
 SAP, DATAROBOT = read_programs("sdks.md")

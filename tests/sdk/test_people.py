@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http, bearer
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http, bearer
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk

@@ -12,8 +12,8 @@ import pytest
 from mnemolog.cli.main import main
 from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.producers import NotAllowed, NotPublished, Publisher
-from tests.sdk.servers import Server
 from tests.support.examples import run_example
+from tests.support.sdk.servers import Server
 
 pytestmark = pytest.mark.sdk
 CHAT = Path(__file__).parents[2] / "examples" / "chat.txt"

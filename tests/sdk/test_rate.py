@@ -11,8 +11,8 @@ from datarobot.models.memory import MemorySpace, Session
 from sap_cloud_sdk.agent_memory import AccessStrategy, AgentMemoryConfig, create_client
 from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryHttpError
 
-from tests.sdk.servers import Embedded, Server
-from tests.sdk.wire import disconnect, known
+from tests.support.sdk.servers import Embedded, Server
+from tests.support.sdk.wire import disconnect, known
 
 pytestmark = pytest.mark.sdk
 

@@ -15,8 +15,8 @@ import pytest
 
 from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.values.ids import make_id
-from tests.sdk.servers import Server
-from tests.sdk.wire import Http
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Http
 
 pytestmark = pytest.mark.sdk
 RIGHTS: tuple[Right, ...] = get_args(Right)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mnemolog.client import AsyncMemory, Conflict, NotFound
-from tests.sdk.servers import Server
+from tests.support.sdk.servers import Server
 
 pytestmark = pytest.mark.sdk
 

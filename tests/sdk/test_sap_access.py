@@ -15,8 +15,8 @@ from requests_oauthlib import OAuth2Session
 from sap_cloud_sdk.agent_memory import AccessStrategy, AgentMemoryClient, AgentMemoryConfig, create_client
 from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryHttpError
 
-from tests.sdk.servers import Credentials, Server
-from tests.sdk.wire import Clients, Http, bearer, token_of
+from tests.support.sdk.servers import Credentials, Server
+from tests.support.sdk.wire import Clients, Http, bearer, token_of
 
 pytestmark = pytest.mark.sdk
 ZONE = "provider"

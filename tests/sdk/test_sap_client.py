@@ -8,8 +8,8 @@ import pytest
 from sap_cloud_sdk.agent_memory import AgentMemoryClient, FilterDefinition, MessageRole
 from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryHttpError, AgentMemoryNotFoundError
 
-from tests.sdk.servers import Server
-from tests.sdk.wire import Clients, Http
+from tests.support.sdk.servers import Server
+from tests.support.sdk.wire import Clients, Http
 
 pytestmark = pytest.mark.sdk
 WHO = ("agent", "invoker")

@@ -31,7 +31,7 @@ from sap_cloud_sdk.agent_memory.exceptions import (
     AgentMemoryValidationError,
 )
 
-from tests.sdk.servers import Credentials, Server
+from tests.support.sdk.servers import Credentials, Server
 
 pytestmark = pytest.mark.sdk
 PREFIX = "CLOUD_SDK_CFG_HANA_AGENT_MEMORY_DEFAULT"

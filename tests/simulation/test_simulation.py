@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.forgetting import ForgettingWorld
-from tests.simulation.judge import QUESTIONS
-from tests.simulation.restoring import RestoringWorld
-from tests.simulation.world import World
+from tests.support.simulation.forgetting import ForgettingWorld
+from tests.support.simulation.judge import QUESTIONS
+from tests.support.simulation.restoring import RestoringWorld
+from tests.support.simulation.world import World
 
 pytestmark = pytest.mark.simulation
 

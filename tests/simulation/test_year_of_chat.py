@@ -6,8 +6,8 @@ Innocent answers survive every undo and erasure.
 import pytest
 
 from mnemolog import Memory
-from tests.simulation.year import Year
 from tests.support import models
+from tests.support.simulation.year import Year
 
 pytestmark = pytest.mark.simulation
 

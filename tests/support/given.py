@@ -23,7 +23,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command, Payload
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 
 KEY = bytes(range(32))
 NOON = 1_795_003_200_000_000

@@ -10,10 +10,10 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
-from tests.simulation.clients import Clients
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.simulation.clients import Clients
 
 
 class Told:

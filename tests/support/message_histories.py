@@ -17,7 +17,7 @@ from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 
 ANN = Scope("acme", "bot", "ann")
 

@@ -31,8 +31,8 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis
 from tests.support.redis_stores import forged
-from tests.support.wishes import add_memory, add_message, delete_memory
-from tests.system.sequencers import Sequencers
+from tests.support.sample_commands import add_memory, add_message, delete_memory
+from tests.support.system.sequencers import Sequencers
 
 pytestmark = pytest.mark.system
 

@@ -37,7 +37,7 @@ def sandbox(tmp_path):
 
 def talk(sandbox, kind, *arguments, answer="Understood."):
     """Have one turn with an agent, and return the last request that its model has received."""
-    script = Path(__file__).with_name("scripted_agents.py")
+    script = Path(__file__).parents[1] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)

@@ -10,8 +10,8 @@ from confluent_kafka.admin import AdminClient, NewPartitions
 
 from mnemolog.domain.values.topics import INBOX
 from tests.support.publishing import inbox_event
+from tests.support.system.stack import Stack
 from tests.support.waiting import until
-from tests.system.stack import Stack
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 PARTITION = 4

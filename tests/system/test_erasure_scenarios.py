@@ -18,10 +18,10 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.recall.message_vectors import cut_for_model
 from mnemolog.server.operator import envelope_of
 from mnemolog.workers.inbox.offsets import wait_forwarded
-from tests.erasure import judge
-from tests.erasure.sites import TENANT, FolderSite, KafkaSite, ServerSite
-from tests.killing.processes import Node
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.erasure import judge
+from tests.support.erasure.sites import TENANT, FolderSite, KafkaSite, ServerSite
+from tests.support.killing.processes import Node
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -63,7 +63,9 @@ class Person:
             memory.retire(memory.add(f"{self.secret} retired", user=self.name, agent="historian").id)
             for name in (self.secret, "chat"):
                 message = memory.conversation(name, user=self.name).add("user", f"{self.secret} said")
-            site.publish(wishes.learn([message.id], f"{self.secret} learned", agent=AGENTS[0], invoker=self.name))
+            site.publish(
+                sample_commands.learn([message.id], f"{self.secret} learned", agent=AGENTS[0], invoker=self.name)
+            )
             until(lambda: len(memory.list(user=self.name)) == 4)
             assert memory.context(f"{self.secret} said", user=self.name)
             (vector,) = HashingEmbedder().embed([cut_for_model({"role": "USER", "content": message.text})])
@@ -129,9 +131,9 @@ def test_guarantee_7_a_killed_erasure_ends_at_its_edge(site, entry):
 def test_guarantee_7_what_was_published_before_goes_however_late_it_is_decided(site, entry):
     ann = Person(site)
     agent = next(one for one in map(str, range(99)) if (slot_of(TENANT, one, ann.name) - slot_of(TENANT)) % 4)
-    with site.lag(wishes.add_memory(f"{ann.secret} late", agent=agent, invoker=ann.name)) as blocked:
+    with site.lag(sample_commands.add_memory(f"{ann.secret} late", agent=agent, invoker=ann.name)) as blocked:
         assert (site.forget(entry, ann.name, "key") is None) == blocked
-        site.publish(wishes.add_memory("new", agent=agent, invoker=ann.name))
+        site.publish(sample_commands.add_memory("new", agent=agent, invoker=ann.name))
     until(lambda: ann.read() == ["new"], 0.5)
     site.check_gone(site.forget(entry, ann.name, "key")["id"], ann.texts)
     assert ann.read() == ["new"]
@@ -140,9 +142,9 @@ def test_guarantee_7_what_was_published_before_goes_however_late_it_is_decided(s
 @every_way
 def test_guarantee_7_what_a_hold_keeps_is_told_and_goes_with_its_release(site, entry):
     ann, bob = Person(site), f"held{uuid.uuid4().hex[:10]}"
-    site.publish(wishes.create_space(ann.name, description=ann.secret, deduplication_key="diary"))
+    site.publish(sample_commands.create_space(ann.name, description=ann.secret, deduplication_key="diary"))
     until(lambda: site.list_spaces(ann.name))
-    site.publish(wishes.create_session(site.list_spaces(ann.name)[0], ann.name, participants=[bob]))
+    site.publish(sample_commands.create_session(site.list_spaces(ann.name)[0], ann.name, participants=[bob]))
     with site.open() as memory:
         until(lambda: memory.people(prefix=bob))
     site.hold(bob, held=True)
@@ -165,7 +167,11 @@ def test_guarantee_7_a_hold_keeps_what_a_new_agent_stores_and_the_log_verifies(s
     agents = [f"newcomer{number}" for number in range(6)]
     for agent in agents:
         owner = {"agent": agent, "invoker": ann.name}
-        site.publish(wishes.add_memory("kept", **owner), wishes.erase_owner(**owner), wishes.add_memory("too", **owner))
+        site.publish(
+            sample_commands.add_memory("kept", **owner),
+            sample_commands.erase_owner(**owner),
+            sample_commands.add_memory("too", **owner),
+        )
     with site.open() as memory:
         for agent in agents:
             until(lambda agent=agent: "too" in [entry.text for entry in memory.list(user=ann.name, agent=agent)])
@@ -231,7 +237,9 @@ def alter_topic(site, name, **settings):
 
 def test_guarantee_7_a_receipt_holds_only_when_no_topic_has_the_person(own_kafka):
     site, ann = own_kafka, Person(own_kafka)
-    record = encode_command(envelope_of(TENANT, wishes.add_memory(ann.secret, agent="publisher", invoker=ann.name)))
+    record = encode_command(
+        envelope_of(TENANT, sample_commands.add_memory(ann.secret, agent="publisher", invoker=ann.name))
+    )
     site.send("memory.commands", ann.name, record.value, record.headers, 0)
     until(lambda: any(at[0] == "memory.usage" for at in site.search(ann.all)), 1)
     event = {"specversion": "1.0", "id": "1", "source": "test", "type": record.headers["ce_type"]}
@@ -250,7 +258,7 @@ def test_guarantee_7_a_receipt_holds_only_when_no_topic_has_the_person(own_kafka
         """Kafka compacts a partition only after something was appended."""
         for partition in range(4):
             user = next(one for one in map(str, range(99)) if slot_of(TENANT, "a", one) % 4 == partition)
-            site.publish(wishes.add_memory("tick", agent="a", invoker=user))
+            site.publish(sample_commands.add_memory("tick", agent="a", invoker=user))
             site.send("memory.usage", "mark", b"{}", {}, partition)
 
     alter_topic(site, "memory.commands", retention_ms=86_400_000)
@@ -262,7 +270,7 @@ def test_guarantee_7_a_receipt_holds_only_when_no_topic_has_the_person(own_kafka
 
     expiring = Node("retention", site.base / "expiring", site.environment | {"MNEMOLOG_COMMAND_HOURS": "0.0005"})
     site.worker.freeze()
-    site.publish(wishes.add_memory("undecided", invoker="bob"))
+    site.publish(sample_commands.add_memory("undecided", invoker="bob"))
     expiring.start()
     try:
         until(lambda: {at[0] for at in site.search(ann.texts)}.isdisjoint({"memory.commands", "memory.inbox"}), 1)

@@ -13,9 +13,9 @@ import httpx
 import pytest
 
 from mnemolog.process.server_process import ServerProcess
-from tests.killing.processes import PATIENCE, Deployment, Node
 from tests.support.brokers import Kafka
 from tests.support.files import find_files
+from tests.support.killing.processes import PATIENCE, Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 

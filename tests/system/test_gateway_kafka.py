@@ -22,13 +22,13 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.settings.loading import load
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import RedisServer
+from tests.support.system.gateways import Workers, gateway, surround
+from tests.support.system.reading import write
+from tests.support.system.sequencers import envelope, story
 from tests.support.waiting import until
-from tests.system.gateways import Workers, gateway, surround
-from tests.system.reading import write
-from tests.system.sequencers import envelope, story
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 
@@ -134,7 +134,7 @@ async def test_the_loss_of_a_partition_is_noticed_that_was_empty_and_never_asked
         idle, writer = [await stack.enter_async_context(Connections(load({}))) for _ in range(2)]
         await idle.commands._outcomes.wait_until_listening()
         with Workers(cluster, redis.url):
-            await writer.commands.submit(envelope(wishes.add_memory()))
+            await writer.commands.submit(envelope(sample_commands.add_memory()))
         await asyncio.to_thread(until, lambda: idle.store._seen[0] > 0)
         redis.flush()
         with pytest.raises(Unavailable, match="being refilled"):

@@ -12,8 +12,8 @@ from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.support import wishes
-from tests.system.sequencers import envelope, everything
+from tests.support import sample_commands
+from tests.support.system.sequencers import envelope, everything
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
@@ -28,7 +28,7 @@ def states(role):
 
 
 async def write_everywhere(log):
-    commands = [envelope(wishes.add_memory(agent=str(n))) for n in range(10)]
+    commands = [envelope(sample_commands.add_memory(agent=str(n))) for n in range(10)]
     for partition in range(2):
         mine = [command for command in commands if command.slot % 2 == partition]
         await log.append(partition, [encode_command(command) for command in mine])

@@ -26,7 +26,7 @@ from mnemolog.workers.inbox.router import Router, open_router
 from mnemolog.workers.log.kafka_records import headers_of
 from tests.support.publishing import inbox_event
 from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
-from tests.system.sequencers import RULES, Sequencers, story
+from tests.support.system.sequencers import RULES, Sequencers, story
 
 pytestmark = pytest.mark.system
 

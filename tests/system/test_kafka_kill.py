@@ -19,10 +19,10 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.projections.projector import Projector
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.doubles.store import MemoryStore
-from tests.support import brokers, wishes
+from tests.support import brokers, sample_commands
 from tests.support.brokers import Kafka
-from tests.system.sequencers import Sequencers, envelope, story
+from tests.support.doubles.store import MemoryStore
+from tests.support.system.sequencers import Sequencers, envelope, story
 
 pytestmark = pytest.mark.system
 
@@ -64,7 +64,7 @@ async def test_guarantee_9_a_broker_killed_under_load_loses_and_doubles_nothing(
 
     async def speak(log: KafkaLog, agent: str) -> None:
         while not stop.is_set():
-            spoken = envelope(wishes.add_memory("text", agent=agent))
+            spoken = envelope(sample_commands.add_memory("text", agent=agent))
             while True:
                 with suppress(Unavailable):
                     await log.append(partition_of(spoken.slot, 2), [encode_command(spoken)])
@@ -112,7 +112,7 @@ async def test_guarantee_6_views_are_filled_anew_after_a_broker_has_lost_the_end
     """Its disk had the commands and not yet all of their facts: these are decided again, and no view is short."""
     topic = broker.folder / "data" / f"{mortal.topic('memory.facts')}-0"
     agents = (f"agent {n}" for n in itertools.count())
-    spoken = (envelope(wishes.add_memory("text", agent=agent)) for agent in agents)
+    spoken = (envelope(sample_commands.add_memory("text", agent=agent)) for agent in agents)
     mine = (one for one in spoken if partition_of(one.slot, 2) == 0)
     async with Sequencers(mortal, tmp_path) as running:
         following = KafkaLog(mortal)

@@ -36,11 +36,11 @@ from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.log.sqlite import SqliteLog, connect
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests.doubles.store import MemoryStore
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.brokers import Kafka
+from tests.support.doubles.store import MemoryStore
+from tests.support.system.sequencers import RULES, Sequencers, envelope, everything, story
 from tests.support.waiting import until
-from tests.system.sequencers import RULES, Sequencers, envelope, everything, story
 
 pytestmark = pytest.mark.system
 
@@ -84,32 +84,35 @@ def landed(outcome: Outcome) -> str:
 async def life(all_of_them: Sequencers) -> list[Outcome]:
     """Say what touches every aggregate: opened, changed, refused, repeated, erased."""
     tell = all_of_them.tell
-    told = [await tell(wishes.create_space(deduplication_key="k")), await tell(wishes.create_space())]
+    told = [await tell(sample_commands.create_space(deduplication_key="k")), await tell(sample_commands.create_space())]
     space = landed(told[0])
-    told += [await tell(wishes.create_space(deduplication_key="k")), await tell(wishes.create_session(space))]
+    told += [
+        await tell(sample_commands.create_space(deduplication_key="k")),
+        await tell(sample_commands.create_session(space)),
+    ]
     session = landed(told[-1])
-    events = [wishes.event(f"said {n}") for n in range(5)]
-    told += [await tell(wishes.append_events(space, session, *events), "append") for _ in range(2)]
+    events = [sample_commands.event(f"said {n}") for n in range(5)]
+    told += [await tell(sample_commands.append_events(space, session, *events), "append") for _ in range(2)]
     told += [
         await tell(command)
         for command in (
-            wishes.update_session(space, session, 0, description="a talk"),
-            wishes.update_session(space, session, 0, description="too late"),
-            wishes.delete_event(space, session, 3),
-            wishes.set_retention(message_days=3),
-            wishes.create_client(),
+            sample_commands.update_session(space, session, 0, description="a talk"),
+            sample_commands.update_session(space, session, 0, description="too late"),
+            sample_commands.delete_event(space, session, 3),
+            sample_commands.set_retention(message_days=3),
+            sample_commands.create_client(),
         )
     ]
     for n in range(12):
-        told.append(await tell(wishes.add_memory(f"memory {n} ✓", agent=f"agent {n}")))
-        told.append(await tell(wishes.add_message(f"message {n}", agent=f"agent {n}")))
+        told.append(await tell(sample_commands.add_memory(f"memory {n} ✓", agent=f"agent {n}")))
+        told.append(await tell(sample_commands.add_message(f"message {n}", agent=f"agent {n}")))
     memories, messages = (
         [landed(o) for o in told if isinstance(o.result, Accepted) and f"/{kind}/" in o.result.facts[0].stream]
         for kind in ("memory", "group")
     )
-    told.append(await tell(wishes.update_memory(memories[0], content="another text")))
-    told.append(await tell(wishes.delete_memory(memories[1])))
-    told.append(await tell(wishes.delete_message(messages[1])))
+    told.append(await tell(sample_commands.update_memory(memories[0], content="another text")))
+    told.append(await tell(sample_commands.delete_memory(memories[1])))
+    told.append(await tell(sample_commands.delete_message(messages[1])))
     return told
 
 
@@ -125,7 +128,7 @@ def compressed(kafka: Kafka, request: pytest.FixtureRequest) -> Cluster:
 async def test_what_a_broker_compresses_is_read(compressed: Cluster, tmp_path: Path) -> None:
     """A topic without a codec of its own takes the broker's; commands are decided and facts read, whichever it is."""
     async with Sequencers(compressed, tmp_path) as sequencers:
-        told = [await sequencers.tell(wishes.add_memory("the same words " * 50)) for _ in range(2)]
+        told = [await sequencers.tell(sample_commands.add_memory("the same words " * 50)) for _ in range(2)]
         assert all(isinstance(outcome.result, Accepted) for outcome in told)
         assert len([fact for fact in await sequencers.facts() if fact.value]) >= 2
 
@@ -187,7 +190,7 @@ async def test_guarantee_9_a_zombie_sequencer_is_fenced_and_doubles_nothing(
     sequencers: Sequencers, tmp_path: Path
 ) -> None:
     """It had decided a batch and not committed it when another took over, decided the same, and went on."""
-    spoken = [envelope(wishes.add_memory(f"text {n}", agent=f"agent {n}")) for n in range(20)]
+    spoken = [envelope(sample_commands.add_memory(f"text {n}", agent=f"agent {n}")) for n in range(20)]
     (tmp_path / "other").mkdir()
     async with sequencers as old:
         await old.append(*spoken[:10])
@@ -262,7 +265,7 @@ async def test_holes_of_publishers_transactions_are_passed(sequencers: Sequencer
         await publisher.start()
         wanted = []
         for n in range(9):
-            spoken = [envelope(wishes.add_memory(f"{n} {k}", agent="a")) for k in range(3)]
+            spoken = [envelope(sample_commands.add_memory(f"{n} {k}", agent="a")) for k in range(3)]
             await publisher.begin_transaction()
             for one in spoken:
                 await _publish(publisher, cluster.topic("memory.commands"), running.partition(one), encode_command(one))
@@ -281,7 +284,7 @@ async def test_holes_of_publishers_transactions_are_passed(sequencers: Sequencer
         assert holes >= 8 + 9  # a marker each, but perhaps behind the last; three commands of each that was aborted
         running.save()
         await running.each[partition].start()
-        after = await running.tell(wishes.add_memory("after", agent="a"))
+        after = await running.tell(sample_commands.add_memory("after", agent="a"))
         assert isinstance(after.result, Accepted)
 
 
@@ -291,14 +294,16 @@ async def test_a_quiet_week_after_a_transaction_loses_nothing(kafka: Kafka, ends
     """Its marker is the last thing in the log, and nothing of it is left: whoever runs on, or starts anew, decides."""
     async with sequencers as running:
         cluster = running.cluster
-        first = envelope(wishes.add_memory("first", agent="a"))
+        first = envelope(sample_commands.add_memory("first", agent="a"))
         partition, topic = running.partition(first), cluster.topic("memory.commands")
         await running.append(first)
         if ends != "no transaction":
             publisher = cluster.producer(transactional_id=f"{cluster.prefix}publisher")
             await publisher.start()
             await publisher.begin_transaction()
-            await _publish(publisher, topic, partition, encode_command(envelope(wishes.add_memory("2", agent="a"))))
+            await _publish(
+                publisher, topic, partition, encode_command(envelope(sample_commands.add_memory("2", agent="a")))
+            )
             await (publisher.commit_transaction() if ends == "commit" else publisher.abort_transaction())
             await publisher.stop()
         assert len(await running.drain(partition)) == (2 if ends == "commit" else 1)
@@ -309,10 +314,10 @@ async def test_a_quiet_week_after_a_transaction_loses_nothing(kafka: Kafka, ends
         await admin.close()
         begins, end = await running.log.bounds(partition)
         assert begins == end
-        assert isinstance((await running.tell(wishes.add_memory("after", agent="a"))).result, Accepted)
+        assert isinstance((await running.tell(sample_commands.add_memory("after", agent="a"))).result, Accepted)
         running.each[partition]._open().clear()  # a new data folder
         await running.each[partition].start()
-        assert isinstance((await running.tell(wishes.add_memory("and again", agent="a"))).result, Accepted)
+        assert isinstance((await running.tell(sample_commands.add_memory("and again", agent="a"))).result, Accepted)
 
 
 async def _publish(publisher: AIOKafkaProducer, topic: str, partition: int, record: CommandRecord) -> None:
@@ -324,7 +329,7 @@ async def _publish(publisher: AIOKafkaProducer, topic: str, partition: int, reco
 async def test_guarantee_10_poison_records_block_nothing(sequencers: Sequencers) -> None:
     """No key, no value, no UTF-8, no JSON, a header without value: the next command is decided."""
     async with sequencers as running:
-        spoken = envelope(wishes.add_memory("sound", agent="a"))
+        spoken = envelope(sample_commands.add_memory("sound", agent="a"))
         sound = encode_command(spoken)
         partition, topic = running.partition(spoken), running.cluster.topic("memory.commands")
         producer = running.cluster.producer(compression_type="gzip")
@@ -390,11 +395,11 @@ async def test_guarantee_7_what_was_erased_leaves_the_files_and_changes_no_decis
 
     async with Sequencers(compacting, tmp_path) as running:
         await life(running)
-        kept = landed(await running.tell(wishes.add_memory("kept")))
-        gone = landed(await running.tell(wishes.add_memory(secret)))
+        kept = landed(await running.tell(sample_commands.add_memory("kept")))
+        gone = landed(await running.tell(sample_commands.add_memory(secret)))
         await asyncio.to_thread(until, held)
-        await running.tell(wishes.update_memory(gone, content=f"{secret} and more"))
-        await running.tell(wishes.delete_memory(gone))
+        await running.tell(sample_commands.update_memory(gone, content=f"{secret} and more"))
+        await running.tell(sample_commands.delete_memory(gone))
         whole, live = await running.facts(), await projected(running.log)
         deadline = time.monotonic() + 60
         while await asyncio.to_thread(held):
@@ -412,7 +417,7 @@ async def test_guarantee_7_what_was_erased_leaves_the_files_and_changes_no_decis
     (tmp_path / "empty").mkdir()
     async with Sequencers(compacting, tmp_path / "empty") as again:
         assert sum(again.read) >= len(await again.facts())  # the cleaner may have gone on meanwhile
-        refused, taken = [await again.tell(wishes.update_memory(m, content="later")) for m in (gone, kept)]
+        refused, taken = [await again.tell(sample_commands.update_memory(m, content="later")) for m in (gone, kept)]
         assert isinstance(refused.result, Rejected)
         assert isinstance(taken.result, Accepted)
 
@@ -427,16 +432,16 @@ async def test_a_warm_restart_reads_only_the_tail(sequencers: Sequencers, tmp_pa
     async with sequencers as first:
         await life(first)
         first.save()
-        tail = await first.tell(wishes.add_memory("since the snapshot", agent="agent 0"))
+        tail = await first.tell(sample_commands.add_memory("since the snapshot", agent="agent 0"))
         whole = len(await first.facts())
     async with Sequencers(cluster, tmp_path) as warm:
         assert sum(warm.read) == 1
-        again = await warm.tell(wishes.update_memory(landed(tail), content="known"))
+        again = await warm.tell(sample_commands.update_memory(landed(tail), content="known"))
         assert isinstance(again.result, Accepted)
     (tmp_path / "empty").mkdir()
     async with Sequencers(cluster, tmp_path / "empty") as cold:
         assert sum(cold.read) == whole + 1
-        again = await cold.tell(wishes.update_memory(landed(tail), content="known as well"))
+        again = await cold.tell(sample_commands.update_memory(landed(tail), content="known as well"))
         assert isinstance(again.result, Accepted)
 
 
@@ -447,7 +452,7 @@ def test_views_are_soon_known_to_be_up_to_date(kafka: Kafka, tmp_path: Path) -> 
     async def projected() -> None:
         log = KafkaLog(replace(cluster, poll=60.0))
         async with Sequencers(cluster, tmp_path) as sequencers:
-            await sequencers.tell(wishes.add_memory())
+            await sequencers.tell(sample_commands.add_memory())
         async with asyncio.timeout(30):
             projector = Projector(log, store, 0)
             while await projector.step():

@@ -9,8 +9,8 @@ import pytest
 
 from mnemolog import Memory, Publisher
 from tests.support.examples import fill_in, read_programs, run_program
+from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
-from tests.system.signing_site import SigningSite
 
 pytestmark = pytest.mark.system
 PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("publishing.md")[:4]

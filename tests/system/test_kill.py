@@ -30,8 +30,8 @@ import pytest
 from mnemolog.process.server_process import ServerProcess, run, run_json
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
-from tests.simulation import invariants
 from tests.support.files import read_files
+from tests.support.simulation import invariants
 
 pytestmark = pytest.mark.system
 

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.killing.matrix import ACTS, NEEDS_QDRANT, strike
-from tests.killing.processes import Deployment
 from tests.support import qdrants
 from tests.support.brokers import Kafka
+from tests.support.killing.matrix import ACTS, NEEDS_QDRANT, strike
+from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]

@@ -21,8 +21,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from tests.support.certificates import Authority
 from tests.support.secured import USER
+from tests.support.system.deciding import Deciding
 from tests.support.waiting import until
-from tests.system.deciding import Deciding
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

@@ -16,8 +16,8 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from mnemolog.process.server_process import ServerProcess
-from tests.killing.processes import Deployment
 from tests.support.brokers import Kafka
+from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 

@@ -36,7 +36,7 @@ from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log import sqlite
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests.simulation import invariants
+from tests.support.simulation import invariants
 
 pytestmark = pytest.mark.system
 

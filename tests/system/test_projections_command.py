@@ -17,8 +17,8 @@ from mnemolog.cli.main import main
 from mnemolog.process import pool
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
-from tests.killing.processes import PATIENCE, Deployment
 from tests.support.brokers import Kafka
+from tests.support.killing.processes import PATIENCE, Deployment
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.waiting import until

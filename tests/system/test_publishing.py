@@ -31,13 +31,13 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.producers import Away, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, TopicMissing
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.brokers import Kafka, mortal
 from tests.support.publishing import InSession
 from tests.support.signing import AUTHORITY, granted
-from tests.system import fuzz
-from tests.system.deciding import Deciding
-from tests.system.sequencers import envelope
+from tests.support.system import fuzz
+from tests.support.system.deciding import Deciding
+from tests.support.system.sequencers import envelope
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 ROOT = Path(__file__).parents[2]
@@ -279,7 +279,7 @@ def test_a_publisher_that_uses_transactions_does_not_disturb(cluster: Cluster, t
         bootstrap_servers=cluster.servers, transactional_id=f"{cluster.prefix}foreign", transaction_timeout_ms=3_000
     )
     foreign.init_transactions()
-    spoken = [envelope(wishes.add_memory(f"text {n}", agent="a")) for n in range(12)]
+    spoken = [envelope(sample_commands.add_memory(f"text {n}", agent="a")) for n in range(12)]
 
     def send(numbers: range) -> None:
         foreign.begin_transaction()

@@ -16,10 +16,10 @@ from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.times import to_text
 from mnemolog.producers import Publisher, Receipt
 from mnemolog.server.data_folder import FolderFiles
-from tests.sdk.servers import Embedded
 from tests.support.brokers import Kafka
 from tests.support.publishing import ByOwner, InSession, InSpace
-from tests.system.deciding import Deciding
+from tests.support.sdk.servers import Embedded
+from tests.support.system.deciding import Deciding
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 WAIT = 120.0

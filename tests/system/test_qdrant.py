@@ -26,10 +26,10 @@ from mnemolog.projections.qdrant_index.migration import IndexedModel, Migration
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.vectors.points import ModelMismatchError
-from tests.doubles.store import MemoryStore
 from tests.support import qdrants
+from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
-from tests.system.sequencers import story
+from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.system
 N = 4

@@ -29,7 +29,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer, start_own
 from tests.support.redis_servers import RedisServer
-from tests.system.gateways import Workers, gateway, surround
+from tests.support.system.gateways import Workers, gateway, surround
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1_200)]
 PATIENCE = 120.0

@@ -21,11 +21,11 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild, RebuildResult
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.contract.test_store_redis import same_answers, same_store
-from tests.doubles.store import MemoryStore
-from tests.simulation.clients import TENANTS
+from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import Corner, forged
+from tests.support.simulation.clients import TENANTS
 
 pytestmark = pytest.mark.system
 N = 4

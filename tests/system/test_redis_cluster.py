@@ -22,7 +22,7 @@ from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.contract.test_store import story
 from tests.contract.test_store_redis import same_answers, same_store
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 from tests.support.redis_servers import SLOTS, run_cluster, shared_cluster
 from tests.support.redis_stores import Corner

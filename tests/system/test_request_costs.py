@@ -14,8 +14,8 @@ from mnemolog.domain.values.ids import slot_of
 from mnemolog.gateway.app import operations
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.support.redis_servers import RedisServer
+from tests.support.system.reading import list_reads, running, serving, store_ann, store_session, write
 from tests.support.waiting import until
-from tests.system.reading import list_reads, running, serving, store_ann, store_session, write
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 PARTITIONS = 4

@@ -41,8 +41,8 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.publishing import inbox_event
 from tests.support.secured import PASSWORDS, USER, Secured
+from tests.support.system.sequencers import everything
 from tests.support.waiting import until
-from tests.system.sequencers import everything
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(400)]
 PAGE = Path(__file__).parents[2] / "docs" / "servers.md"

@@ -19,11 +19,11 @@ from mnemolog.domain.codec import encode_command
 from mnemolog.projections.views import VERSION
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.system.reading import unpack_release
+from tests.support.system.sequencers import envelope
+from tests.support.system.stack import Stack
 from tests.support.waiting import until
-from tests.system.reading import unpack_release
-from tests.system.sequencers import envelope
-from tests.system.stack import Stack
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 CLIENT = """
@@ -70,7 +70,7 @@ class Balancer(socketserver.ThreadingTCPServer):
 
 async def append_newer_command(cluster):
     """Append what a gateway that was updated too early would send: f761e94 has no `name`."""
-    command = encode_command(envelope(wishes.add_message(), tenant="early"))
+    command = encode_command(envelope(sample_commands.add_message(), tenant="early"))
     value = json.loads(command.value)
     value["parts"][0]["name"] = "Ann"
     log = KafkaLog(cluster)

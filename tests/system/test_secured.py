@@ -23,7 +23,7 @@ from mnemolog.settings.settings import Settings
 from mnemolog.settings.tls import kafka_options
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.secured import Secured
-from tests.system.deciding import Deciding
+from tests.support.system.deciding import Deciding
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 WAIT = 60.0

@@ -12,12 +12,12 @@ import pytest
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.producers import NotAllowed, Publisher
 from mnemolog.producers.signing import KeyFile, renewed
-from tests.killing.processes import PATIENCE
 from tests.support.brokers import Kafka
+from tests.support.killing.processes import PATIENCE
 from tests.support.publishing import ByOwner
 from tests.support.redis_servers import RedisServer
+from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
-from tests.system.signing_site import SigningSite
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

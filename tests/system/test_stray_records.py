@@ -18,11 +18,11 @@ from mnemolog.projections.views import VERSION
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_records import headers_of
 from mnemolog.workers.usage.kafka import KafkaUsage
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.publishing import inbox_event
+from tests.support.system.sequencers import envelope
+from tests.support.system.stack import Stack
 from tests.support.waiting import until
-from tests.system.sequencers import envelope
-from tests.system.stack import Stack
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 USERS = [next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2)]
@@ -76,7 +76,10 @@ def mutate(draw, key, value, headers):
 
 def make_samples():
     memory = "01a1ee56-5e7b-82f6-8000-000000000000"
-    commands = [encode_command(envelope(wish)) for wish in (wishes.add_message(), wishes.delete_memory(memory))]
+    commands = [
+        encode_command(envelope(wish))
+        for wish in (sample_commands.add_message(), sample_commands.delete_memory(memory))
+    ]
     return {
         COMMANDS: [(command.key.encode(), command.value, headers_of(command.headers)) for command in commands],
         INBOX: [(b"ann", inbox_event("1"), [("content-type", b"application/cloudevents+json")])],

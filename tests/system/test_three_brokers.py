@@ -21,10 +21,10 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
-from tests.system.sequencers import Sequencers, envelope, story
+from tests.support.system.sequencers import Sequencers, envelope, story
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -99,7 +99,7 @@ async def load(cluster: Cluster, running: Sequencers) -> AsyncIterator[Load]:
 
     async def speak(agent: str) -> None:
         while not stop.is_set():
-            spoken = envelope(wishes.add_memory("text", agent=agent))
+            spoken = envelope(sample_commands.add_memory("text", agent=agent))
             partition, sent = partition_of(spoken.slot, _PARTITIONS), False
             while not sent:
                 with suppress(Unavailable):

@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from tests.support.redis_servers import RedisServer
-from tests.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
+from tests.support.system.reading import list_reads, run, running, send, serving, store_ann, unpack_release, write
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 

@@ -12,10 +12,10 @@ from mnemolog.projections.views import VERSION
 from mnemolog.projections.words.blocks import _unpack_block
 from mnemolog.projections.words.scoring import make_postings
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.erasure.judge import search_redis
+from tests.support.erasure.judge import search_redis
+from tests.support.system.reading import ANN, unpack_release, write
+from tests.support.system.stack import Stack
 from tests.support.waiting import until
-from tests.system.reading import ANN, unpack_release, write
-from tests.system.stack import Stack
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 MESSAGES, MEMORIES, LOOSE_ROWS = 1_500, 300, 64

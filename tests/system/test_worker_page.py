@@ -8,8 +8,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.killing.processes import Deployment, Node
 from tests.support.brokers import Kafka
+from tests.support.killing.processes import Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 

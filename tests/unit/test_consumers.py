@@ -5,7 +5,7 @@ import pytest
 from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.workers.log.kafka_records import group_by_topic
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.unit.domain.test_sequencer import Partition
 
 pytestmark = pytest.mark.unit
@@ -17,16 +17,16 @@ def decode_all(transaction):
 
 def test_an_erasure_names_what_the_changes_named():
     partition = Partition()
-    _, second = decode_all(partition.run(wishes.add_message(), wishes.add_message()))
+    _, second = decode_all(partition.run(sample_commands.add_message(), sample_commands.add_message()))
     assert isinstance(second.payload, MessageAdded)
     assert (second.tenant, second.version) == ("acme", 2)
-    erasure, tombstone = decode_all(partition.run(wishes.delete_message(second.id)))
+    erasure, tombstone = decode_all(partition.run(sample_commands.delete_message(second.id)))
     assert (erasure.ids, erasure.keys, tombstone) == ((second.id,), (second.key,), Tombstone(second.key))
     assert decode_all(partition.sequencer.make_control_transaction()) == [None]
 
 
 def test_a_newer_type_is_passed_on_and_a_foreign_record_is_refused():
-    ((key, value, headers),) = group_by_topic(Partition().run(wishes.add_memory("tea")))[FACTS]
+    ((key, value, headers),) = group_by_topic(Partition().run(sample_commands.add_memory("tea")))[FACTS]
     change = decode_record(key, value, dict(headers) | {"ce_type": "memory.pinned.v1"})
     assert (change.payload, change.fields["content"]) == (None, "tea")
     with pytest.raises(Malformed, match="no record of"):

@@ -18,12 +18,12 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.projections.projector import project
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 from tests.support.histories import Told
-from tests.support.wishes import add_memory, delete_memory
-from tests.system.sequencers import envelope
+from tests.support.sample_commands import add_memory, delete_memory
+from tests.support.system.sequencers import envelope
 
 pytestmark = pytest.mark.unit
 

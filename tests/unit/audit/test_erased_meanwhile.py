@@ -26,10 +26,10 @@ from mnemolog.domain.values.streams import stream
 from mnemolog.projections.projector import project
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.audit.busy import Busy, Folder
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY
-from tests.support.wishes import add_memory, delete_memory
-from tests.unit.audit.busy import Busy, Folder
+from tests.support.sample_commands import add_memory, delete_memory
 
 pytestmark = pytest.mark.unit
 

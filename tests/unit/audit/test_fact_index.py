@@ -12,8 +12,8 @@ from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.log_reader import Facts, pages
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.projector import Projector
-from tests.support.wishes import add_memory, add_message, create_client, delete_memory
-from tests.unit.audit.busy import Folder
+from tests.support.audit.busy import Folder
+from tests.support.sample_commands import add_memory, add_message, create_client, delete_memory
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.audit.log_reader import pages
 from mnemolog.domain.values.records import FactRecord
-from tests.doubles.log import MemoryLog
+from tests.support.doubles.log import MemoryLog
 
 pytestmark = pytest.mark.unit
 

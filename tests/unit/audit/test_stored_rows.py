@@ -14,7 +14,7 @@ import pytest
 from mnemolog.audit.log_reader import Differences
 from mnemolog.domain.ports.audit import StoredRow
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
-from tests.unit.audit import scenes
+from tests.support.audit import scenes
 
 pytestmark = pytest.mark.unit
 

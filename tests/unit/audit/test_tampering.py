@@ -18,10 +18,10 @@ import pytest
 from mnemolog.audit.log_reader import Differences
 from mnemolog.domain.values.times import DAY
 from mnemolog.workers.log.sqlite import SqliteLog
+from tests.support.audit import scenes
+from tests.support.audit.tampering import OF_THE_LOG, OF_THE_VIEWS, Change
 from tests.support.effort import scale_examples
 from tests.support.given import NOON
-from tests.unit.audit import scenes
-from tests.unit.audit.tampering import OF_THE_LOG, OF_THE_VIEWS, Change
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,7 @@ from mnemolog.cli.main import main
 from mnemolog.client import Invalid, NotAllowed, NotFound, RetentionPolicy
 from mnemolog.client.requests import HttpAnswer
 from mnemolog.client.retention import get_policy, preview_policy, set_policy
-from tests.unit.service.over_http import open_app
+from tests.support.over_http import open_app
 
 pytestmark = pytest.mark.unit
 

@@ -18,7 +18,7 @@ from mnemolog.domain.values.schema import Payload
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from tests.support.given import Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,

@@ -26,8 +26,8 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command, dump_given
 from mnemolog.domain.values.times import from_text
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY
 
 pytestmark = pytest.mark.unit
@@ -90,8 +90,10 @@ def commands() -> list[Command]:
     added, updated = (json.loads(vector["value"])["body"] for vector in FACTS)
     memory = FACTS[0]["sealed_headers"]["ce_subject"]
     return [
-        wishes.add_memory(added["content"], agent=added["agent"], invoker=added["invoker"], metadata=added["metadata"]),
-        wishes.update_memory(memory, **updated),
+        sample_commands.add_memory(
+            added["content"], agent=added["agent"], invoker=added["invoker"], metadata=added["metadata"]
+        ),
+        sample_commands.update_memory(memory, **updated),
     ]
 
 

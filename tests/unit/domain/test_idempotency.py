@@ -22,9 +22,9 @@ from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.given import NOON, Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     add_messages,
@@ -160,8 +160,18 @@ def test_every_command_is_asked_about_keys() -> None:
     """But for what comes without a caller's key: workers' proposals, and what is decided about a person."""
     story = everything()
     proposals = {EraseRange, ExecuteStrategy, ExpireRecord, Hide, ErasePerson, HoldPerson, ClosePerson}
-    in_test_learning = {wishes.Learn, wishes.Undo, wishes.RetireMemory, wishes.RestoreMemory}
-    proposals |= {wishes.RetireExpired, wishes.SpendTokens, wishes.ImportRecords, wishes.ImportSpace}
+    in_test_learning = {
+        sample_commands.Learn,
+        sample_commands.Undo,
+        sample_commands.RetireMemory,
+        sample_commands.RestoreMemory,
+    }
+    proposals |= {
+        sample_commands.RetireExpired,
+        sample_commands.SpendTokens,
+        sample_commands.ImportRecords,
+        sample_commands.ImportSpace,
+    }
     assert {type(wish(story)) for wish in WISHES.values()} == set(COMMANDS.values()) - proposals - in_test_learning
 
 

@@ -41,8 +41,8 @@ from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 
 pytestmark = pytest.mark.unit
@@ -167,40 +167,40 @@ class World:
             case "update_memory" | "delete_memory":
                 tenant, memory = self.pick("memory", a, tenant)
                 wish = (
-                    wishes.delete_memory(memory)
+                    sample_commands.delete_memory(memory)
                     if kind[0] == "d"
-                    else wishes.update_memory(memory, content="x" * (b + 1))
+                    else sample_commands.update_memory(memory, content="x" * (b + 1))
                 )
                 return wish, tenant
             case "add_message":
-                return wishes.add_message(f"text {b % 2}", group=f"chat-{b % 2}", **owner), tenant
+                return sample_commands.add_message(f"text {b % 2}", group=f"chat-{b % 2}", **owner), tenant
             case "delete_message":
                 messages = [f for f in self.folded if f.subject.startswith("message/")]
                 if not messages:
-                    return wishes.delete_message(_NOBODY), tenant
+                    return sample_commands.delete_message(_NOBODY), tenant
                 chosen = messages[-1 - (6 * a + b) % len(messages)]
-                return wishes.delete_message(chosen.subject.removeprefix("message/")), chosen.tenant
+                return sample_commands.delete_message(chosen.subject.removeprefix("message/")), chosen.tenant
             case "create_space":
                 named = {"deduplication_key": f"dedup-{b}"} if b < 2 else {}
-                return wishes.create_space(f"u{a // 5}", **named), tenant
+                return sample_commands.create_space(f"u{a // 5}", **named), tenant
             case "update_space" | "delete_space":
                 tenant, space = self.pick("space", a, tenant)
                 if kind == "delete_space":
-                    return wishes.delete_space(space, "u0"), tenant
-                return wishes.update_space(space, "u0", description="new"), tenant
+                    return sample_commands.delete_space(space, "u0"), tenant
+                return sample_commands.update_space(space, "u0", description="new"), tenant
             case "create_session":
                 tenant, space = self.pick("space", a, tenant)
                 fields: dict[str, Any] = {"deduplication_key": f"dedup-{b}"} if b < 2 else {}
                 if b % 2 == 0:
                     fields["lifecycle_strategies"] = STRATEGIES[: 1 + a % 4]
-                return wishes.create_session(space, self.user(tenant, space), **fields), tenant
+                return sample_commands.create_session(space, self.user(tenant, space), **fields), tenant
             case "erase_owner" | "expire" | "gone":
                 return self.forget(kind, a, b, tenant)
             case "policy":
-                return wishes.set_retention(memory_days=a), tenant
+                return sample_commands.set_retention(memory_days=a), tenant
             case "client":
                 client = f"client-{a % 2}"
-                return wishes.create_client(client) if b % 2 else wishes.revoke_client(client), tenant
+                return sample_commands.create_client(client) if b % 2 else sample_commands.revoke_client(client), tenant
             case "erase":
                 return self.erase(a, b, tenant)
             case _:
@@ -216,41 +216,45 @@ class World:
         match kind:
             case "learn":
                 learned = any(f.subject == memory and getattr(f.payload, "learned", None) for f in self.folded)
-                return wishes.learn(
+                return sample_commands.learn(
                     messages, "text", replaces=learned and (memory, version), agent="bot-0", group=group
                 )
             case "withdraw":
-                return wishes.undo({"message": messages[0], "withdrawn": b < 2}, agent="bot-0")
+                return sample_commands.undo({"message": messages[0], "withdrawn": b < 2}, agent="bot-0")
             case "undo":
                 standing = ("undone", "current", "kept", "removed")[b % 4]
-                return wishes.undo({"memory": memory, "expected": version, "standing": standing}, agent="bot-0")
+                return sample_commands.undo(
+                    {"memory": memory, "expected": version, "standing": standing}, agent="bot-0"
+                )
             case _:
-                return (wishes.retire_memory if kind == "retire" else wishes.restore_memory)(memory)
+                return (sample_commands.retire_memory if kind == "retire" else sample_commands.restore_memory)(memory)
 
     def named(self, kind: str, a: int, b: int, owner: dict[str, str]) -> Command:
         """Return a command about what has a name of the caller's."""
         if kind == "add_memory":
-            return wishes.add_memory(f"text {b % 2}", **owner)
+            return sample_commands.add_memory(f"text {b % 2}", **owner)
         if kind == "put_memory":
-            return wishes.put_memory(f"key-{a % 2}", f"text {b % 2}", expected=None if b < 3 else b - 3, **owner)
+            return sample_commands.put_memory(
+                f"key-{a % 2}", f"text {b % 2}", expected=None if b < 3 else b - 3, **owner
+            )
         if kind == "add_messages":
-            return wishes.add_messages("one", "two", group=f"chat-{b % 2}", **owner)
-        return wishes.delete_conversation(group=f"chat-{b % 2}", **owner)
+            return sample_commands.add_messages("one", "two", group=f"chat-{b % 2}", **owner)
+        return sample_commands.delete_conversation(group=f"chat-{b % 2}", **owner)
 
     def forget(self, kind: str, a: int, b: int, tenant: str) -> tuple[Command, str]:
         """Return a command of those that take what readers see."""
         if kind == "erase_owner":
-            return wishes.erase_owner(agent=f"bot-{a // 5}"), tenant
+            return sample_commands.erase_owner(agent=f"bot-{a // 5}"), tenant
         if kind == "gone":
             kinds: tuple[Any, ...] = ("memory", "session", "space")
             tenant, identifier = self.pick(kinds[b % 3], a, tenant)
-            return wishes.erase(kinds[b % 3], identifier), tenant
+            return sample_commands.erase(kinds[b % 3], identifier), tenant
         records = [f for f in self.folded if isinstance(f.payload, MemoryAdded | MessageAdded)]
         if not records:
-            return wishes.expire("memory", _NOBODY, self.now), tenant
+            return sample_commands.expire("memory", _NOBODY, self.now), tenant
         fact = records[-1 - (6 * a + b) % len(records)]
         sort: Any = "memory" if isinstance(fact.payload, MemoryAdded) else "message"
-        return wishes.expire(sort, fact.subject.removeprefix("message/"), self.now - 500 * b), fact.tenant
+        return sample_commands.expire(sort, fact.subject.removeprefix("message/"), self.now - 500 * b), fact.tenant
 
     def session_command(self, kind: str, a: int, b: int, tenant: str) -> tuple[Command, str]:
         """Return a command to a session."""
@@ -260,22 +264,22 @@ class World:
         where = {"space": space, "session": session, "user": self.user(tenant, space)}
         match kind:
             case "update_session":
-                return wishes.update_session(**where, version=b or None, description="new"), tenant
+                return sample_commands.update_session(**where, version=b or None, description="new"), tenant
             case "delete_session":
-                return wishes.delete_session(**where), tenant
+                return sample_commands.delete_session(**where), tenant
             case "timer":
                 timer: Any = ("soft_delete", "extract_memories")[b % 2]
-                return wishes.execute(session, timer, self.now + 1_000_000 * (a - 2)), tenant
+                return sample_commands.execute(session, timer, self.now + 1_000_000 * (a - 2)), tenant
             case "extracted":
-                return wishes.complete_extraction(**where), tenant
+                return sample_commands.complete_extraction(**where), tenant
             case "append":
-                events = [wishes.event(f"text {n}") for n in range(1 + b % 3)]
-                return wishes.append_events(space, session, *events, user=where["user"]), tenant
+                events = [sample_commands.event(f"text {n}") for n in range(1 + b % 3)]
+                return sample_commands.append_events(space, session, *events, user=where["user"]), tenant
             case "change":
-                changes = [wishes.change(n, "x" * (a + 1)) for n in {b % 3, a % 3}]
-                return wishes.update_events(space, session, *changes, user=where["user"]), tenant
+                changes = [sample_commands.change(n, "x" * (a + 1)) for n in {b % 3, a % 3}]
+                return sample_commands.update_events(space, session, *changes, user=where["user"]), tenant
             case _:
-                return wishes.delete_event(**where, sequence=b % 3), tenant
+                return sample_commands.delete_event(**where, sequence=b % 3), tenant
 
     def erase(self, a: int, b: int, tenant: str) -> tuple[Command, str]:
         """Return a range to take: of what is hidden, the newest for 0; seldom of anything else, whole or one entry."""
@@ -284,13 +288,13 @@ class World:
             fact = hidden[-1 - a % len(hidden)]
             entry = fact.subject if fact.subject.startswith("event/") else None
             kind = "contents" if kind_of(fact.stream) == "space" and a % 2 else kind_of(fact.stream)
-            return wishes.erase_range(kind, own_id(fact.stream), entry), fact.tenant  # type: ignore[arg-type]
+            return sample_commands.erase_range(kind, own_id(fact.stream), entry), fact.tenant  # type: ignore[arg-type]
         names = [f.stream for f in self.folded if kind_of(f.stream) in {"memory", "session", "space"}]
         if not names:
-            return wishes.erase_range("memory", _NOBODY), tenant
+            return sample_commands.erase_range("memory", _NOBODY), tenant
         name = list(dict.fromkeys(names))[-1 - a % len(set(names))]
         entry = f"event/{b - 4}" if kind_of(name) == "session" else None
-        return wishes.erase_range(kind_of(name), own_id(name), entry), tenant_of(name)  # type: ignore[arg-type]
+        return sample_commands.erase_range(kind_of(name), own_id(name), entry), tenant_of(name)  # type: ignore[arg-type]
 
     def pick(self, kind: str, nth: int, tenant: str) -> tuple[str, str]:
         """Return the tenant and id of a stream of this kind, the newest for 0."""
@@ -386,7 +390,7 @@ def probes(world: World) -> Iterator[Envelope]:
     for fact in world.folded:
         if kind_of(fact.stream) in {"memory", "session", "space", "owner"}:
             entry = fact.subject if fact.subject.startswith("event/") else None
-            wish = wishes.erase_range(kind_of(fact.stream), own_id(fact.stream), entry)  # type: ignore[arg-type]
+            wish = sample_commands.erase_range(kind_of(fact.stream), own_id(fact.stream), entry)  # type: ignore[arg-type]
             wanted.append((wish, fact.tenant))
     distinct = {(repr(command), tenant): command for command, tenant in wanted}
     for n, ((_, tenant), command) in enumerate(distinct.items()):

@@ -12,7 +12,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id, stream, tenant_of
 from tests.support.given import NOON, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     add_messages,

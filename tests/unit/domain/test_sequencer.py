@@ -21,9 +21,9 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.workers.sequencer import decide_batch
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,

@@ -19,10 +19,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.sample_commands import add_memory, create_client, create_key, delete_session
 from tests.support.signing import ACTOR, AGENT, AUTHORITY, OTHER_AUTHORITY, granted, signed
-from tests.support.wishes import add_memory, create_client, create_key, delete_session
 
 pytestmark = pytest.mark.unit
 

@@ -16,7 +16,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from tests.support.given import Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     create_session,

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.gateway.fakes import Server
+from tests.support.gateway_fakes import Server
 
 pytestmark = pytest.mark.unit
 MEMORY = {"agentID": "planner", "invokerID": "ada", "content": "café 李 👍"}

@@ -12,7 +12,7 @@ import pytest
 
 from mnemolog.gateway.console import files
 from mnemolog.gateway.console.files import HEADERS
-from tests.unit.gateway.fakes import API_TOKEN, Server, World, sha256, token_row
+from tests.support.gateway_fakes import API_TOKEN, Server, World, sha256, token_row
 
 pytestmark = pytest.mark.unit
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from mnemolog.gateway.app import operations
 from mnemolog.gateway.openapi_examples import EXAMPLES
 from tests.support.effort import scale_examples
-from tests.unit.gateway.fakes import Server, World, id_in
+from tests.support.gateway_fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
 

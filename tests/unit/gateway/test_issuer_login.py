@@ -11,8 +11,8 @@ import pytest
 
 from mnemolog.providers.oidc_keys import issuer
 from mnemolog.settings.settings import Settings
+from tests.support.gateway_fakes import NOW, Server
 from tests.support.issuers import AUDIENCE, CLIENT, SECRET, Issuer, issuing
-from tests.unit.gateway.fakes import NOW, Server
 
 pytestmark = pytest.mark.unit
 OWN = {"x-console": "1", "sec-fetch-site": "same-origin", "host": "server", "origin": "https://server"}

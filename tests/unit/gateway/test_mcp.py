@@ -16,7 +16,7 @@ from mnemolog.gateway.mcp import tools
 from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
 from mnemolog.server.http_server import gateway_settings
 from mnemolog.settings.settings import Settings
-from tests.unit.gateway.fakes import KEY, Server
+from tests.support.gateway_fakes import KEY, Server
 
 pytestmark = pytest.mark.unit
 METADATA = "/.well-known/oauth-protected-resource/mcp"

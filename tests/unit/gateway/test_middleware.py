@@ -12,7 +12,7 @@ import pytest
 from starlette.types import ASGIApp
 
 from mnemolog.gateway.middleware import MonitoringMiddleware, ReadinessGate
-from tests.unit.gateway.fakes import API_TOKEN, Server
+from tests.support.gateway_fakes import API_TOKEN, Server
 
 pytestmark = pytest.mark.unit
 CALLER = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -12,8 +12,8 @@ from mnemolog.domain.ports.usage import HOUR, UsageFilter, UsageRecord, UsageSco
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.service.read_counter import Recorder
-from tests.doubles.usage import MemoryUsage
-from tests.unit.gateway.fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
+from tests.support.doubles.usage import MemoryUsage
+from tests.support.gateway_fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
 
 pytestmark = pytest.mark.unit
 ANN = UsageScope("bot", "ann")

@@ -11,7 +11,7 @@ from mnemolog.domain.codec import Envelope
 from mnemolog.domain.values.ids import command_id, slot_of
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.records import Position
-from tests.unit.gateway.fakes import Server, World, id_in
+from tests.support.gateway_fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
 

@@ -15,7 +15,7 @@ from anthropic.tools.memory import BetaLocalFilesystemMemoryTool
 
 from mnemolog.client import Memory
 from mnemolog.integrations.anthropic import MnemologMemoryTool
-from tests.unit.integrations.lossy import losing_answers
+from tests.support.lossy_memory import losing_answers
 
 pytestmark = pytest.mark.unit
 TEA = "/memories/ann/tea.md"

@@ -23,7 +23,7 @@ from google.genai import types
 
 from mnemolog.client import Memory
 from mnemolog.integrations.google_adk import MnemologMemoryService
-from tests.unit.integrations.lossy import losing_answers
+from tests.support.lossy_memory import losing_answers
 
 pytestmark = pytest.mark.unit
 ANN = {"app_name": "planner", "user_id": "ann"}

@@ -18,7 +18,7 @@ from langgraph.store.memory import InMemoryStore
 
 from mnemolog.client import AsyncMemory, Invalid, Memory, Unavailable
 from mnemolog.integrations.langgraph import MnemologStore
-from tests.unit.integrations.lossy import losing_answers
+from tests.support.lossy_memory import losing_answers
 
 pytestmark = pytest.mark.unit
 ANN, BOB = ("memories", "ann"), ("memories", "bob")

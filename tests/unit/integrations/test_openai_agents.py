@@ -18,8 +18,8 @@ from agents.testing import ScriptedModel, assistant_message, function_call
 
 from mnemolog.client import Invalid, Memory
 from mnemolog.integrations.openai_agents import MnemologSession
+from tests.support.lossy_memory import losing_answers
 from tests.support.taking_back import take_back
-from tests.unit.integrations.lossy import losing_answers
 
 pytestmark = pytest.mark.unit
 ITEMS: list[Any] = [

@@ -19,7 +19,7 @@ from strands.vended_memory_stores.test_memory_store import TestMemoryStore
 
 from mnemolog.client import Memory
 from mnemolog.integrations.strands import MnemologMemoryStore
-from tests.unit.integrations.lossy import losing_answers
+from tests.support.lossy_memory import losing_answers
 
 pytestmark = pytest.mark.unit
 

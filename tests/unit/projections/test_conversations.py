@@ -11,9 +11,9 @@ import pytest
 
 from mnemolog.domain.ports.queries import ConversationSpan, Filter, PageEnd
 from mnemolog.projections.queries import StoreQueries
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.effort import scale_examples
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 
@@ -53,13 +53,13 @@ def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
             "group": draws.choice("uvwxyz"),
         }
         for _ in range(draws.choice((1, 1, 3, 25))):
-            line.say(wishes.add_message("hello", **talk))
+            line.say(sample_commands.add_message("hello", **talk))
     queries = StoreQueries(line.store, partitions)
     line.project()
     for row in draws.sample(
         [row for rows in line.store.all_rows.values() for row in rows.values() if "role" in row], 30
     ):
-        line.say(wishes.delete_message(row["id"]))
+        line.say(sample_commands.delete_message(row["id"]))
     line.project()
     for wanted in (Filter(invoker="ann"), Filter("a", "ann"), Filter(invoker="bob"), Filter(invoker="nobody")):
         expected = talks_of(asyncio.run(queries.messages("acme", wanted, 0, None)))
@@ -72,7 +72,7 @@ def test_a_long_conversation_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> 
     line = Pipeline()
     for _ in range(40):
         for talk in range(5):
-            line.say(wishes.add_message("hello", group=f"g{talk}"))
+            line.say(sample_commands.add_message("hello", group=f"g{talk}"))
     line.project()
     read, page = list[int](), line.store.page
 

@@ -10,8 +10,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.queries import StoreQueries
-from tests.support import wishes
-from tests.unit.pipeline import Pipeline
+from tests.support import sample_commands
+from tests.support.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 
@@ -38,10 +38,16 @@ class CountingStore:
 @pytest.mark.parametrize("partitions", [1, 4])
 def test_lists_during_an_erasure_read_a_page(partitions):
     line = Pipeline(partitions)
-    line.say(wishes.add_messages("kept", agent="other"), wishes.add_messages(*["of bob"] * 200, invoker="bob"))
+    line.say(
+        sample_commands.add_messages("kept", agent="other"),
+        sample_commands.add_messages(*["of bob"] * 200, invoker="bob"),
+    )
     line.now += 1_000
-    line.say(*(wishes.add_messages("hidden", "hidden", group=f"g{n}") for n in range(50)), wishes.erase_owner())
-    line.say(wishes.add_messages("new", group="g0"))
+    line.say(
+        *(sample_commands.add_messages("hidden", "hidden", group=f"g{n}") for n in range(50)),
+        sample_commands.erase_owner(),
+    )
+    line.say(sample_commands.add_messages("new", group="g0"))
     store = CountingStore(line)
     queries, ann = StoreQueries(store, partitions), Filter(invoker="ann")
     assert [row["content"] for row in asyncio.run(queries.messages("acme", ann, 0, 10))] == ["kept", "new"]
@@ -58,8 +64,11 @@ def test_a_tenants_list_skips_what_an_erasure_hides_unread():
     line = Pipeline(1)
     for n in range(60):
         line.now += 1_000
-        line.say(wishes.add_messages(*["hidden"] * 5), *[wishes.add_messages("of bob", invoker="bob")] * (n == 30))
-    line.say(wishes.erase_owner(), wishes.add_messages("new"))
+        line.say(
+            sample_commands.add_messages(*["hidden"] * 5),
+            *[sample_commands.add_messages("of bob", invoker="bob")] * (n == 30),
+        )
+    line.say(sample_commands.erase_owner(), sample_commands.add_messages("new"))
     store = CountingStore(line)
     rows = asyncio.run(StoreQueries(store, 1).messages("acme", Filter(), 0, 2))
     assert [row["content"] for row in rows] == ["of bob", "new"]
@@ -68,8 +77,8 @@ def test_a_tenants_list_skips_what_an_erasure_hides_unread():
 
 def test_a_key_is_found_without_its_agent_or_person():
     line = Pipeline(2)
-    line.say(*(wishes.put_memory("common", invoker=f"u{n}") for n in range(90)))
-    line.say(*(wishes.put_memory(f"k{n}", agent=agent) for n in range(20) for agent in "ab"))
+    line.say(*(sample_commands.put_memory("common", invoker=f"u{n}") for n in range(90)))
+    line.say(*(sample_commands.put_memory(f"k{n}", agent=agent) for n in range(20) for agent in "ab"))
     store = CountingStore(line)
     queries = StoreQueries(store, 2)
     for wanted, agents in (
@@ -86,7 +95,7 @@ def test_people_are_paged_by_name_and_prefix_without_reading_rows():
     dice, line = random.Random(1), Pipeline(4)
     users = sorted({"a" + "".join(dice.choices('. !"\\é]', k=dice.randrange(3))) for _ in range(40)} | {"b"})
     for user in users:
-        line.say(dice.choice([wishes.add_memory(invoker=user), wishes.create_space(user)]))
+        line.say(dice.choice([sample_commands.add_memory(invoker=user), sample_commands.create_space(user)]))
     store = CountingStore(line)
     for prefix in ("", "a", "a.", 'a"', "c"):
         found = [""]
@@ -97,8 +106,8 @@ def test_people_are_paged_by_name_and_prefix_without_reading_rows():
 
 
 def test_a_credential_needs_only_its_own_partition():
-    line, token, home = Pipeline(64), wishes.create_token(), slot_of("acme") % 64
-    line.say(token, wishes.create_client("sb"))
+    line, token, home = Pipeline(64), sample_commands.create_token(), slot_of("acme") % 64
+    line.say(token, sample_commands.create_client("sb"))
     store = CountingStore(line)
     queries, sha256 = StoreQueries(store, 64), token.target.token_sha256
     store.lost = set(range(64)) - {home}
@@ -112,7 +121,7 @@ def test_a_credential_needs_only_its_own_partition():
     assert asyncio.run(queries.find_client("sb", lambda row: row["tenant"] == "acme"))
     with pytest.raises(Unavailable):
         asyncio.run(queries.find_client("sb", lambda row: row["tenant"] == "with the same id in a lost partition"))
-    line.say(wishes.revoke_token())
+    line.say(sample_commands.revoke_token())
     line.project()
     store.lost.clear()
     assert asyncio.run(queries.token(sha256)) is None

@@ -19,7 +19,7 @@ from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
 

@@ -15,8 +15,9 @@ from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Posit
 from mnemolog.domain.values.view_ops import Op
 from mnemolog.projections.projector import Projector, drop_partial_command
 from mnemolog.projections.views import keys
-from tests.doubles.store import MemoryStore
-from tests.support.wishes import (
+from tests.support.doubles.store import MemoryStore
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     append_events,
     create_session,
@@ -25,7 +26,6 @@ from tests.support.wishes import (
     event,
     update_memory,
 )
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

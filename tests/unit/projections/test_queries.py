@@ -22,10 +22,10 @@ from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
-from tests.doubles.store import MemoryStore
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
 
@@ -82,26 +82,30 @@ async def filled(partitions: int, *, ties: bool = False) -> Deployment:
         text = f"{'tea' if n % 3 else 'Tea'} {n} 100%"
         tenant = "acme" if n % 5 else "bolt"
         if n % 2:
-            await here.say(wishes.add_memory(text, metadata={"n": n} if n % 7 else None, **owner), tenant)
+            await here.say(sample_commands.add_memory(text, metadata={"n": n} if n % 7 else None, **owner), tenant)
         else:
             role = dice.choice(["USER", "TOOL"])
-            await here.say(wishes.add_message(text, group=dice.choice(GROUPS), role=role, **owner), tenant)
+            await here.say(sample_commands.add_message(text, group=dice.choice(GROUPS), role=role, **owner), tenant)
     for user in ("u1", "u2"):
         for n in range(12):
-            await here.say(wishes.create_space(user, deduplication_key=f"k{n}" if n % 2 else None))
+            await here.say(sample_commands.create_space(user, deduplication_key=f"k{n}" if n % 2 else None))
     for memory in here.ids["memory"][::9]:
-        await here.say(wishes.delete_memory(memory))
+        await here.say(sample_commands.delete_memory(memory))
     for n in range(3):
-        await here.say(wishes.create_client(f"client{n}"), f"t{n}")
+        await here.say(sample_commands.create_client(f"client{n}"), f"t{n}")
     space = here.ids["space"][0]
     for n in range(5):
         await here.say(
-            wishes.create_session(space, description=f"Talk {n}", deduplication_key=f"s{n}", participants=[f"p{n % 2}"])
+            sample_commands.create_session(
+                space, description=f"Talk {n}", deduplication_key=f"s{n}", participants=[f"p{n % 2}"]
+            )
         )
     session = here.ids["session"][0]
     for n in range(9):
-        await here.say(wishes.append_events(space, session, wishes.event(f"e{n}", by="p0", type=f"t{n % 2}")))
-    await here.say(wishes.delete_event(space, session, 4))
+        await here.say(
+            sample_commands.append_events(space, session, sample_commands.event(f"e{n}", by="p0", type=f"t{n % 2}"))
+        )
+    await here.say(sample_commands.delete_event(space, session, 4))
     return here
 
 

@@ -10,9 +10,9 @@ from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.projections.people import StorePeople
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.retired import SelectedMemories
-from tests.support import wishes
+from tests.support import sample_commands
 from tests.support.given import NOON
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 
@@ -21,9 +21,9 @@ def test_a_late_worker_changes_nothing():
     line, dice, made = Pipeline(4), random.Random(0), []
     for _ in range(30):
         user, days, removed = dice.choice("ab"), dice.choice([None, 1, 3]), dice.random() < 0.3
-        identifier = line.say(wishes.add_memory(invoker=user, expires=days and to_text(NOON + days * DAY)))
+        identifier = line.say(sample_commands.add_memory(invoker=user, expires=days and to_text(NOON + days * DAY)))
         if removed:
-            line.say(wishes.retire_memory(identifier))
+            line.say(sample_commands.retire_memory(identifier))
         made.append((identifier, user, removed or days == 1))
     line.now, due = NOON + 2 * DAY, StoreRetentionIndex(line.store, 4)
 
@@ -41,6 +41,6 @@ def test_a_late_worker_changes_nothing():
         return [timer for one in range(4) for timer in await due.timers(one, "expiry", line.now, 0, 99)]
 
     line.project()
-    line.say(*(wishes.retire_expired(timer.id, line.now) for timer in asyncio.run(check())))
+    line.say(*(sample_commands.retire_expired(timer.id, line.now) for timer in asyncio.run(check())))
     line.project()
     assert asyncio.run(check()) == []

@@ -24,9 +24,9 @@ from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.views import keys as names
-from tests.doubles.log import MemoryLog
-from tests.doubles.store import MemoryStore
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.store import MemoryStore
 from tests.support.given import Story, given
 
 pytestmark = pytest.mark.unit
@@ -275,11 +275,11 @@ async def test_the_newest_text_of_a_batch_is_indexed_with_its_version() -> None:
     plant = Plant()
     story = given()
     for wish in (
-        wishes.add_memory("10"),
-        wishes.add_memory("20"),
-        lambda s: wishes.update_memory(s.id("memory", 0), content="30"),
-        lambda s: wishes.update_memory(s.id("memory", 0), metadata={"n": 1}),
-        lambda s: wishes.delete_memory(s.id("memory", 1)),
+        sample_commands.add_memory("10"),
+        sample_commands.add_memory("20"),
+        lambda s: sample_commands.update_memory(s.id("memory", 0), content="30"),
+        lambda s: sample_commands.update_memory(s.id("memory", 0), metadata={"n": 1}),
+        lambda s: sample_commands.delete_memory(s.id("memory", 1)),
     ):
         plant.log.tell(story.when(wish))
     assert isinstance(story.log[0][0].payload, MemoryAdded)
@@ -293,11 +293,11 @@ async def test_the_indexer_stays_behind_the_projector() -> None:
     """An update does not say whose memory it is; the row does."""
     plant = Plant()
     story = given()
-    plant.log.tell(story.when(wishes.add_memory("10")))
+    plant.log.tell(story.when(sample_commands.add_memory("10")))
     assert await plant.indexer.step() == 0
     assert await plant.vectors.checkpoint(0) is None
     await plant.projected()
-    plant.log.tell(story.when(lambda s: wishes.update_memory(s.id("memory"), content="20")))
+    plant.log.tell(story.when(lambda s: sample_commands.update_memory(s.id("memory"), content="20")))
     assert await plant.indexer.step() == 1
     assert await plant.indexer.step() == 0
     assert plant.indexer.offset == 1
@@ -310,7 +310,7 @@ async def test_a_text_that_cannot_be_embedded_is_counted_and_blocks_nothing() ->
     plant = Plant()
     story = given()
     for text in ("10", "no angle", "20"):
-        plant.log.tell(story.when(wishes.add_memory(text)))
+        plant.log.tell(story.when(sample_commands.add_memory(text)))
     assert await plant.wait_indexed() == {story.id("memory", 0): 0, story.id("memory", 2): 0}
     assert plant.indexer.failed == 1
 
@@ -320,7 +320,7 @@ async def test_a_change_that_leaves_no_vector_moves_the_stored_checkpoint() -> N
     """A search in its scope waits for exactly that, and would wait for ever."""
     plant = Plant()
     story = given()
-    plant.log.tell(story.when(wishes.add_memory("no angle")))
+    plant.log.tell(story.when(sample_commands.add_memory("no angle")))
     assert await plant.wait_indexed() == {}
     assert await plant.vectors.checkpoint(0) == 1
 
@@ -330,14 +330,14 @@ async def test_an_index_that_is_lost_is_filled_again_whenever_that_happens() -> 
     """While nothing comes, and before a batch that would hide it."""
     plant = Plant()
     story = given()
-    plant.log.tell(story.when(wishes.add_memory("10")))
-    plant.log.tell(story.when(wishes.add_memory("20")))
+    plant.log.tell(story.when(sample_commands.add_memory("10")))
+    plant.log.tell(story.when(sample_commands.add_memory("20")))
     whole = await plant.wait_indexed()
     assert len(whole) == 2
     plant.vectors._forget()
     assert await plant.wait_indexed() == whole
     plant.vectors._forget()
-    plant.log.tell(story.when(wishes.add_memory("30")))
+    plant.log.tell(story.when(sample_commands.add_memory("30")))
     assert len(await plant.wait_indexed()) == 3
 
 
@@ -345,8 +345,8 @@ async def test_an_index_that_is_lost_is_filled_again_whenever_that_happens() -> 
 async def test_an_index_is_filled_again_that_held_only_what_had_overtaken_others() -> None:
     """It was lost before its checkpoint had ever moved."""
     plant, story = Plant(), given()
-    plant.log.tell(story.when(wishes.create_space()))
-    plant.log.tell(story.when(wishes.add_memory("10")))
+    plant.log.tell(story.when(sample_commands.create_space()))
+    plant.log.tell(story.when(sample_commands.add_memory("10")))
     await plant.projected()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(indexer, "BATCH", 1)
@@ -362,14 +362,14 @@ async def test_an_index_ahead_of_a_log_that_lost_its_end_begins_anew() -> None:
     plant = Plant()
     story = given()
     for text in ("10", "20", "30"):
-        plant.log.tell(story.when(wishes.add_memory(text)))
+        plant.log.tell(story.when(sample_commands.add_memory(text)))
     assert len(await plant.wait_indexed()) == 3
     del plant.log.records[1:]
     await plant.projected()
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder)
     assert await plant.indexer.step() == 1
     for text in ("40", "50"):
-        plant.log.tell(story.when(wishes.add_memory(text)))
+        plant.log.tell(story.when(sample_commands.add_memory(text)))
     assert {story.id("memory", 3), story.id("memory", 4)} < (await plant.wait_indexed()).keys()
 
 
@@ -378,7 +378,7 @@ async def test_a_store_lost_between_two_reads_leaves_no_memory_out() -> None:
     """Its rows are missing because it is empty, not because the memories have gone."""
     plant = Plant()
     story = given()
-    plant.log.tell(story.when(wishes.add_memory("10")))
+    plant.log.tell(story.when(sample_commands.add_memory("10")))
     await plant.projected()
     rows = plant.store.rows
 
@@ -411,7 +411,7 @@ async def test_while_others_want_the_cores_few_texts_are_embedded_at_a_time() ->
     """It is asked before each lot; texts of similar length go together, and none is left out."""
     plant, story = Plant(embedder=Counting()), given()
     for n in range(150):
-        plant.log.tell(story.when(wishes.add_memory(f"{n} {'x' * (n % 3)}")))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n} {'x' * (n % 3)}")))
     room = EmbeddingBudget(texts=partial(next, iter([16, 16, 64, 16, 64])))
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
     assert len(await plant.wait_indexed()) == 99  # as many as a search returns at the most
@@ -426,8 +426,8 @@ async def test_long_texts_are_embedded_in_part_and_hold_up_nobody_for_long() -> 
     """A batch is about a second's work; the texts that stand behind it are found before it is all done."""
     plant, story = Plant(embedder=Counting()), given()
     for n in range(40):
-        plant.log.tell(story.when(wishes.add_memory(f"{n} " + "long " * 20_000)))
-    plant.log.tell(story.when(wishes.add_memory("45", invoker="bob")))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n} " + "long " * 20_000)))
+    plant.log.tell(story.when(sample_commands.add_memory("45", invoker="bob")))
     await plant.projected()
     assert await plant.indexer.step() < 10
     (hit,) = await plant.vectors.search(Scope("acme", "bot", "bob"), (1, 0), 9)
@@ -464,13 +464,13 @@ class Gradual(Directions):
 async def test_short_texts_go_between_the_windows_of_a_long_one() -> None:
     """One that is written while a long one is being embedded is found before that is done."""
     plant, story = Plant(embedder=Gradual()), given()
-    plant.log.tell(story.when(wishes.add_memory("10 " + "long " * 2_000)))
+    plant.log.tell(story.when(sample_commands.add_memory("10 " + "long " * 2_000)))
     await plant.projected()
     found: list[int] = []
 
     def written(part: int) -> None:
         if part == 1:
-            plant.log.tell(story.when(wishes.add_memory("45", invoker="bob")))
+            plant.log.tell(story.when(sample_commands.add_memory("45", invoker="bob")))
             at_once(plant.projected())
         found.append(len(plant.vectors._points))
 
@@ -487,12 +487,12 @@ async def test_short_texts_go_between_the_windows_of_a_long_one() -> None:
 async def test_the_work_on_a_long_text_ends_when_its_memory_is_deleted() -> None:
     """And leaves no vector behind."""
     plant, story = Plant(embedder=Gradual()), given()
-    plant.log.tell(story.when(wishes.add_memory("10 " + "long " * 2_000)))
+    plant.log.tell(story.when(sample_commands.add_memory("10 " + "long " * 2_000)))
     await plant.projected()
 
     def deleted(part: int) -> None:
         if part == 1:
-            plant.log.tell(story.when(lambda s: wishes.delete_memory(s.id("memory"))))
+            plant.log.tell(story.when(lambda s: sample_commands.delete_memory(s.id("memory"))))
             at_once(plant.projected())
 
     plant.embedder.between = deleted
@@ -507,7 +507,7 @@ async def test_the_work_on_a_long_text_ends_when_its_memory_is_deleted() -> None
 async def test_the_work_on_a_long_text_ends_when_the_server_does() -> None:
     """It is done again by the next."""
     plant, story = Plant(embedder=Gradual()), given()
-    plant.log.tell(story.when(wishes.add_memory("10 " + "long " * 2_000)))
+    plant.log.tell(story.when(sample_commands.add_memory("10 " + "long " * 2_000)))
     await plant.projected()
     room = EmbeddingBudget(texts=lambda: 16 if plant.embedder.parts < 2 else 0)
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
@@ -521,8 +521,8 @@ async def test_one_who_writes_a_lot_does_not_keep_others_from_being_found() -> N
     """A few texts of each owner overtake the thousands before them, and a search of theirs waits for no others."""
     plant, story = Plant(), given()
     for n in range(600):
-        plant.log.tell(story.when(wishes.add_memory(f"{n % 90}")))
-    plant.log.tell(story.when(wishes.add_memory("45", invoker="bob")))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n % 90}")))
+    plant.log.tell(story.when(sample_commands.add_memory("45", invoker="bob")))
     await plant.projected()
     await plant.indexer.step()
 
@@ -541,7 +541,7 @@ async def test_a_hundred_texts_that_overtook_others_count_as_indexed() -> None:
     """An agent that writes often, while long texts of others are embedded, finds all that it wrote."""
     plant, story = Plant(), given()
     for n in range(100):
-        plant.log.tell(story.when(wishes.add_memory(f"{n % 90}")))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n % 90}")))
     assert await plant.wait_indexed()
     plant.vectors._checkpoints[0] = 0  # as it stands while an earlier batch is embedded
 
@@ -551,7 +551,9 @@ async def test_a_hundred_texts_that_overtook_others_count_as_indexed() -> None:
     assert await Freshness(plant.store, plant.vectors, never).count_missing(0, SCOPE, (1, 0)) == 0
 
 
-@pytest.mark.parametrize("change", [wishes.delete_memory, partial(wishes.update_memory, content="20")])
+@pytest.mark.parametrize(
+    "change", [sample_commands.delete_memory, partial(sample_commands.update_memory, content="20")]
+)
 def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any) -> None:
     """The views are read before the change and the index after it; a strict search must not take that for a loss."""
     plant, story = Plant(), given()
@@ -566,7 +568,7 @@ def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any)
         return False
 
     async def check() -> bool:
-        plant.log.tell(story.when(wishes.add_memory("10")))
+        plant.log.tell(story.when(sample_commands.add_memory("10")))
         await plant.wait_indexed()
         return await Freshness(plant.store, ChangingVectors(2), never).holds(0, SCOPE, plant.indexer.offset, (1, 0))
 
@@ -577,11 +579,11 @@ def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any)
 async def test_what_is_deleted_leaves_the_index_before_others_have_come_in() -> None:
     """A removal overtakes all texts that were written before it."""
     plant, story = Plant(), given()
-    plant.log.tell(story.when(wishes.add_memory("10")))
+    plant.log.tell(story.when(sample_commands.add_memory("10")))
     assert len(await plant.wait_indexed()) == 1
     for n in range(600):
-        plant.log.tell(story.when(wishes.add_memory(f"{n % 90}", invoker="bob")))
-    plant.log.tell(story.when(lambda s: wishes.delete_memory(s.id("memory", 0))))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n % 90}", invoker="bob")))
+    plant.log.tell(story.when(lambda s: sample_commands.delete_memory(s.id("memory", 0))))
     await plant.projected()
     await plant.indexer.step()
     assert await plant.vectors.search(SCOPE, (1, 0), 9) == []
@@ -592,7 +594,7 @@ async def test_an_indexer_that_is_told_to_stop_leaves_the_rest_for_later() -> No
     """Nothing of an unfinished batch counts, and all of it is done again."""
     plant, story = Plant(embedder=Counting()), given()
     for n in range(40):
-        plant.log.tell(story.when(wishes.add_memory(f"{n}")))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n}")))
     await plant.projected()
     room = EmbeddingBudget(texts=partial(next, iter([16, 0])))
     plant.indexer = Indexer(plant.log, plant.store, plant.vectors, plant.embedder, 0, room)
@@ -636,7 +638,7 @@ async def test_a_backlog_is_indexed_without_asking_again_for_the_marker_at_its_e
 
     plant, story = Plant(log=MarkedFacts()), given()
     for n in range(80):
-        plant.log.tell(story.when(wishes.add_memory(f"{n} " + "x" * 2_000)))
+        plant.log.tell(story.when(sample_commands.add_memory(f"{n} " + "x" * 2_000)))
     await plant.projected()
     empty_reads.clear()  # the projector's
     batches = 0
@@ -651,6 +653,6 @@ async def test_messages_do_not_shorten_a_batch():
     """The indexer embeds none of them."""
     plant, story = Plant(), given()
     for _ in range(50):
-        plant.log.tell(story.when(wishes.add_message("x" * 2_000)))
+        plant.log.tell(story.when(sample_commands.add_message("x" * 2_000)))
     await plant.projected()
     assert await plant.indexer.step() == 50

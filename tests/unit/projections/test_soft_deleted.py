@@ -18,10 +18,11 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.snapshot import MemorySnapshot
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.store import MemoryStore
 from tests.support.given import KEY
-from tests.support.wishes import (
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     append_events,
     change,
     create_session,
@@ -32,7 +33,6 @@ from tests.support.wishes import (
     update_events,
     update_session,
 )
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

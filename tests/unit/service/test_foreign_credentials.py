@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from mnemolog.gateway.app import operations
-from tests.unit.service.over_http import expect, open_app, open_session
+from tests.support.over_http import expect, open_app, open_session
 
 pytestmark = pytest.mark.unit
 SECRET = "oak"

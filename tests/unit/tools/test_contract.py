@@ -23,7 +23,7 @@ from mnemolog.domain.values.records import START, CommandRecord, Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import from_text
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]

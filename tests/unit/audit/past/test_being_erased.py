@@ -14,7 +14,8 @@ import pytest
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.domain.values.times import to_text
 from tests.support.given import NOON
-from tests.support.wishes import (
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,
@@ -27,7 +28,6 @@ from tests.support.wishes import (
     update_memory,
 )
 from tests.unit.gateway.native.test_audit import got, served
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 LIMIT = 50

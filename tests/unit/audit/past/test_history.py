@@ -7,7 +7,7 @@ import pytest
 from mnemolog.audit.past.history import Change, history, lines, select_owned_facts
 from mnemolog.domain.values.records import FactRecord
 from tests.support.given import NOON, TICK, Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,

@@ -14,10 +14,11 @@ from mnemolog.domain.ports.audit import InvalidQuestion
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.projector import Projector, project
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 from tests.support.given import NOON
 from tests.support.histories import Told
-from tests.support.wishes import (
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,
@@ -30,7 +31,6 @@ from tests.support.wishes import (
     erase_range,
     update_memory,
 )
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

@@ -12,8 +12,9 @@ from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import Transaction
 from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import DAY
-from tests.doubles.log import MemoryLog
-from tests.support.wishes import (
+from tests.support.doubles.log import MemoryLog
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,
@@ -29,7 +30,6 @@ from tests.support.wishes import (
     update_events,
     update_memory,
 )
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from mnemolog.audit.proof.erasure_receipt import NotCleaned, find_uncleaned
-from tests.support.wishes import add_memory, delete_memory, update_memory
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

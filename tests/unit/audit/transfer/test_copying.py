@@ -16,12 +16,12 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 from tests.support.histories import Told
-from tests.support.wishes import add_memory
-from tests.system.sequencers import envelope
+from tests.support.sample_commands import add_memory
+from tests.support.system.sequencers import envelope
 
 pytestmark = pytest.mark.unit
 

@@ -24,8 +24,8 @@ from mnemolog.projections.projector import project
 from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 from tests.support.histories import Told
 

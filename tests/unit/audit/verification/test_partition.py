@@ -19,11 +19,11 @@ from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.audit import scenes
+from tests.support.audit.busy import Busy, Folder
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY
-from tests.support.wishes import add_memory, delete_memory, update_memory
-from tests.unit.audit import scenes
-from tests.unit.audit.busy import Busy, Folder
+from tests.support.sample_commands import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

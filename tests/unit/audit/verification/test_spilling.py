@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from mnemolog.audit.verification import spilling
-from tests.unit.audit import scenes
+from tests.support.audit import scenes
 
 pytestmark = pytest.mark.unit
 

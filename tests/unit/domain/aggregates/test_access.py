@@ -19,7 +19,15 @@ from mnemolog.domain.aggregates.state import AccessState
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from tests.support.given import given
-from tests.support.wishes import SHA, create_client, create_key, create_token, revoke_client, revoke_key, revoke_token
+from tests.support.sample_commands import (
+    SHA,
+    create_client,
+    create_key,
+    create_token,
+    revoke_client,
+    revoke_key,
+    revoke_token,
+)
 
 pytestmark = pytest.mark.unit
 

@@ -11,7 +11,7 @@ from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, Memory
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.given import Story, given
-from tests.support.wishes import add_memory, delete_memory, erase_owner, erase_range, put_memory, update_memory
+from tests.support.sample_commands import add_memory, delete_memory, erase_owner, erase_range, put_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

@@ -17,7 +17,7 @@ from mnemolog.domain.aggregates.strategy import ExtractionCompleted, StrategyRea
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import SECOND, to_text
 from tests.support.given import NOON, Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     append_events,
     change,
     complete_extraction,

@@ -15,7 +15,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.streams import own_id
 from tests.support.given import NOON, given
-from tests.support.wishes import add_memory, delete_memory, erase_range, update_memory
+from tests.support.sample_commands import add_memory, delete_memory, erase_range, update_memory
 
 pytestmark = pytest.mark.unit
 

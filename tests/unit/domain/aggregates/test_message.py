@@ -13,7 +13,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.outcomes import Reason
 from tests.support.given import Story, given
-from tests.support.wishes import add_message, add_messages, delete_conversation, delete_message, erase_owner
+from tests.support.sample_commands import add_message, add_messages, delete_conversation, delete_message, erase_owner
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,7 @@ from mnemolog.domain.aggregates.policy import RetentionSet
 from mnemolog.domain.aggregates.state import PolicyState
 from mnemolog.domain.values.ids import slot_of
 from tests.support.given import given
-from tests.support.wishes import set_retention
+from tests.support.sample_commands import set_retention
 
 pytestmark = pytest.mark.unit
 

@@ -21,7 +21,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.times import to_text
 from tests.support.given import NOON, Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     append_events,
     change,
     create_session,

@@ -10,7 +10,7 @@ from mnemolog.domain.aggregates.state import Ended
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from tests.support.given import given
-from tests.support.wishes import create_space, delete_space, erase_range, update_space
+from tests.support.sample_commands import create_space, delete_space, erase_range, update_space
 
 pytestmark = pytest.mark.unit
 

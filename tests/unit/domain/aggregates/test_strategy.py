@@ -17,7 +17,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.rules import Rules, count_tokens
 from tests.support.given import Story, given
-from tests.support.wishes import create_session, create_space, update_session
+from tests.support.sample_commands import create_session, create_space, update_session
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,8 @@ import pytest
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.outcomes import Reason
 from tests.support.given import NOON
-from tests.support.wishes import (
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     close_person,
@@ -27,7 +28,6 @@ from tests.support.wishes import (
     hold_person,
     update_memory,
 )
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 OWNER = slot_of("acme", "bot", "ann")

@@ -19,9 +19,9 @@ from mnemolog.domain.values.records import FactRecord
 from mnemolog.domain.values.rules import ERASE_LIMIT
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,

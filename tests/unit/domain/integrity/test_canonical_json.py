@@ -19,7 +19,7 @@ from mnemolog.domain.integrity.canonical_json import (
     text,
 )
 from tests.support.effort import scale_examples
-from tests.support.wishes import add_memory
+from tests.support.sample_commands import add_memory
 
 pytestmark = pytest.mark.unit
 

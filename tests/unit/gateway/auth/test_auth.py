@@ -9,7 +9,7 @@ import jwt
 import pytest
 
 from mnemolog.domain.aggregates.access import token_of, user_mark
-from tests.unit.gateway.fakes import API_TOKEN, KEY, NOW, Server, World, client_row, sha256, token_row
+from tests.support.gateway_fakes import API_TOKEN, KEY, NOW, Server, World, client_row, sha256, token_row
 
 pytestmark = pytest.mark.unit
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.gateway.fakes import Server, id_in
+from tests.support.gateway_fakes import Server, id_in
 
 pytestmark = pytest.mark.unit
 

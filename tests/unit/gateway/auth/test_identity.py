@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mnemolog.gateway.auth.identity import resolve_token_tenant
-from tests.unit.gateway.fakes import client_row
+from tests.support.gateway_fakes import client_row
 
 pytestmark = pytest.mark.unit
 

@@ -19,8 +19,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.gateway.auth.oidc import actor, claim
 from mnemolog.providers.oidc_keys import IssuerKeys, issuer, select_usable_keys
 from mnemolog.settings.settings import Settings
+from tests.support.gateway_fakes import NOW, Server
 from tests.support.issuers import AUDIENCE, Issuer, issuing
-from tests.unit.gateway.fakes import NOW, Server
 
 pytestmark = pytest.mark.unit
 SECOND = 1_000_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mnemolog.gateway.auth.rate_limit import Limits
-from tests.unit.gateway.fakes import API_TOKEN, NOW, Server
+from tests.support.gateway_fakes import API_TOKEN, NOW, Server
 
 pytestmark = pytest.mark.unit
 SECOND = 1_000_000

@@ -9,7 +9,7 @@ import pytest
 from starlette.requests import Request
 
 from mnemolog.gateway.auth.refusals import RefusalLog
-from tests.unit.gateway.fakes import Server
+from tests.support.gateway_fakes import Server
 
 pytestmark = pytest.mark.unit
 FORM = {"grant_type": "client_credentials", "client_id": "planner", "client_secret": "a guess"}

@@ -8,7 +8,7 @@ import pytest
 
 from mnemolog.domain.ports.queries import SessionFilter
 from mnemolog.domain.values.outcomes import Reason, Rejected
-from tests.unit.gateway.fakes import Server, World, id_in
+from tests.support.gateway_fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
 

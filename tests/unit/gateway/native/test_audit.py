@@ -20,10 +20,10 @@ from mnemolog.domain.values.streams import name_singleton
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import project
+from tests.support.gateway_fakes import API_TOKEN, Server, World, client_row, sha256, token_row
 from tests.support.given import NOON
-from tests.support.wishes import add_memory, create_client, delete_memory, set_retention, update_memory
-from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, sha256, token_row
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory, create_client, delete_memory, set_retention, update_memory
 
 pytestmark = pytest.mark.unit
 

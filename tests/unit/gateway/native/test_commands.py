@@ -11,7 +11,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import COMMAND_LIMIT
-from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, id_in
+from tests.support.gateway_fakes import API_TOKEN, Server, World, client_row, id_in
 
 pytestmark = pytest.mark.unit
 OWNER = {"agent": "planner", "invoker": "ada"}

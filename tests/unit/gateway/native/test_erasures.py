@@ -10,7 +10,7 @@ from mnemolog.domain.aggregates.maintenance import CompleteExtraction
 from mnemolog.domain.erasure.owner import EraseOwner
 from mnemolog.domain.erasure.ranges import Erase
 from mnemolog.domain.values.times import DAY
-from tests.unit.gateway.fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
+from tests.support.gateway_fakes import API_TOKEN, NOW, Server, World, client_row, sha256, token_row
 
 pytestmark = pytest.mark.unit
 

@@ -16,7 +16,9 @@ from mnemolog.projections.people import StorePeople
 from mnemolog.server.retention.people import PeopleUpkeep
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.erasure.person import ErasablePeople
-from tests.support.wishes import (
+from tests.support.gateway_fakes import API_TOKEN, Server, World, client_row, sha256, token_row
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,
@@ -34,9 +36,7 @@ from tests.support.wishes import (
     update_session,
     update_space,
 )
-from tests.unit.gateway.fakes import API_TOKEN, Server, World, client_row, sha256, token_row
 from tests.unit.gateway.native.test_audit import audits_of
-from tests.unit.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 

@@ -9,8 +9,8 @@ import pytest
 from mnemolog.domain.integrity.signatures import AHEAD, SigningKey, read_grant, renewal_message
 from mnemolog.domain.ports.queries import KeyRow
 from mnemolog.domain.values.times import DAY, to_text
+from tests.support.gateway_fakes import NOW, Server, World
 from tests.support.signing import ACTOR, AGENT, granted
-from tests.unit.gateway.fakes import NOW, Server, World
 
 pytestmark = pytest.mark.unit
 

@@ -9,7 +9,7 @@ import pytest
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Match, Scope
 from mnemolog.domain.values.outcomes import Accepted, Landed, Reason, Rejected
-from tests.unit.gateway.fakes import Server, World, id_in
+from tests.support.gateway_fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
 

@@ -11,8 +11,8 @@ from mnemolog.projections.embedding.encoding import TextRefused
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.vectors.reindexing import Index, Reindexer
-from tests.support.wishes import add_memory, add_message, delete_memory, update_memory
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory, add_message, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

@@ -15,9 +15,9 @@ from mnemolog.projections.projector import project
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 from mnemolog.workers.retention.eraser import ACTOR, proposals
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 from tests.support.given import Story, given
-from tests.support.wishes import (
+from tests.support.sample_commands import (
     add_memory,
     add_message,
     append_events,

@@ -6,8 +6,8 @@ import pytest
 
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.projections.queries import StoreQueries
-from tests.support.wishes import add_memory, add_message, delete_message
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory, add_message, delete_message
 
 pytestmark = pytest.mark.unit
 

@@ -16,7 +16,7 @@ from mnemolog.domain.values.records import START
 from mnemolog.domain.values.view_ops import Drop, Op, Put, Rank, Rescore
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.owners import WordSearch
-from tests.doubles.store import MemoryStore
+from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
 
 pytestmark = pytest.mark.unit

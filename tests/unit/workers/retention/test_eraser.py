@@ -13,7 +13,7 @@ from mnemolog.domain.erasure.ranges import EraseRange
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from tests.support.given import Story, given
-from tests.support.wishes import add_memory, delete_memory, update_memory
+from tests.support.sample_commands import add_memory, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

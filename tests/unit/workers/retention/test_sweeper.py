@@ -32,12 +32,12 @@ from mnemolog.workers.retention import sweeper as module
 from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.retention.sweeper import USAGE, Retention, RetentionReport
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
-from tests.doubles.store import MemoryStore
-from tests.doubles.usage import MemoryUsage
-from tests.erasure.services import make_services
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.store import MemoryStore
+from tests.support.doubles.usage import MemoryUsage
+from tests.support.erasure.services import make_services
 from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
@@ -154,19 +154,19 @@ def deployment() -> Deployment:
 
 def test_cleanup_deletes_by_creation_timestamp(deployment: Deployment) -> None:
     """A change of a record does not give it more time: what counts is when it was created."""
-    old = deployment.say(wishes.add_memory("old"), at=NOON)
-    deployment.say(wishes.add_memory("young"), at=NOON + 80 * DAY)
-    deployment.say(wishes.set_retention(memory_days=90))
-    deployment.say(wishes.update_memory(old, content="old, touched"), at=NOON + 85 * DAY)
+    old = deployment.say(sample_commands.add_memory("old"), at=NOON)
+    deployment.say(sample_commands.add_memory("young"), at=NOON + 80 * DAY)
+    deployment.say(sample_commands.set_retention(memory_days=90))
+    deployment.say(sample_commands.update_memory(old, content="old, touched"), at=NOON + 85 * DAY)
     assert deployment.sweep(NOON + 91 * DAY) == {(TENANT, "memories"): 1}
     assert deployment.memories() == ["young"]
 
 
 def test_a_raised_window_gives_more_time(deployment: Deployment) -> None:
     """Raised from 90 to 120, a message created 89 days ago is retained until it is 120 days old."""
-    deployment.say(wishes.set_retention(message_days=90), at=NOON - DAY)
-    deployment.say(wishes.add_message("89 days"), at=NOON)
-    deployment.say(wishes.set_retention(message_days=120), at=NOON + 89 * DAY)
+    deployment.say(sample_commands.set_retention(message_days=90), at=NOON - DAY)
+    deployment.say(sample_commands.add_message("89 days"), at=NOON)
+    deployment.say(sample_commands.set_retention(message_days=120), at=NOON + 89 * DAY)
     assert deployment.sweep(NOON + 91 * DAY) == {}
     assert deployment.sweep(NOON + 120 * DAY) == {}
     assert deployment.sweep(NOON + 120 * DAY + 1) == {(TENANT, "messages"): 1}
@@ -174,21 +174,21 @@ def test_a_raised_window_gives_more_time(deployment: Deployment) -> None:
 
 def test_a_lowered_window_takes_what_is_outside_of_it_at_the_next_sweep(deployment: Deployment) -> None:
     """Reduced from 90 to 30, messages older than 30 days go, also those that were within the 90 of their creation."""
-    deployment.say(wishes.set_retention(message_days=90), at=NOON - DAY)
-    deployment.say(wishes.add_message("31 days"), at=NOON)
-    deployment.say(wishes.add_message("20 days"), at=NOON + 11 * DAY)
+    deployment.say(sample_commands.set_retention(message_days=90), at=NOON - DAY)
+    deployment.say(sample_commands.add_message("31 days"), at=NOON)
+    deployment.say(sample_commands.add_message("20 days"), at=NOON + 11 * DAY)
     assert deployment.sweep(NOON + 31 * DAY) == {}
-    deployment.say(wishes.set_retention(message_days=30))
+    deployment.say(sample_commands.set_retention(message_days=30))
     assert deployment.sweep(NOON + 31 * DAY + 1) == {(TENANT, "messages"): 1}
     assert deployment.messages() == ["20 days"]
 
 
 def test_a_decreased_window_is_irreversible(deployment: Deployment) -> None:
     """What a sweep took does not come back with a wider window, nor by building the views from the log again."""
-    deployment.say(wishes.add_memory("gone"), at=NOON)
-    deployment.say(wishes.set_retention(memory_days=1))
+    deployment.say(sample_commands.add_memory("gone"), at=NOON)
+    deployment.say(sample_commands.set_retention(memory_days=1))
     deployment.sweep(NOON + 2 * DAY)
-    deployment.say(wishes.set_retention(memory_days=None))
+    deployment.say(sample_commands.set_retention(memory_days=None))
     again = MemoryStore()
 
     async def rebuild() -> None:
@@ -203,9 +203,9 @@ def test_a_decreased_window_is_irreversible(deployment: Deployment) -> None:
 
 def test_zero_marks_everything_of_its_category_for_the_next_sweep(deployment: Deployment) -> None:
     """Also what was created this minute; nothing of another category, and nothing before the sweep."""
-    deployment.say(wishes.add_memory("now"))
-    deployment.say(wishes.add_message("now"))
-    deployment.say(wishes.set_retention(memory_days=0))
+    deployment.say(sample_commands.add_memory("now"))
+    deployment.say(sample_commands.add_message("now"))
+    deployment.say(sample_commands.set_retention(memory_days=0))
     assert deployment.memories() == ["now"]
     assert deployment.sweep(deployment.now + 1) == {(TENANT, "memories"): 1}
     assert (deployment.memories(), deployment.messages()) == ([], ["now"])
@@ -213,18 +213,18 @@ def test_zero_marks_everything_of_its_category_for_the_next_sweep(deployment: De
 
 def test_null_switches_a_category_off(deployment: Deployment) -> None:
     """From the start, and again later."""
-    deployment.say(wishes.add_memory("kept"))
+    deployment.say(sample_commands.add_memory("kept"))
     assert deployment.sweep(NOON + 10_000 * DAY) == {}
-    deployment.say(wishes.set_retention(memory_days=0))
-    deployment.say(wishes.set_retention(memory_days=None))
+    deployment.say(sample_commands.set_retention(memory_days=0))
+    deployment.say(sample_commands.set_retention(memory_days=None))
     assert deployment.sweep(deployment.now + DAY) == {}
 
 
 def test_an_omitted_field_stays(deployment: Deployment) -> None:
     """A partial update changes what it names."""
-    deployment.say(wishes.add_message("old"))
-    deployment.say(wishes.set_retention(message_days=0))
-    deployment.say(wishes.set_retention(memory_days=90))
+    deployment.say(sample_commands.add_message("old"))
+    deployment.say(sample_commands.set_retention(message_days=0))
+    deployment.say(sample_commands.set_retention(memory_days=90))
     assert deployment.sweep(deployment.now + 1) == {(TENANT, "messages"): 1}
 
 
@@ -234,18 +234,18 @@ def test_usage_logs_are_kept_by_the_same_sentences(deployment: Deployment) -> No
     for day in (0, 11):
         deployment.read(NOON + day * DAY)
     deployment.read(NOON, "bolt")
-    deployment.say(wishes.set_retention(usage_log_days=90))
+    deployment.say(sample_commands.set_retention(usage_log_days=90))
     assert deployment.sweep(NOON + 31 * DAY) == {}
-    deployment.say(wishes.set_retention(usage_log_days=30))
-    deployment.say(wishes.set_retention(memory_days=1))
-    deployment.say(wishes.set_retention(usage_log_days=None))
+    deployment.say(sample_commands.set_retention(usage_log_days=30))
+    deployment.say(sample_commands.set_retention(memory_days=1))
+    deployment.say(sample_commands.set_retention(usage_log_days=None))
     assert deployment.sweep(NOON + 32 * DAY) == {}
-    deployment.say(wishes.set_retention(usage_log_days=30))
+    deployment.say(sample_commands.set_retention(usage_log_days=30))
     assert deployment.preview(NOON + 32 * DAY) == {**swept, (TENANT, "memories"): 0}
     assert deployment.sweep(NOON + 32 * DAY) == swept
-    deployment.say(wishes.set_retention(usage_log_days=120))
+    deployment.say(sample_commands.set_retention(usage_log_days=120))
     assert deployment.sweep(NOON + 119 * DAY) == {}
-    deployment.say(wishes.set_retention(usage_log_days=0))
+    deployment.say(sample_commands.set_retention(usage_log_days=0))
     assert deployment.sweep(NOON + 119 * DAY, tenant="bolt") == {}
     assert deployment.sweep(NOON + 119 * DAY) == swept
     assert asyncio.run(deployment.usage.count(UsageFilter())) == 1
@@ -254,9 +254,9 @@ def test_usage_logs_are_kept_by_the_same_sentences(deployment: Deployment) -> No
 def test_guarantee_8_a_policy_is_one_tenants(deployment: Deployment) -> None:
     """Another tenant's records stay; and a sweep can be asked for of one tenant alone."""
     for tenant in (TENANT, "acme/sub", "bolt"):
-        deployment.say(wishes.add_memory(tenant), tenant=tenant)
+        deployment.say(sample_commands.add_memory(tenant), tenant=tenant)
     for tenant in (TENANT, "acme/sub"):
-        deployment.say(wishes.set_retention(memory_days=0), tenant=tenant)
+        deployment.say(sample_commands.set_retention(memory_days=0), tenant=tenant)
     at = deployment.now + 1
     assert deployment.sweep(at, tenant="bolt") == {}
     assert deployment.sweep(at, tenant="acme/sub") == {("acme/sub", "memories"): 1}
@@ -270,8 +270,8 @@ def test_guarantee_8_a_policy_is_one_tenants(deployment: Deployment) -> None:
 def filled(deployment: Deployment, count: int) -> int:
     """Add memories, all of them due, with a policy; return an instant after."""
     for n in range(count):
-        deployment.say(wishes.add_memory(f"text {n}", invoker=f"i{n % 3}"))
-    deployment.say(wishes.set_retention(memory_days=0))
+        deployment.say(sample_commands.add_memory(f"text {n}", invoker=f"i{n % 3}"))
+    deployment.say(sample_commands.set_retention(memory_days=0))
     return deployment.now + 1
 
 
@@ -308,7 +308,7 @@ def test_a_policy_that_changes_in_the_middle_is_heeded_with_the_next_batch(
 
     async def interrupted(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         outcomes = await deployment.propose(envelopes)
-        off = wishes.set_retention(memory_days=None)
+        off = sample_commands.set_retention(memory_days=None)
         slot = slot_of_command(TENANT, "off", off) or 0
         await deployment.propose([Envelope("off", TENANT, "client/sb", slot, bytes(32), off)])
         return outcomes
@@ -378,8 +378,8 @@ def _target(envelope: Envelope) -> str:
 def test_a_preview_counts_and_proposes_nothing(deployment: Deployment) -> None:
     """By tenant and category, what a sweep as of then would take."""
     for n in range(20):
-        deployment.say(wishes.add_memory(f"text {n}"), at=NOON + n * DAY)
-    deployment.say(wishes.set_retention(memory_days=10, message_days=1))
+        deployment.say(sample_commands.add_memory(f"text {n}"), at=NOON + n * DAY)
+    deployment.say(sample_commands.set_retention(memory_days=10, message_days=1))
     sent = len(deployment.sent)
     for days, count in ((10, 0), (11, 1), (17, 7), (100, 20)):
         counts = deployment.preview(NOON + days * DAY)
@@ -392,7 +392,7 @@ def test_what_an_erasure_hides_is_passed_over(deployment: Deployment, monkeypatc
     """It stays in the index until the eraser has taken it, and holds nothing up."""
     monkeypatch.setattr(module, "BATCH", 2)
     at = filled(deployment, 9)
-    deployment.say(wishes.erase_owner(invoker="i0"))
+    deployment.say(sample_commands.erase_owner(invoker="i0"))
     assert deployment.preview(at) == deployment.sweep(at) == {(TENANT, "memories"): 6}
     assert deployment.memories() == []
     deployment.erase_on()
@@ -404,9 +404,9 @@ def test_what_an_erasure_hides_is_passed_over(deployment: Deployment, monkeypatc
 
 def session(deployment: Deployment, *strategies: dict[str, Any]) -> tuple[str, str]:
     """Open a space with a session of one event; return both ids."""
-    space = deployment.say(wishes.create_space())
-    identifier = deployment.say(wishes.create_session(space, lifecycle_strategies=list(strategies)))
-    deployment.say(wishes.append_events(space, identifier))
+    space = deployment.say(sample_commands.create_space())
+    identifier = deployment.say(sample_commands.create_session(space, lifecycle_strategies=list(strategies)))
+    deployment.say(sample_commands.append_events(space, identifier))
     return space, identifier
 
 
@@ -427,7 +427,7 @@ def test_an_idle_session_is_put_off_and_looked_at_again_only_then(deployment: De
     space, identifier = session(deployment, {"type": "soft_delete", "trigger": {"idle": 60}})
     begun = deployment.now
     for n in range(5):
-        deployment.say(wishes.append_events(space, identifier), at=begun + n * 10 * SECOND)
+        deployment.say(sample_commands.append_events(space, identifier), at=begun + n * 10 * SECOND)
     sent = len(deployment.sent)
     assert deployment.tick(begun + 70 * SECOND).done == {(TENANT, "soft_delete"): 1}
     assert deployment.tick(begun + 80 * SECOND).done == {}
@@ -441,10 +441,12 @@ def test_deleted_events_and_spaces_are_erased_after_the_grace(monkeypatch: pytes
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     deployment = Deployment(Rules(grace=60))
     space, identifier = session(deployment, {"type": "extract_memories", "trigger": {"ttl": 9_999}})
-    deployment.say(wishes.append_events(space, identifier, wishes.event("a"), wishes.event("b")))
-    deployment.say(wishes.delete_event(space, identifier, 0))
+    deployment.say(
+        sample_commands.append_events(space, identifier, sample_commands.event("a"), sample_commands.event("b"))
+    )
+    deployment.say(sample_commands.delete_event(space, identifier, 0))
     assert deployment.tick(deployment.now + 61 * SECOND).done == {(TENANT, "erased event"): 1}
-    deployment.say(wishes.delete_space(space))
+    deployment.say(sample_commands.delete_space(space))
     assert deployment.tick(deployment.now + 59 * SECOND).done == {}
     assert deployment.tick(deployment.now + 61 * SECOND).done == {(TENANT, "erased space"): 1}
     deployment.erase_on()

@@ -27,9 +27,9 @@ from mnemolog.workers.log.sqlite import SqliteLog
 from mnemolog.workers.retention.eraser import ACTOR, proposals
 from mnemolog.workers.sequencer import loop, replay
 from mnemolog.workers.sequencer.loop import SequencerLoop
-from tests.doubles.log import MemoryLog
-from tests.doubles.snapshot import MemorySnapshot
-from tests.support import wishes
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
 
 pytestmark = pytest.mark.unit
 
@@ -107,9 +107,9 @@ def test_a_start_reads_what_the_snapshot_does_not_have() -> None:
         here = partition([0, 2])
         await here.sequencing.start()
         for _ in range(3):
-            await here.say(wishes.add_memory())
+            await here.say(sample_commands.add_memory())
         here.sequencing.save()
-        await here.say(wishes.add_memory())
+        await here.say(sample_commands.add_memory())
         again = Partition(here.log.again(), here.snapshot)
         assert await again.sequencing.start() == 1
         again.sequencing.save()
@@ -126,12 +126,12 @@ def test_a_snapshot_of_a_longer_log_is_thrown_away() -> None:
         long = partition()
         await long.sequencing.start()
         for _ in range(5):
-            await long.say(wishes.add_memory())
+            await long.say(sample_commands.add_memory())
         long.sequencing.save()
         short = Partition(MemoryLog(lambda: NOON), long.snapshot)
         assert await short.sequencing.start() == 0
         assert (short.sequencing.state.offset, short.sequencing.state.position) == (0, Position(0, 0))
-        done = await short.say(wishes.add_memory())
+        done = await short.say(sample_commands.add_memory())
         assert done.facts[0].headers["ordinal"] == "0"
 
     asyncio.run(told())
@@ -143,8 +143,8 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
     async def told() -> None:
         here = partition([0, 1])
         await here.sequencing.start()
-        await here.say(wishes.add_memory("kept"))
-        lost = await here.say(wishes.add_memory("lost"))
+        await here.say(sample_commands.add_memory("kept"))
+        lost = await here.say(sample_commands.add_memory("lost"))
         here.sequencing.save()
         here.log.lose(0, 2)
         here.log._partitions[0].following_fact += 2
@@ -155,7 +155,7 @@ def test_guarantee_2_a_command_whose_facts_the_log_has_lost_is_decided_again() -
         assert [fact.key for fact in done.facts] == [fact.key for fact in lost.facts]
         again.sequencing.save()
         again.said = itertools.count(9)
-        await again.say(wishes.delete_memory(memory_of(done)))
+        await again.say(sample_commands.delete_memory(memory_of(done)))
         here.log.compact(0)
         assert await Partition(here.log.again(), here.snapshot).sequencing.start() == 2
 
@@ -168,13 +168,13 @@ def test_facts_of_another_command_log_are_refused() -> None:
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        await here.say(wishes.add_memory(), wishes.add_memory())
+        await here.say(sample_commands.add_memory(), sample_commands.add_memory())
         other = MemoryLog(lambda: NOON)
         other._partitions[0].facts = here.log._partitions[0].facts
         other._partitions[0].following_fact = here.log._partitions[0].following_fact
         with pytest.raises(Corrupt, match="up to offset 2 are decided, but the command log ends at 0"):
             await Partition(other).sequencing.start()
-        await other.append(0, [here.record(wishes.add_memory(), f"other{n}") for n in range(2)])
+        await other.append(0, [here.record(sample_commands.add_memory(), f"other{n}") for n in range(2)])
         with pytest.raises(Corrupt, match="the command at offset 1 is not the one that was decided there"):
             await Partition(other).sequencing.start()
 
@@ -187,8 +187,8 @@ def test_undecided_commands_that_are_gone_stop_the_start() -> None:
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        await here.say(wishes.add_memory())
-        await here.log.append(0, [here.record(wishes.add_memory()) for _ in range(3)])
+        await here.say(sample_commands.add_memory())
+        await here.log.append(0, [here.record(sample_commands.add_memory()) for _ in range(3)])
         here.log.expire(0, 1)
         await Partition(here.log.again()).sequencing.start()
         here.log.expire(0, 3)
@@ -207,7 +207,7 @@ def test_a_fact_that_this_code_does_not_know_stops_the_start() -> None:
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        done = await here.say(wishes.add_memory())
+        done = await here.say(sample_commands.add_memory())
         strange = replace(done.facts[0], key="x@0", headers={**done.facts[0].headers, "ce_type": "memory.sung.v1"})
         here.log._partitions[0].facts.append(replace(strange, offset=1))
         here.log._partitions[0].following_fact = 2
@@ -223,9 +223,13 @@ def test_the_position_is_the_furthest_that_facts_and_control_record_say() -> Non
     async def told() -> None:
         here = partition([1])
         await here.sequencing.start()
-        kept = memory_of(await here.say(wishes.add_memory()))
-        await here.say(wishes.delete_memory("w"))
-        await here.say(wishes.update_memory(kept, content="new"), wishes.delete_memory("y"), wishes.delete_memory("z"))
+        kept = memory_of(await here.say(sample_commands.add_memory()))
+        await here.say(sample_commands.delete_memory("w"))
+        await here.say(
+            sample_commands.update_memory(kept, content="new"),
+            sample_commands.delete_memory("y"),
+            sample_commands.delete_memory("z"),
+        )
         position = here.sequencing.state.position
         for _ in range(2):
             again = Partition(here.log.again())
@@ -248,7 +252,7 @@ def test_a_long_replay_saves_as_it_goes(monkeypatch: pytest.MonkeyPatch) -> None
         here = partition()
         await here.sequencing.start()
         for _ in range(9):
-            await here.say(wishes.add_memory())
+            await here.say(sample_commands.add_memory())
         again = Partition(here.log.again())
         assert await again.sequencing.start() == 9
         _, offset, _, _ = again.snapshot.start()
@@ -266,7 +270,7 @@ def test_after_a_failed_transaction_only_a_start_helps() -> None:
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        await here.log.append(0, [here.record(wishes.add_memory("kept"), "c")])
+        await here.log.append(0, [here.record(sample_commands.add_memory("kept"), "c")])
         commit = here.log.commit
 
         async def failing(*_: object) -> int:
@@ -299,7 +303,7 @@ def test_a_state_that_cannot_be_read_decides_nothing(
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        await here.log.append(0, [here.record(wishes.add_memory("kept"), "c")])
+        await here.log.append(0, [here.record(sample_commands.add_memory("kept"), "c")])
         with monkeypatch.context() as patch:
             patch.setattr(here.snapshot, read, Mock(side_effect=error))
             with pytest.raises(type(error), match=str(error)):
@@ -320,7 +324,7 @@ def test_holes_between_commands_are_passed_and_counted() -> None:
         here = partition([1, 2, 0])
         await here.sequencing.start()
         for n in range(7):
-            await here.log.append(0, [here.record(wishes.add_memory(), f"c{n}")])
+            await here.log.append(0, [here.record(sample_commands.add_memory(), f"c{n}")])
         while await here.sequencing.step() is not None:
             pass
         facts = [decode_fact(r) for r in await here.log.facts(0, 0, 99)]
@@ -338,7 +342,7 @@ def test_a_batch_of_large_commands_is_cut(monkeypatch: pytest.MonkeyPatch) -> No
         here = partition()
         await here.sequencing.start()
         sizes = [100, 100, 3_000, 900, 900, 900]
-        await here.log.append(0, [here.record(wishes.add_memory("x" * size)) for size in sizes])
+        await here.log.append(0, [here.record(sample_commands.add_memory("x" * size)) for size in sizes])
         batches = []
         while (done := await here.sequencing.step()) is not None:
             batches.append(len(done.facts))
@@ -354,13 +358,13 @@ def test_the_last_command_of_a_batch_is_never_decided_twice(batch: tuple[str, ..
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        await here.say(here.record(wishes.add_memory(), "first"))
+        await here.say(here.record(sample_commands.add_memory(), "first"))
         kinds = {
-            "accept": wishes.add_memory(),
-            "reject": wishes.delete_memory("x"),
+            "accept": sample_commands.add_memory(),
+            "reject": sample_commands.delete_memory("x"),
         }
         records = [
-            here.record(wishes.add_memory(), "first") if kind == "repeat" else here.record(kinds[kind])
+            here.record(sample_commands.add_memory(), "first") if kind == "repeat" else here.record(kinds[kind])
             for kind in batch
         ]
         done = await here.say(*records)
@@ -381,9 +385,9 @@ def test_guarantee_3_a_repeat_that_waited_behind_the_erasure_is_still_answered(t
     async def told() -> None:
         here = Partition(SqliteLog(tmp_path / "m.db", lambda: NOON))
         await here.sequencing.start()
-        add = here.record(wishes.add_memory("top-secret"), "add")
+        add = here.record(sample_commands.add_memory("top-secret"), "add")
         memory = memory_of(await here.say(add))
-        await here.log.append(0, [here.record(wishes.delete_memory(memory)), replace(add), replace(add)])
+        await here.log.append(0, [here.record(sample_commands.delete_memory(memory)), replace(add), replace(add)])
         monkey = pytest.MonkeyPatch()
         monkey.setattr(loop, "BATCH", 1)
         with monkey.context():
@@ -409,16 +413,16 @@ def test_the_eraser_goes_on_until_the_closing_erased(monkeypatch: pytest.MonkeyP
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        memories = [memory_of(await here.say(wishes.add_memory())) for _ in range(2)]
+        memories = [memory_of(await here.say(sample_commands.add_memory())) for _ in range(2)]
         for n in range(7):
-            await here.say(*(wishes.update_memory(memory, content=f"{n}") for memory in memories))
+            await here.say(*(sample_commands.update_memory(memory, content=f"{n}") for memory in memories))
         state = here.sequencing.state
         assert proposals(state, bytes) == []
-        await here.say(*(wishes.delete_memory(memory) for memory in memories))
+        await here.say(*(sample_commands.delete_memory(memory) for memory in memories))
         rounds = 0
         while proposed := proposals(state, bytes):
             assert len(proposed) == len(state.erasing)
-            await here.say(*proposed, wishes.add_memory("in between"))
+            await here.say(*proposed, sample_commands.add_memory("in between"))
             rounds += 1
         assert rounds == 3
         gone = {f"acme/memory/{memory}@{n}" for memory in memories for n in range(9)}
@@ -435,9 +439,9 @@ def test_a_proposal_made_twice_is_one_command(monkeypatch: pytest.MonkeyPatch) -
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        memory = memory_of(await here.say(wishes.add_memory()))
-        await here.say(*(wishes.update_memory(memory, content=f"{n}") for n in range(3)))
-        await here.say(wishes.delete_memory(memory))
+        memory = memory_of(await here.say(sample_commands.add_memory()))
+        await here.say(*(sample_commands.update_memory(memory, content=f"{n}") for n in range(3)))
+        await here.say(sample_commands.delete_memory(memory))
         (first,), (second,) = (proposals(here.sequencing.state, bytes) for _ in range(2))
         assert first.headers["ce_id"] == second.headers["ce_id"]
         envelope = decode_command(first)
@@ -458,9 +462,9 @@ def test_a_restart_knows_what_waits_for_the_eraser(monkeypatch: pytest.MonkeyPat
     async def told() -> None:
         here = partition()
         await here.sequencing.start()
-        memory = memory_of(await here.say(wishes.add_memory()))
-        await here.say(*(wishes.update_memory(memory, content=f"{n}") for n in range(5)))
-        await here.say(wishes.delete_memory(memory))
+        memory = memory_of(await here.say(sample_commands.add_memory()))
+        await here.say(*(sample_commands.update_memory(memory, content=f"{n}") for n in range(5)))
+        await here.say(sample_commands.delete_memory(memory))
         here.sequencing.save()
         for snapshot in (here.snapshot, MemorySnapshot(b"z" * 32)):
             again = Partition(here.log.again(), snapshot)
@@ -477,8 +481,8 @@ def test_control_records_and_null_records_are_no_facts() -> None:
     async def told() -> None:
         here = partition([1])
         await here.sequencing.start()
-        memory = memory_of(await here.say(wishes.add_memory()))
-        await here.say(wishes.delete_memory(memory), wishes.delete_memory("x"))
+        memory = memory_of(await here.say(sample_commands.add_memory()))
+        await here.say(sample_commands.delete_memory(memory), sample_commands.delete_memory("x"))
         kinds = [(r.key == CONTROL_KEY, r.value is None) for r in await here.log.facts(0, 0, 9)]
         assert kinds == [(False, False), (False, False), (False, True), (True, False)]
         again = Partition(here.log.again())

@@ -10,8 +10,8 @@ import pytest
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.records import CommandRecord, Position
 from mnemolog.workers.sequencer.position import CommandIntake
-from tests.support.wishes import add_memory
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory
 
 pytestmark = pytest.mark.unit
 

@@ -13,10 +13,10 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.replay import replay
 from mnemolog.workers.sequencer.state import State
-from tests.doubles.snapshot import MemorySnapshot
+from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY
-from tests.support.wishes import add_memory, add_message, delete_memory, update_memory
-from tests.unit.pipeline import Pipeline
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import add_memory, add_message, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 

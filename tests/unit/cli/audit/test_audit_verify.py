@@ -1,0 +1,268 @@
+"""`mnemolog audit verify` on a data folder: nothing wrong, something wrong, interrupted, and beside a vector index."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sqlite3
+import uuid
+from pathlib import Path
+
+import pytest
+import qdrant_edge as engine
+
+from mnemolog.domain.ports.storage import Scope, Vectors
+from mnemolog.folder import scrubbing
+from mnemolog.folder.deployment import FolderDeployment
+from mnemolog.process import pool
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index import index as vectors_edge
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.vectors.indexer import Indexer
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import open_folder_index
+from tests.support.command_line import Run, bring, facts
+from tests.support.sample_commands import add_memory, delete_memory, update_memory
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture
+def memories(run: Run, data: Path) -> list[str]:
+    """Bring three memories, of which one was changed and one erased; return the ids of the two that are left."""
+    for text in ("one", "two", "three"):
+        bring(data, add_memory(text))
+    run("clients", "create", "--tenant", "acme")
+    ids = [record.headers["ce_subject"] for record in facts(data)[:3]]
+    bring(data, update_memory(ids[0], content="changed"))
+    bring(data, delete_memory(ids[2]))
+    run("clients", "create", "--tenant", "acme")
+    return ids[:2]
+
+
+def index(data: Path) -> None:
+    """Fill the folder's vector index, as a server would."""
+    vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
+    filled(data, vectors)
+    asyncio.run(vectors.close())
+
+
+def filled(data: Path, vectors: Vectors) -> None:
+    """Bring an index up to the folder's newest fact."""
+
+    async def fill() -> None:
+        folder = FolderFiles(data)
+        log, store = folder.log(), SqliteStore(folder.connection)
+        indexer = Indexer(log, store, vectors, HashingEmbedder())
+        while await indexer.step():
+            pass
+        await store.close()
+        await log.close()
+
+    asyncio.run(fill())
+
+
+def shard(data: Path) -> engine.EdgeShard:
+    """Open the engine's own files, as somebody who wants to change them."""
+    return engine.EdgeShard.load(str(data / "vectors" / "qdrant"))
+
+
+def test_a_sound_folder_has_no_difference(run: Run, data: Path, memories: list[str]) -> None:
+    """What was looked at is said; JSON says the same."""
+    said = run("audit", "verify")
+    assert (said.code, said.out.splitlines()[-1]) == (0, "nothing differs")
+    assert "7 facts" not in said.out
+    told = json.loads(run("audit", "verify", "--json").out)
+    assert (told["facts"], told["differences"], told["rows"]) == (len([f for f in facts(data) if f.value]), 0, 4)
+    assert told["vectors"].startswith("not compared: there is no vector index")
+
+
+def test_a_changed_row_is_named(run: Run, data: Path, memories: list[str]) -> None:
+    """The exit code is 1, the place is named, the content is not quoted."""
+    database = sqlite3.connect(data / "mnemolog.db")
+    database.execute("UPDATE view_rows SET fields = replace(fields, 'changed', 'forged')")
+    database.commit()
+    database.close()
+    said = run("audit", "verify")
+    assert said.code == 1
+    assert f"DIFFERS  row acme/memory/{memories[0]} differs from the log in content\n" in said.out
+    assert "forged" not in said.out
+    assert said.out.splitlines()[-1] == "1 differences"
+
+
+def test_a_large_partition_is_decided_in_several_processes(
+    run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each with a share of its slots: the same is said as by one alone, of a sound folder and of a changed one."""
+    monkeypatch.setattr(pool, "SHARED_FROM", 1)
+
+    def said(jobs: str) -> tuple[int, str]:
+        verdict = run("audit", "verify", "--json", "--jobs", jobs)
+        return verdict.code, verdict.out
+
+    assert said("2") == said("1")
+    assert said("2")[0] == 0
+    database = sqlite3.connect(data / "mnemolog.db")
+    database.execute("UPDATE view_rows SET fields = replace(fields, 'changed', 'forged')")
+    database.commit()
+    database.close()
+    assert said("2") == said("1")
+    assert said("2")[0] == 1
+
+
+@pytest.mark.parametrize("jobs", ["1", "2"])
+def test_of_a_log_that_differs_that_is_all_that_is_said(
+    run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch, jobs: str
+) -> None:
+    """Nothing else can be compared with such a log, and no vector or row is called wrong for its sake."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setattr(pool, "SHARED_FROM", 1)
+    index(data)
+    database = sqlite3.connect(data / "mnemolog.db")
+    forged = "UPDATE facts SET value = CAST(replace(CAST(value AS TEXT), 'changed', 'forged') AS BLOB) WHERE key = ?"
+    database.execute(forged, (f"acme/memory/{memories[0]}@1",))
+    database.commit()
+    database.close()
+    said = run("audit", "verify", "--jobs", jobs)
+    assert said.code == 1
+    differences = [line for line in said.out.splitlines() if line.startswith("DIFFERS")]
+    assert differences == [f"DIFFERS  the chain of stream acme/memory/{memories[0]} breaks at version 1"]
+    assert "vectors: not compared: the log itself differs" in said.out
+
+
+def test_a_process_that_is_killed_is_a_clear_error(
+    run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As one that takes more memory than there is would be: nothing is said of the log, and what to do is."""
+    monkeypatch.setattr(pool, "SHARED_FROM", 1)
+    monkeypatch.setattr(pool, "begin", os.abort)
+    said = run("audit", "verify", "--jobs", "2")
+    assert (said.code, said.out) == (1, "")
+    assert "try again with --jobs 1" in said.err
+
+
+def interrupt(run: Run, data: Path, file: Path, *heads: str) -> Path:
+    """Interrupt a verification before the vectors; return its file. Then change what had been verified."""
+
+    def stop(_: FolderDeployment) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(FolderDeployment, "vectors", stop)
+        assert run("audit", "verify", "--resume", str(file), *heads).code == 130
+    database = sqlite3.connect(data / "mnemolog.db")
+    database.execute("DELETE FROM view_rows")
+    database.commit()
+    database.close()
+    return file
+
+
+@pytest.fixture
+def interrupted(run: Run, data: Path, tmp_path: Path, memories: list[str]) -> Path:
+    """Interrupt a verification without heads."""
+    return interrupt(run, data, tmp_path / "done.json")
+
+
+def test_heads_that_are_signed_meanwhile_are_for_the_next_verification(
+    run: Run, data: Path, tmp_path: Path, memories: list[str]
+) -> None:
+    """An auditor goes on signing: what was interrupted goes on against the heads that there were, and says so."""
+
+    def sign() -> tuple[str, ...]:
+        signed = run("audit", "sign", "--key", str(tmp_path / "audit.key"), "--heads", str(tmp_path / "heads"))
+        return "--heads", str(tmp_path / "heads"), "--trust", signed.out.split()[-1]
+
+    sign()
+    file = interrupt(run, data, tmp_path / "done.json", *sign())
+    heads = sign()
+    before = file.read_bytes()
+    said = run("audit", "verify", "--resume", str(file), *heads)
+    assert (said.code, "1 newer not compared" in said.err) == (0, True), said
+    file.write_bytes(before)
+    (tmp_path / "heads" / "head-00000003.json").unlink()
+    (tmp_path / "heads" / "head-00000002.json").unlink()
+    said = run("audit", "verify", "--resume", str(file), *heads)
+    assert (said.code, "all is verified anew" in said.err) == (1, True), "one that it was compared with is gone"
+
+
+def test_what_is_done_is_not_done_again(run: Run, interrupted: Path) -> None:
+    """An interrupted verification goes on where it was, once: the next looks at everything. Another file is refused."""
+    assert run("audit", "verify", "--resume", str(interrupted)).code == 0, "the partition was verified before"
+    for _ in range(2):
+        assert run("audit", "verify", "--resume", str(interrupted)).code == 1
+    interrupted.write_text("{}")
+    assert run("audit", "verify", "--resume", str(interrupted)).code == 2
+
+
+def test_what_was_done_of_something_else_is_done_again(run: Run, data: Path, tmp_path: Path, interrupted: Path) -> None:
+    """Without the heads that are named now, or in another folder."""
+    before = interrupted.read_bytes()
+    signed = run("audit", "sign", "--key", str(tmp_path / "audit.key"), "--heads", str(tmp_path / "heads"))
+    heads = ("--heads", str(tmp_path / "heads"), "--trust", signed.out.split()[-1])
+    assert run("audit", "verify", "--resume", str(interrupted), *heads).code == 1
+    interrupted.write_bytes(before)
+    data.rename(tmp_path / "other")
+    assert run("audit", "verify", "--resume", str(interrupted), where=tmp_path / "other").code == 1
+
+
+def test_vectors_are_compared(run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    """A vector that is missing, left over, of another version, of another owner or of another text is found."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    index(data)
+    assert "vectors: 2 compared and embedded again" in run("audit", "verify", "--embed").out
+    held = shard(data)
+    (record,) = held.retrieve([uuid.UUID(memories[0])], True, True)
+    vector, payload = record.vector, record.payload
+    assert isinstance(vector, list)
+    assert payload is not None
+    points = {
+        "has no vector": None,
+        "is of text version": engine.Point(record.id, vector, payload | {"version": 0}),
+        "has another owner": engine.Point(record.id, vector, payload | {"owner": "0" * 64}),
+        "does not match its memory's text": engine.Point(record.id, vector[::-1], payload),
+        "exists, but according to the log": engine.Point(uuid.uuid4(), vector, payload),
+    }
+    for text, point in points.items():
+        if point is None:
+            held.update(engine.UpdateOperation.delete_points([record.id]))
+        else:
+            held.update(engine.UpdateOperation.upsert_points([point]))
+        held.close()
+        said = run("audit", "verify", "--embed")
+        assert (said.code, said.out.count("DIFFERS")) == (1, 1), said.out
+        assert text in said.out
+        held = shard(data)
+        held.update(engine.UpdateOperation.upsert_points([engine.Point(record.id, vector, payload)]))
+    held.close()
+
+
+def test_an_index_that_a_server_has_open_is_left_alone(
+    run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It is said, and is no difference; the server goes on to write, erase, flush and search as if nobody had asked."""
+    monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
+    monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0.0)  # commands would wait for the index to be closed
+    vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
+    assert isinstance(vectors, EdgeVectors)
+    left = set(memories)
+    for number in range(3):
+        at = len(facts(data))
+        for text in ("first", "second", "third"):
+            bring(data, add_memory(f"{text} of round {number}"))
+        run("clients", "create", "--tenant", "acme")
+        new = [record.headers["ce_subject"] for record in facts(data)[at : at + 3]]
+        filled(data, vectors)
+        bring(data, delete_memory(new[0]))
+        run("clients", "create", "--tenant", "acme")
+        filled(data, vectors)
+        left |= set(new[1:])
+        assert asyncio.run(vectors.scrub())
+        said = run("audit", "verify")
+        assert (said.code, said.out.splitlines()[-1]) == (0, "nothing differs")
+        (query,) = HashingEmbedder().embed(["round"])
+        assert {hit.id for hit in asyncio.run(vectors.search(Scope("acme", "bot", "ann"), query, 50))} == left
+    assert f"vectors: not compared: the vector index in {data / 'vectors'} is open in another process" in said.out
+    asyncio.run(vectors.close())
+    assert f"vectors: {len(left)} compared" in run("audit", "verify").out

@@ -1,0 +1,40 @@
+"""What a person reads on a terminal, and that a pipe gets what it always got."""
+
+from __future__ import annotations
+
+import pytest
+
+from mnemolog.cli.terminal import tables
+from tests.support.command_line import Run, made
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.fixture
+def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Have a person read, on a terminal of 60 columns."""
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    monkeypatch.setenv("COLUMNS", "60")
+    monkeypatch.setenv("TERM", "dumb")
+
+
+def test_credentials_are_a_table_for_a_person_and_lines_for_a_pipe(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`--json` is the same for both."""
+    token = made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json"))
+    assert run("tokens", "list").out.startswith(f"{token['id']}  tenant=acme  since ")
+    listed = run("tokens", "list", "--json")
+    monkeypatch.setattr("mnemolog.cli.access.read_by_a_person", lambda: True)
+    assert run("tokens", "list", "--json") == listed
+    head, row = run("tokens", "list").out.splitlines()[:2]
+    assert head.split()[:2] == ["id", "tenant"]
+    assert row.split()[:2] == [token["id"], "acme"]
+
+
+@pytest.mark.usefixtures("narrow")
+def test_a_line_is_as_wide_as_the_terminal_and_obeys_nobody(capsys: pytest.CaptureFixture[str]) -> None:
+    """Anybody's text may be in it: it neither colours the screen nor is taken for markup."""
+    tables.line(("[red]1", ""), ("\x1b[31m\u202e" + "x" * 99, "bold"))
+    (shown,) = capsys.readouterr().out.splitlines()
+    assert len(shown) == 60
+    assert shown.startswith("[red]1  \N{REPLACEMENT CHARACTER}[31m\N{REPLACEMENT CHARACTER}xxx")
+    assert tables.strip_controls("\U0001f469\u200d\U0001f4bb ü") == "\U0001f469\u200d\U0001f4bb ü"

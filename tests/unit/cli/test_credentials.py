@@ -1,0 +1,154 @@
+"""`mnemolog clients` and `tokens`: JSON that programs can rely on, and no secret shown twice."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from mnemolog.domain.aggregates.access import CreateToken, NewToken, NewTokenTarget
+from tests.support.command_line import Run, begin, bring, facts, made
+
+pytestmark = pytest.mark.unit
+
+
+def test_a_client_is_printed_once_as_json(run: Run, data: Path) -> None:
+    """Id, secret and tenant, nothing more; the folder keeps a hash and is for its owner alone."""
+    client = made(run("clients", "create", "--tenant", "acme", "--id", "sb", "--json"))
+    assert client.keys() == {"id", "secret", "tenant"}
+    assert (client["id"], client["tenant"]) == ("sb", "acme")
+    assert len(client["secret"]) >= 32
+    stored = b"".join(path.read_bytes() for path in data.iterdir())
+    assert client["secret"].encode() not in stored
+    assert hashlib.sha256(client["secret"].encode()).hexdigest().encode() in stored
+    assert {path.stat().st_mode & 0o077 for path in data.iterdir()} == {0}
+
+
+def test_a_token_is_printed_once_as_json(run: Run) -> None:
+    """Id, token, tenant and user, nothing more; each has an id and a secret of its own."""
+    one, two = (made(run("tokens", "create", "--tenant", "acme", "--user", "ann", "--json")) for _ in range(2))
+    assert one.keys() == {"id", "token", "tenant", "user"}
+    assert (one["tenant"], one["user"]) == ("acme", "ann")
+    assert (one["id"], one["token"]) != (two["id"], two["token"])
+    assert one["token"] not in {two["token"], one["id"]}
+
+
+@pytest.mark.parametrize(("kind", "field"), [("clients", "secret"), ("tokens", "token")])
+def test_no_secret_looks_like_an_option(kind: str, field: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In URL-safe Base64, a first byte of 0xf8 is written as a dash."""
+    monkeypatch.setattr("secrets.token_bytes", lambda size: b"\xf8" + os.urandom(size - 1))
+    secret = made(run(kind, "create", "--tenant", "acme", "--json"))[field]
+    assert (secret[0], len(secret)) == ("_", 43)
+
+
+def test_guarantee_7_no_name_of_a_person_stands_with_a_token(run: Run, data: Path) -> None:
+    """What is kept of credentials is never erased: so the user is in the token, and found by who knows the name."""
+    one = made(run("tokens", "create", "--tenant", "acme", "--user", "zz-anna", "--json"))
+    run("tokens", "create", "--tenant", "acme", "--user", "bob")
+    (found,) = json.loads(run("tokens", "list", "--user", "zz-anna", "--json").out)
+    assert (found["id"], found["user"]) == (one["id"], "zz-anna")
+    assert "zz-anna" not in run("tokens", "list").out
+    assert run("tokens", "revoke", one["id"]).code == 0
+    assert all(b"zz-anna" not in path.read_bytes() for path in data.iterdir() if path.is_file())
+
+
+@pytest.mark.parametrize("kind", ["clients", "tokens"])
+def test_a_credential_may_end(kind: str, run: Run) -> None:
+    """After days or at a time, which the list tells; what has passed or is no time is refused."""
+    for when in ("90d", "2999-01-01T00:00:00Z"):
+        assert run(kind, "create", "--tenant", "acme", "--expires", when).code == 0
+    assert "until 2999-01-01T00:00:00" in run(kind, "list").out
+    for when in ("0d", "soon", "d", "2020-01-01T00:00:00Z"):
+        refused = run(kind, "create", "--tenant", "acme", "--expires", when)
+        assert (refused.code, "--expires" in refused.err) == (2, True)
+
+
+def test_a_secret_is_told_after_the_commands_that_wait_in_the_folder(run: Run, data: Path) -> None:
+    """Those are decided while the folder is opened, so they do not count against the wait for a write."""
+    begin(data)
+    for number in range(20):
+        bring(
+            data,
+            CreateToken(target=NewTokenTarget(token=f"t-{number}", token_sha256=f"{number:064}"), parts=(NewToken(),)),
+        )
+    assert made(run("clients", "create", "--tenant", "acme", "--json"))["secret"]
+    assert len(facts(data)) == 21
+
+
+def test_for_people_there_is_a_line_to_paste(run: Run) -> None:
+    """The SAP SDK's variables, with the address and the identity zone that were given."""
+    said = run("clients", "create", "--tenant", "acme", "--identityzone", "prov", "--url", "http://m:1")
+    secret = next(line.split()[1] for line in said.out.splitlines() if line.startswith("secret"))
+    (line,) = (line for line in said.out.splitlines() if "_UAA=" in line)
+    binding = json.loads(line.split("=", 1)[1].strip("'"))
+    assert (binding["url"], binding["clientsecret"], binding["identityzone"]) == ("http://m:1", secret, "prov")
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "secret"), [("clients", (), "secret"), ("tokens", ("--user", "ann"), "token")]
+)
+def test_lists_never_show_secrets(kind: str, options: tuple[str, ...], secret: str, run: Run, data: Path) -> None:
+    """Neither the secret nor its hash, for people or programs; what was revoked is gone from the list."""
+    begin(data)
+    assert run(kind, "list") == (0, "none yet\n", "")
+    one = made(run(kind, "create", "--tenant", "acme", *options, "--role", "auditor", "--json"))
+    two = made(run(kind, "create", "--tenant", "globex", *options, "--json"))
+    for shown in (run(kind, "list"), run(kind, "list", "--json")):
+        assert (shown.code, shown.err) == (0, "")
+        for row in (one, two):
+            assert row["id"] in shown.out
+            assert row[secret] not in shown.out
+            assert hashlib.sha256(row[secret].encode()).hexdigest() not in shown.out
+        assert "sha256" not in shown.out
+    rows = json.loads(run(kind, "list", "--json").out)
+    assert [(row["id"], row["tenant"], row["roles"]) for row in rows] == [
+        (one["id"], "acme", ["auditor"]),
+        (two["id"], "globex", []),
+    ]
+    assert made(run(kind, "revoke", one["id"], "--json")) == {"revoked": one["id"], "tenant": "acme"}
+    assert [row["id"] for row in json.loads(run(kind, "list", "--json").out)] == [two["id"]]
+    assert run(kind, "revoke", one["id"]).code == 1
+
+
+def test_what_is_not_there_cannot_be_revoked(run: Run, data: Path) -> None:
+    """An unknown id is named; one that two tenants have needs the tenant; another tenant's does not count."""
+    begin(data)
+    said = run("clients", "revoke", "nobody")
+    assert said == (1, "", "mnemolog: clients: there is none with the id nobody\n")
+    assert run("tokens", "revoke", "nobody").code == 1
+    for tenant in ("acme", "globex"):
+        run("clients", "create", "--tenant", tenant, "--id", "sb")
+    assert "name one with --tenant" in run("clients", "revoke", "sb").err
+    assert run("clients", "revoke", "sb", "--tenant", "initech").code == 1
+    assert made(run("clients", "revoke", "sb", "--tenant", "globex", "--json"))["tenant"] == "globex"
+    assert [row["tenant"] for row in json.loads(run("clients", "list", "--json").out)] == ["acme"]
+
+
+def test_a_client_that_is_there_is_refused(run: Run) -> None:
+    """A refusal by the sequencer is exit code 1 and a sentence, and the client stays as it was."""
+    first = made(run("clients", "create", "--tenant", "acme", "--id", "sb", "--json"))
+    said = run("clients", "create", "--tenant", "acme", "--id", "sb")
+    assert (said.code, said.out) == (1, "")
+    assert said.err.startswith("mnemolog: ")
+    assert first["secret"] not in said.err
+    assert len(json.loads(run("clients", "list", "--json").out)) == 1
+
+
+@pytest.mark.parametrize("kind", ["clients", "tokens"])
+def test_a_secret_may_go_into_a_file_for_its_owner_alone(kind: str, run: Run, data: Path, tmp_path: Path) -> None:
+    """Nothing of it is printed; a file that is there is left as it is, and nobody is let in for it."""
+    begin(data)
+    file = tmp_path / "secret.json"
+    assert run(kind, "create", "--tenant", "acme", "--out", str(file)).out == ""
+    assert file.stat().st_mode & 0o777 == 0o600
+    whole = file.read_text("utf-8")
+    assert json.loads(whole)["tenant"] == "acme"
+    again = run(kind, "create", "--tenant", "acme", "--out", str(file))
+    assert (again.code != 0, "name a new file" in again.err) == (True, True)
+    assert file.read_text("utf-8") == whole
+    assert len(json.loads(run(kind, "list", "--json").out)) == 1
+    assert run(kind, "create", "--tenant", "a/b", "--out", str(tmp_path / "other")).code == 2
+    assert not (tmp_path / "other").exists()

@@ -1,0 +1,136 @@
+"""The command line as people type it: help, near misses, other names of options, and terminals that cannot show all."""
+
+from __future__ import annotations
+
+import io
+import sys
+from pathlib import Path
+
+import pytest
+
+from mnemolog.cli.main import main, parser
+from mnemolog.cli.terminal.parser import configure_streams, normalize_arguments
+from tests.support.command_line import Run, made
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("", "--help"),
+        ("help", "--help"),
+        ("help serve", "serve --help"),
+        ("help clients create", "clients create --help"),
+        ("serve help", "serve --help"),
+        ("publish help", "publish help"),
+        ("version", "--version"),
+        ("--data x log show", "log show --data x"),
+        ("--data=x log show", "log show --data=x"),
+        ("serve \u2014no_auth \u2013port 1", "serve --no-auth --port 1"),
+        ("publish -- --no_auth", "publish -- --no_auth"),
+        ("erase memory a_b --tenant=a_b", "erase memory a_b --tenant=a_b"),
+    ],
+)
+def test_what_is_meant_is_done(typed: str, meant: str) -> None:
+    """Where there is one thing that it can mean; values stay as they are."""
+    assert normalize_arguments(typed.split(), {"serve", "log", "publish", "clients"}) == meant.split()
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("sreve", "`serve`"),
+        ("start", "`serve`"),
+        ("client create", "`clients`"),
+        ("log shwo", "`show`"),
+        ("help tokns", "`tokens`"),
+        ("log show --folow", "--follow"),
+        ("tokens create --tennant acme --tenant a", "--tenant"),
+    ],
+)
+def test_a_near_miss_is_asked_for(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """The exit code is 2, and what may have been meant is one of what there is."""
+    with pytest.raises(SystemExit) as ended:
+        main(typed.split())
+    assert ended.value.code == 2
+    assert f"did you mean {meant}?" in capsys.readouterr().err
+
+
+def test_help_is_0_however_it_is_asked_for(capsys: pytest.CaptureFixture[str]) -> None:
+    """Nothing at all is a question too."""
+    for typed in ([], ["help"], ["help", "log", "show"]):
+        with pytest.raises(SystemExit) as ended:
+            main(typed)
+        assert not ended.value.code
+        assert capsys.readouterr().out.startswith("usage: mnemolog")
+
+
+def test_one_thing_has_its_other_names_everywhere() -> None:
+    """Released ones and those of other commands; abbreviations go on working, and help shows one name."""
+    log, audit = parser(["log"]), parser(["audit"])
+    for one in ("--last=3", "--limit=3", "-n3", "--las=3"):
+        assert log.parse_args(["log", "show", one]).last == 3
+    for one in ("--invoker", "--user"):
+        assert audit.parse_args(["audit", "show", one, "ann"]).invoker == "ann"
+    assert "--limit" not in log.format_help()
+
+
+@pytest.mark.parametrize(
+    ("by_place", "by_name"),
+    [
+        ("erase owner planner ann --tenant a", "erase owner --agent planner --user ann --tenant a"),
+        ("erase owner planner ann --tenant a", "erase owner --tenant=a --invoker=ann planner"),
+        ("erase owner planner --tenant a ann", "erase owner --agent=planner --tenant a ann"),
+        ("erase memory AB cd --tenant a", "erase memory --id AB --id cd --tenant a"),
+        ("erase tenant acme", "erase tenant --tenant acme"),
+        ("people show ann --tenant a", "people show --tenant a --user ann"),
+        ("tokens revoke t-1", "tokens revoke --id t-1"),
+        ("log show m-1", "log show --stream m-1"),
+        ("worker all", "worker --role all"),
+    ],
+)
+def test_what_has_a_place_may_be_named(by_place: str, by_name: str) -> None:
+    """The same option for the same thing in every command, and both ways mean the same."""
+    assert vars(parser().parse_args(by_name.split())) == vars(parser().parse_args(by_place.split()))
+
+
+@pytest.mark.parametrize(
+    ("typed", "says"),
+    [
+        ("erase owner --agent planner --tenant a", "required: user"),
+        ("erase owner planner ann --agent planner --tenant a", "unrecognized arguments: ann"),
+        ("erase owner ann --tenant a --agent", "argument --agent: expected one argument"),
+        ("worker --role king", "argument role: invalid choice: 'king'"),
+    ],
+)
+def test_what_is_named_is_checked_as_in_its_place(typed: str, says: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """What is missing, too much or no choice is said."""
+    with pytest.raises(SystemExit):
+        parser().parse_args(typed.split())
+    assert says in capsys.readouterr().err
+
+
+def test_the_home_folder_is_found_in_every_option(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The shell leaves `--data=~/x` as it is."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert made(run("config", "show", "--json", where=Path("~/x")))["data"] == str(tmp_path / "x")
+
+
+@pytest.mark.parametrize(("as_json", "printed"), [(False, b"? caf\xe9"), (True, "\U0001f44d café".encode())])
+def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
+    as_json: bool, printed: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """JSON is UTF-8 whatever the terminal is: a program reads it."""
+    raw = io.BytesIO()
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(raw, "cp1252"))
+    configure_streams(as_json=as_json)
+    sys.stdout.write("\U0001f44d café")
+    sys.stdout.flush()
+    assert raw.getvalue() == printed
+
+
+@pytest.mark.parametrize("token", ["-" + "a1" * 21, "--a" + "_b" * 20])
+def test_a_token_may_begin_with_a_dash(token: str) -> None:
+    given = normalize_arguments(["undo", "--of", "x", "--token", token], ["undo"])
+    assert parser(given).parse_args(given).token == token

@@ -1,0 +1,139 @@
+"""The command line: exit codes, and one sentence without a traceback for each mistake."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from tests.support.command_line import Run, facts, made
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (("clients",), "argument COMMAND"),
+        (("fly",), "invalid choice: 'fly'"),
+        (("clients", "create", "--tenant"), "--tenant"),
+        (("clients", "create", "--tenant", "a/b"), "--tenant must be a name without a slash"),
+        (("clients", "create", "--tenant", " "), "--tenant"),
+        (("clients", "create", "--tenant", "a", "--subscribers", "b"), "--subscribers needs --identityzone"),
+        (("clients", "create", "--tenant", "a", "--id", "x" * 5_000), "this cannot be: "),
+        (("tokens", "create", "--tenant", "a", "--user", " "), "this cannot be: "),
+        (("tokens", "create", "--tenant", "a\udcff", "--user", "u"), "not UTF-8"),
+        (("log", "show", "--last", "0"), "argument --last"),
+        (("log", "show", "--last", "some"), "argument --last"),
+        (("serve", "--port", "eighty"), "--port must be a whole number"),
+        (("serve", "--no-auth", "--host", "::"), "MNEMOLOG_NO_AUTH"),
+        (("config", "show", "--config", "no-such.toml"), "no-such.toml cannot be read"),
+    ],
+)
+def test_a_wrong_command_line_is_2(arguments: tuple[str, ...], says: str, run: Run, data: Path) -> None:
+    """It says what is wrong, on stderr only, and nothing is written to the log."""
+    said = run(*arguments)
+    assert (said.code, said.out) == (2, "")
+    assert says in said.err
+    assert not (data / "mnemolog.db").exists() or not facts(data)
+
+
+def test_a_wrong_variable_is_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whatever the command is: a setting that does nothing would be a trap."""
+    monkeypatch.setenv("MNEMOLOG_PROT", "1")
+    said = run("clients", "list")
+    assert (said.code, said.out) == (2, "")
+    assert "MNEMOLOG_PROT is not a setting" in said.err
+
+
+@pytest.mark.parametrize(
+    ("line", "must"),
+    [
+        ("port = true", "a whole number, not True"),
+        ("port = 80.5", "a whole number, not 80.5"),
+        ("write_wait = false", "a number of seconds"),
+        ("never = 1", "true or false"),
+        ("model = 5", "text, not 5"),
+    ],
+)
+def test_a_value_of_a_wrong_type_is_2(line: str, must: str, run: Run, tmp_path: Path) -> None:
+    """It is not bent into the setting's type, but named, with the file that it stands in."""
+    file = tmp_path / "mnemolog.toml"
+    file.write_text(line)
+    said = run("config", "show", "--config", str(file))
+    assert (said.code, said.out) == (2, "")
+    assert f"{line.split(maxsplit=1)[0]} in {file} must be {must}" in said.err
+
+
+@pytest.mark.parametrize("command", [("clients", "list"), ("log", "show"), ("clients", "create", "--tenant", "acme")])
+def test_a_folder_that_cannot_be_used_is_1(command: tuple[str, ...], run: Run, tmp_path: Path) -> None:
+    """A file in its place, or foreign bytes in its database's: one sentence that names it."""
+    (tmp_path / "file").write_text("no folder")
+    (tmp_path / "foreign").mkdir()
+    (tmp_path / "foreign" / "mnemolog.db").write_bytes(b"these are no pages of SQLite" * 99)
+    for name in ("file", "foreign"):
+        said = run(*command, where=tmp_path / name)
+        assert (said.code, said.out) == (1, "")
+        assert said.err.startswith("mnemolog: ")
+        assert str(tmp_path / name) in said.err
+
+
+@pytest.mark.parametrize(
+    ("host", "says"),
+    [
+        ("no-such-host.invalid", "--host must be an address of this machine"),
+        ("192.0.2.1", "--host must be an address of this machine"),
+        ("127.0.0.1", "choose another --port"),
+    ],
+)
+def test_a_server_that_cannot_listen_says_which_option_is_wrong(host: str, says: str, run: Run) -> None:
+    """A name that nobody knows, an address of another machine, a port that is taken."""
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        said = run("serve", "--host", host, "--port", str(taken.getsockname()[1]))
+    assert (said.code, said.out) == (1, "")
+    assert said.err.startswith(f"mnemolog: cannot listen on {host}:")
+    assert says in said.err
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "log show",
+        "clients list",
+        "tokens revoke t-1",
+        "keys list",
+        "outcomes tail",
+        "projections status",
+        "projections rebuild",
+        "retention status",
+        "retention sweep",
+        "erase owner bot ann --tenant acme",
+        "erase tenant acme",
+        "erase tenant acme --dry-run",
+    ],
+)
+def test_a_mistyped_folder_is_1_and_is_not_made(command: str, run: Run, data: Path) -> None:
+    """What reads, revokes or erases needs a log; a new and empty one would look like success."""
+    said = run(*command.split())
+    assert (said.code, said.out) == (1, "")
+    assert f"there is no mnemolog.db in {data}; name the data folder with --data" in said.err
+    assert not data.exists()
+
+
+def test_help_and_version_are_0(run: Run) -> None:
+    """They print what was asked for, and do nothing else."""
+    assert run("--version").out.startswith("mnemolog ")
+    for command in ((), ("clients",), ("clients", "create"), ("log", "show"), ("serve",)):
+        said = run(*command, "--help")
+        assert (said.code, said.err) == (0, "")
+        assert said.out.startswith("usage: mnemolog")
+
+
+def test_the_settings_are_shown_as_they_hold(run: Run, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Variables and options are in it already, in both forms."""
+    monkeypatch.setenv("MNEMOLOG_PORT", "1234")
+    told = made(run("config", "show", "--json"))
+    assert (told["port"], told["data"]) == (1234, str(data))
+    assert "MNEMOLOG_PORT" in run("config", "show").out
+    assert not data.exists()

@@ -1,0 +1,195 @@
+"""Sequencers and their data folder: each has one of its own, and goes on while its disk is full."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import sqlite3
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, closing
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from mnemolog.cluster import sequencing, worker
+from mnemolog.domain.codec import Envelope, encode_command
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.schema import Command
+from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.server.data_folder import FolderFiles, SequencingLock
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.hosting.balancing import Member, Share
+from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
+from mnemolog.workers.sequencer.snapshot_file import open_snapshot
+from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.given import NOON
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize("role", ["sequencer", "all"])
+def test_guarantee_1_no_two_sequencers_work_with_the_same_snapshots(
+    role: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One would save over what the other has, who would later load it and give versions out a second time.
+
+    The second is refused, and told what to do. Other roles run beside it, and so does whoever serves that folder.
+    """
+    settings = Settings(data=tmp_path, runtime="kafka", kafka="nowhere:1")
+    hosted = []
+
+    def host(name: str, *_: object) -> None:
+        hosted.append(name)
+        if len(hosted) > 1:
+            return
+        for second in ("sequencer", "all"):
+            with pytest.raises(Unavailable, match=f"another .* sequencer runs on the data folder {tmp_path};.*--data"):
+                worker.run(settings, second)
+        worker.run(settings, "projector")
+        with SequencingLock(FolderFiles(tmp_path)):
+            pass
+
+    monkeypatch.setattr(worker, "host", host)
+    worker.run(settings, role)
+    worker.run(settings, "sequencer")
+    assert hosted == [f"mnemolog-{role}", "mnemolog-projector", "mnemolog-sequencer"]
+
+
+# ---- the disk --------------------------------------------------------------------------------------------------------
+
+
+class Waiting(MemoryLog):
+    """A log that waits a little where it is asked for commands, as Kafka does."""
+
+    async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
+        """Let others run, and return what is there."""
+        await asyncio.sleep(0.001)
+        return await super().commands(partition, start, limit)
+
+
+def commands(numbers: Iterable[int], wish: Command | None = None) -> Sequence[CommandRecord]:
+    """Return commands that add a memory each, or others."""
+    said = wish or sample_commands.add_memory()
+    slots = ((f"c{n}", slot_of_command("acme", f"c{n}", said) or 0, n.to_bytes(32, "big")) for n in numbers)
+    return [encode_command(Envelope(name, "acme", "client/x", slot, secret, said)) for name, slot, secret in slots]
+
+
+@asynccontextmanager
+async def sequenced(data: Path, log: MemoryLog | None = None) -> AsyncIterator[tuple[MemoryLog, PartitionHealth]]:
+    """Have a partition sequenced as a worker does it; the work must not end by itself."""
+    times = itertools.count(NOON)
+    log, condition = log or Waiting(lambda: next(times)), PartitionHealth(0)
+    assignment = Assignment(Cluster("nowhere:1"), "memory.commands", "sequencer", lambda _: asyncio.sleep(0))
+    assignment.take_over(Share(), Member())
+    snapshots = snapshot_file.SnapshotFolder(data / "snapshots", "")
+    async with (
+        sequencing._open_work(Instrumentation(), snapshots, Settings(data=data), log, assignment) as work,
+        asyncio.timeout(20),
+    ):
+        working = asyncio.ensure_future(work(condition))
+        yield log, condition
+        working.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await working
+
+
+async def until(true: Callable[[], bool]) -> None:
+    """Wait for a condition."""
+    while not true():  # noqa: ASYNC110 -- a condition tells nobody
+        await asyncio.sleep(0.01)
+
+
+def reached(condition: PartitionHealth, end: int) -> bool:
+    """Tell whether all commands below an offset are decided."""
+    return condition.at == end
+
+
+def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Its snapshot is disposable, and no command waits for it; with room again it holds all that was decided."""
+    monkeypatch.setattr(snapshot_sqlite, "_SAVE_AGAIN_SECONDS", 0.0)
+    files: list[sqlite3.Connection] = []
+
+    def full(file: Path) -> sqlite3.Connection:
+        """Open a file that has room for its tables, and for nothing in them."""
+        files.append(open_snapshot(file))
+        SqliteSnapshot(files[0], Settings().rules())
+        (pages,) = files[0].execute("PRAGMA page_count").fetchone()
+        files[0].execute(f"PRAGMA max_page_count={pages}")
+        return files[0]
+
+    monkeypatch.setattr(snapshot_file, "open_snapshot", full)
+
+    async def story() -> int:
+        async with sequenced(tmp_path) as (log, condition):
+            for end in (200, 400, 600):
+                await log.append(0, commands(range(end - 200, end)))
+                await until(partial(reached, condition, end))
+            assert "partition 0 will be saved later" in caplog.text
+            assert "disk is full" in caplog.text
+            files[0].execute("PRAGMA max_page_count=100000")
+        return await log.end(0)
+
+    end = asyncio.run(story())
+    with closing(open_snapshot(tmp_path / "snapshots" / "0.db")) as database:
+        assert SqliteSnapshot(database, Settings().rules()).start()[1] == end >= 600
+
+
+def test_guarantee_7_what_an_earlier_sequencer_has_hidden_is_erased(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without another command: nobody may write to that partition for a long time."""
+
+    async def left(log: MemoryLog) -> int:
+        log.compact(0)
+        return sum(b"likes tea" in (record.value or b"") for record in await log.facts(0, 0, 1_000))
+
+    async def story() -> None:
+        monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 1_000.0)
+        async with sequenced(tmp_path) as (log, condition):
+            await log.append(0, [*commands(range(300)), *commands([300], sample_commands.erase_owner())])
+            await until(partial(reached, condition, 301))
+            assert await left(log)
+        monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 0.001)
+        async with sequenced(tmp_path, log):
+            while await left(log):  # noqa: ASYNC110 -- a condition tells nobody
+                await asyncio.sleep(0.01)
+
+    asyncio.run(story())
+
+
+def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The partition's condition says why, and the other roles of the process work on."""
+    monkeypatch.setattr(sequencing, "_RETRY_SECONDS", 0.01)
+    in_the_way = tmp_path / "snapshots"
+    in_the_way.touch()
+
+    async def story() -> None:
+        async with sequenced(tmp_path) as (log, condition):
+            await log.append(0, commands(range(3)))
+            await until(lambda: f"{in_the_way} cannot be written" in condition.trouble)
+            in_the_way.unlink()
+            await until(partial(reached, condition, 3))
+
+    asyncio.run(story())
+
+
+def test_guarantee_7_snapshots_of_partitions_that_went_elsewhere_are_deleted(tmp_path):
+    folder = snapshot_file.SnapshotFolder(tmp_path, "a.")
+    for partition in range(3):
+        folder.open(partition).close()
+    for name in ("a.0.db", "a.1.db"):
+        os.utime(tmp_path / name, (0, 0))
+    folder.remove_unused({0})
+    folder.remove_unused(set())  # it was in use a moment ago
+    assert {file.name for file in tmp_path.iterdir()} == {"a.0.db", "a.2.db"}

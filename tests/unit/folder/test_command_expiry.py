@@ -1,0 +1,36 @@
+"""A running server lets go of commands that it has kept for long enough."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.times import DAY
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.process.clock import now
+from mnemolog.server.data_folder import FolderFiles
+from tests.support import sample_commands
+from tests.support.command_line import bring
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.unit
+
+
+def test_old_commands_go_some_at_a_time_until_the_newest(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each round takes what there is time for, and users' writes come in between."""
+    monkeypatch.setattr("mnemolog.folder.housekeeping._EXPIRY_STEP_SECONDS", 0.0)
+    with monkeypatch.context() as back:
+        back.setattr("mnemolog.server.data_folder.now", lambda: now() - 2 * DAY)
+        for n in range(5):
+            bring(data, sample_commands.add_memory(f"text {n}"))
+    core = LogLoop(FolderFiles(data), Rules(), command_days=1)
+    core.start()
+    log = FolderFiles(data).log()
+    try:
+        until(lambda: asyncio.run(log.bounds(0)) == (4, 5))
+    finally:
+        core.stop()
+        asyncio.run(log.close())

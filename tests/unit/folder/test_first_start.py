@@ -1,0 +1,140 @@
+"""The first start: one credential, printed once; an address that other commands find; searches that wait."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import shutil
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+import mnemolog
+from mnemolog import Memory
+from mnemolog.domain.aggregates.access import RevokeToken, TokenTarget
+from mnemolog.domain.values.rules import Rules
+from mnemolog.folder.first_start import (
+    LOCAL,
+    address,
+    lacks_credentials,
+    needs_first_token,
+    print_first_token,
+    publish_address,
+)
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.http_server import announce_search_ready
+from mnemolog.server.operator import envelope_of, require_accepted
+from mnemolog.settings.settings import Settings
+from tests.support.command_line import Run, facts
+
+pytestmark = pytest.mark.unit
+URL = "http://127.0.0.1:8095"
+
+
+def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """It is printed with the address, in a line to paste, and the log knows it by its hash alone."""
+    settings, folder = Settings(data=data), FolderFiles(data)
+    assert needs_first_token(settings, folder)
+    core = LogLoop(folder, Rules())
+    core.start()
+    print_first_token(core.commands, URL)
+    core.stop()
+    printed = re.search(rf"export MNEMOLOG_URL={URL} MNEMOLOG_TOKEN=(\S+)\n", capsys.readouterr().out)
+    assert printed
+    (made,) = [fact for fact in facts(data) if fact.headers.get("ce_type") == "access.token-created.v1"]
+    assert made.headers["tenant"] == "default"
+    assert printed[1].encode() not in (made.value or b"")
+    assert not needs_first_token(settings, folder)
+
+
+def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
+    data: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Whoever goes from `Memory(folder)` to a server can read on; once there was a token, no other is made."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(data) as memory:
+        memory.add("Ann likes tea.", user="ann")
+    settings = Settings(data=data)
+    folder = FolderFiles(data)
+    assert not needs_first_token(settings, folder)
+    core = LogLoop(folder, Rules())
+    core.start()
+    queries = StoreQueries(core.store)
+    assert not asyncio.run(lacks_credentials(Settings(data=data, no_auth=True), queries, folder))
+    assert asyncio.run(lacks_credentials(settings, queries, folder))
+    print_first_token(core.commands, URL, LOCAL)
+    assert "for the tenant local" in capsys.readouterr().out
+    [token] = asyncio.run(queries.all_tokens())
+    assert token["tenant"] == LOCAL
+    assert not asyncio.run(lacks_credentials(settings, queries, folder))
+    revoked = RevokeToken(target=TokenTarget(token=token["id"]))
+    require_accepted(asyncio.run(core.commands.submit(envelope_of(LOCAL, revoked))))
+    assert not asyncio.run(queries.all_tokens())
+    assert not asyncio.run(lacks_credentials(settings, queries, folder))
+    core.stop()
+
+
+def test_a_person_gets_a_line_that_works_as_it_is_printed(
+    data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """At a terminal; it keeps a first memory and finds it."""
+    core = LogLoop(FolderFiles(data), Rules())
+    core.start()
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    print_first_token(core.commands, URL)
+    core.stop()
+    [line] = [line for line in capsys.readouterr().out.splitlines() if " -c " in line]
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setattr(mnemolog, "Memory", lambda: Memory(tmp_path / "memory"))
+    python, _, program = shlex.split(line)
+    assert Path(shutil.which(python) or "").samefile(sys.executable)
+    exec(program, {})  # noqa: S102 -- it is our own
+    assert capsys.readouterr().out == "Ann prefers dark mode.\n"
+
+
+def test_whoever_lets_people_in_otherwise_gets_no_token(data: Path) -> None:
+    """Nobody needs one without authentication or with an issuer, and an operator can do without."""
+    folder = FolderFiles(data)
+    for settings in (
+        Settings(data=data, no_auth=True),
+        Settings(data=data, oidc_issuer="https://id.example"),
+        Settings(data=data, first_token=False),
+    ):
+        assert not needs_first_token(settings, folder)
+
+
+def test_what_is_printed_names_the_server_that_runs(data: Path, run: Run) -> None:
+    """A client's line to paste has its address; without a server, and on a new folder, that is said."""
+    new = run("clients", "create", "--tenant", "acme")
+    assert new.code == 0
+    assert f"{data} was no data folder until now, and no server runs on it" in new.err
+    with publish_address(data, URL):
+        assert address(data) == URL
+        served = run("clients", "create", "--tenant", "acme")
+        assert (served.code, served.err) == (0, "")
+        assert f"APPLICATION_URL='{URL}'" in served.out
+        assert f"export MNEMOLOG_URL={URL} MNEMOLOG_TOKEN=" in run("tokens", "create", "--tenant", "acme").out
+    assert address(data) is None
+    assert f"no server runs on {data} now" in run("tokens", "create", "--tenant", "acme", "--user", "ann").err
+
+
+def test_a_person_is_told_when_search_is_ready(capsys: pytest.CaptureFixture[str]) -> None:
+    """Once nothing stands in its way, and not before."""
+    trouble, looked = {"search": "the embedding model is being loaded"}, threading.Event()
+
+    def reasons() -> dict[str, str]:
+        looked.set()
+        return dict(trouble)
+
+    with announce_search_ready(reasons):
+        assert looked.wait(10)
+    assert capsys.readouterr().out == ""
+    trouble.clear()
+    with announce_search_ready(reasons):
+        pass
+    assert capsys.readouterr().out.startswith("search is ready")

@@ -1,0 +1,72 @@
+"""The folder, the backup and the list of erasures that each release wrote open and restore whole."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from tests.golden.make_backup import BACKUPS
+from tests.support.command_line import Run
+from tests.support.files import find_files
+
+pytestmark = pytest.mark.unit
+FOLDER, RESTORED = Path("folder"), Path("restored")
+
+
+@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470"])
+def release(request: pytest.FixtureRequest, as_before: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    del as_before
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with tarfile.open(BACKUPS / f"{request.param}.tar.xz") as archive:
+        archive.extractall(filter="data")
+
+
+def check_folder(run: Run, folder: Path, memories: list[str]) -> None:
+    with Memory(folder, tenant="acme") as memory:
+        assert [person.user for person in memory.people()] == ["bob"]
+        assert [entry.text for entry in memory.list(user="bob")] == memories
+        assert [hit.text for hit in memory.search_messages("tea", user="bob")] == ["I like tea."]
+    assert find_files(folder, b"Bob's space")
+    assert not find_files(folder, b"asthma", b"a typo", b"a secret")
+    assert not json.loads(run("clients", "list", "--json", where=folder).out)
+    verified = run("audit", "verify", where=folder)
+    assert verified.code == 0, verified
+
+
+def test_a_released_backup_is_restored_with_its_released_list(run: Run) -> None:
+    """That list has no identity, and the restore says what it cannot know."""
+    assert b"asthma" in Path("backup.tar").read_bytes()
+    restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
+    assert restored.code == 0, restored
+    assert "knows nothing of later legal holds" in restored.err
+    check_folder(run, RESTORED, ["Bob likes tea."])
+
+
+def test_a_released_folder_opens_and_its_new_list_fits_its_released_backup(run: Run) -> None:
+    """The new list replaces the released one, which the list of another log does not."""
+    check_folder(run, FOLDER, ["Bob likes tea.", "Bob came later."])
+    assert run("clients", "create", "--tenant", "acme", where=Path("other")).code == 0
+    assert "another log" in run("erasures", "list", "erasures.jsonl", where=Path("other")).err
+    assert run("people", "hold", "bob", "--tenant", "acme", where=FOLDER).code == 0
+    assert run("erasures", "list", "erasures.jsonl", where=FOLDER).code == 0
+    restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
+    assert (restored.code, "warning" in restored.err) == (0, False)
+    check_folder(run, RESTORED, ["Bob likes tea."])
+    assert "legal hold" in run("people", "erase", "bob", "--tenant", "acme", where=RESTORED).err
+
+
+def test_a_released_folder_is_repaired_from_its_views(run: Run) -> None:
+    """The first release's rows have no checksum, and no row names a conversation's stream."""
+    with closing(sqlite3.connect(FOLDER / "mnemolog.db")) as database, database:
+        database.execute("DELETE FROM commands")
+        database.execute("DELETE FROM facts WHERE instr(value, ' tea.') OR instr(value, 's space')")
+    repaired = run("repair", "repaired", where=FOLDER)
+    assert repaired.out.count("recovered from the views") == 3, repaired
+    check_folder(run, Path("repaired"), ["Bob likes tea.", "Bob came later."])

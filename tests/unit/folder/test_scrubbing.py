@@ -1,0 +1,96 @@
+"""When a folder is closed, no file has what was erased: texts, names, words, vectors."""
+
+import asyncio
+import json
+import sqlite3
+from contextlib import closing
+
+import numpy as np
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client import Conflict
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder import scrubbing
+from mnemolog.integrations.langgraph import MnemologStore
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.service.erasure import person as person_erasure
+from tests.support.erasure.judge import search_files
+
+pytestmark = pytest.mark.unit
+NAME, WORD = "zebulon", "xylophone"
+TEXT = f"plays the {WORD} at night"
+VECTOR = np.asarray(HashingEmbedder().embed([TEXT])[0], dtype=np.float32).tobytes()
+NEEDLES = [NAME.encode(), WORD.encode(), VECTOR]
+
+
+@pytest.fixture
+def folder(data, run, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(data) as memory:
+        memory.add("stays", user="bob")
+        memory.add(TEXT, user=NAME, key="hobby")
+        memory.retire(memory.add(f"sold a {WORD}", user=NAME, agent="historian").id)
+        memory.conversation("long", user=NAME).add_many([{"role": "user", "text": f"{WORD} {n}"} for n in range(150)])
+        memory.conversation(WORD, user=NAME).add("user", "hello")
+        memory.conversation(WORD, user=NAME).delete()
+        with pytest.raises(Conflict):
+            memory.add(f"refused {WORD}", user=NAME, key="hobby", expected=9)
+        assert memory.search(f"which {WORD}", user=NAME, mode="meaning")
+    assert all(search_files(data, [needle]) for needle in NEEDLES)
+    return data
+
+
+def fail_to_load(*_):
+    raise Unavailable
+
+
+@pytest.mark.parametrize("model", ["loaded", "missing"])
+def test_guarantee_7_closing_finishes_an_erasure(folder, model, monkeypatch):
+    async def forget():  # as in a notebook, whose thread runs a loop
+        with Memory(folder) as memory:
+            memory.forget(user=NAME)
+            assert memory.search(WORD, user=NAME, mode="meaning" if model == "loaded" else "words") == []
+
+    with monkeypatch.context() as patch:
+        if model == "missing":
+            patch.setattr("mnemolog.server.index_thread.load_for", fail_to_load)
+        asyncio.run(forget())
+    assert search_files(folder, NEEDLES) == {}
+    with Memory(folder) as memory:
+        assert [hit.text for hit in memory.search("stays", user="bob", mode="meaning")] == ["stays"]
+
+
+def test_guarantee_7_a_command_exports_previews_and_erases_across_frameworks(folder, run, monkeypatch):
+    store = MnemologStore(folder, user_from=("memories", "{user}"))
+    store.put(("memories", NAME), "k", {"text": f"graph {WORD}"})
+    store.put(("notes", NAME), "k", {"text": "unassigned"})
+    asyncio.run(store.close())
+    exported = run("people", "export", NAME, "--tenant", "local", "--text")
+    assert [text for text in ("graph", "sold a") if f"{text} {WORD}" not in exported.out] == []
+    preview = run("people", "erase", NAME, "--tenant", "local", "--dry-run")
+    assert "3 memories, 150 messages" in preview.out
+    assert search_files(folder, [VECTOR])
+    monkeypatch.setattr(scrubbing, "LONG_WAIT_SECONDS", 0)
+    erased = run("people", "erase", NAME, "--tenant", "local")
+    assert all(f"notes.{NAME}" in ran.err for ran in (exported, preview, erased))
+    assert "overwriting erased data takes" in erased.err
+    assert search_files(folder, NEEDLES[1:]) == {}
+    assert search_files(folder, [b"unassigned"])
+
+
+def test_guarantee_7_what_a_reader_keeps_in_the_files_is_told_and_goes_later(folder, run, monkeypatch, tmp_path):
+    monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(person_erasure, "THINGS", 0)  # as with more than a receipt can list
+    key, receipt = tmp_path / "key", tmp_path / "receipt"
+    key.write_text("11" * 32)
+    with closing(sqlite3.connect(folder / "mnemolog.db")) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT count(*) FROM facts").fetchone()
+        ran = run("people", "erase", NAME, "--tenant", "local", "--key", str(key), "--receipt", str(receipt))
+    assert (ran.code, "may stay in the files" in ran.err) == (1, True)
+    early = json.loads(receipt.read_text())
+    assert (early["left"]["files"], early["left"]["vectors"]) == (1, 2)
+    Memory(folder).close()
+    assert search_files(folder, NEEDLES) == {}
+    assert run("audit", "prove-erasure", early["stream"], "--key", str(key)).code == 0

@@ -1,0 +1,133 @@
+"""A wrong clock gives no key two memories, and no time is stored that cannot be shown."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.client import Invalid
+from mnemolog.domain import cloud_event
+from mnemolog.domain.codec import command_headers, command_value
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.process import clock
+from mnemolog.server.data_folder import FolderFiles
+from tests.support import sample_commands
+
+pytestmark = pytest.mark.unit
+
+UNWRITABLE = ["0001-01-01T00:00:00+01:00", "9999-12-31T23:59:59-05:00"]
+
+
+@pytest.fixture(autouse=True)
+def _hashing_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+
+def add_with_clock_ahead(folder: Path, ahead: timedelta, text: str, **options: str) -> None:
+    """Add a memory in a program whose clock is ahead."""
+    real = time.time_ns
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: real() + int(ahead.total_seconds() * 1e9))
+        patch.setattr(clock, "_clock", clock.SteadyClock())
+        with Memory(folder) as memory:
+            memory.add(text, **options)
+
+
+@pytest.mark.parametrize("ahead", [timedelta(hours=1), timedelta(days=3)])
+def test_after_the_clock_is_set_back_writes_and_reads_agree_on_what_has_expired(
+    tmp_path: Path, ahead: timedelta
+) -> None:
+    """The log's time is past the expiry, and the clock is not. The auditor decides the commands the same way."""
+    add_with_clock_ahead(tmp_path, ahead, "Ann likes tea.", user="ann")
+    expires = datetime.now(UTC) + timedelta(minutes=10)
+    with Memory(tmp_path) as memory:
+        first = memory.add("Room A", user="ann", key="room", expires=expires)
+        assert memory.add("Room B", user="ann", key="room", expires=expires).id == first.id
+        memory.update(first.id, text="Room C")
+        assert [entry.text for entry in memory.list(user="ann", key="room")] == ["Room C"]
+        memory.retire(first.id)
+        assert memory.restore(first.id).expires == expires
+    assert main(["audit", "verify", "--data", str(tmp_path)]) == 0
+
+
+@pytest.mark.parametrize("ahead", [timedelta(hours=1), timedelta(days=3)])
+def test_a_memory_that_has_lost_its_key_does_not_return_with_the_clock(
+    tmp_path: Path, ahead: timedelta, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It had expired by the wrong clock, and the retention worker had not come yet."""
+    monkeypatch.setattr("mnemolog.server.retention.loop.EmbeddedRetention.run", lambda _: asyncio.sleep(0))
+    with Memory(tmp_path) as memory:
+        memory.add("Room A", user="ann", key="room", expires=datetime.now(UTC) + timedelta(minutes=10))
+    add_with_clock_ahead(tmp_path, ahead, "Room B", user="ann", key="room")
+    with Memory(tmp_path) as memory:
+        assert [entry.text for entry in memory.list(user="ann")] == ["Room B"]
+
+
+def test_messages_after_a_write_in_the_future_are_all_found(tmp_path: Path) -> None:
+    """Dates never fall within a slot, so those of different conversations tie."""
+    add_with_clock_ahead(tmp_path, timedelta(days=3), "Ann likes tea.", user="ann")
+    with Memory(tmp_path) as memory:
+        for number in range(20):
+            memory.conversation(f"chat {number}", user="ann").add("user", f"My locker is number{number}x.")
+            assert memory.search_messages(f"number{number}x", user="ann")[0].text.endswith(f"number{number}x.")
+
+
+def test_a_time_that_does_not_exist_in_utc_is_refused(tmp_path: Path) -> None:
+    """It may still bound a search, where it is not stored."""
+    with Memory(tmp_path) as memory:
+        for created in UNWRITABLE:
+            with pytest.raises(Invalid, match="years 1 and 9999"):
+                memory.add("jazz", user="bob", created=created)
+            with pytest.raises(Invalid, match="years 1 and 9999"):
+                memory.conversation("monday", user="bob").add("user", "jazz", created=created)
+        assert not memory.list()
+        assert not memory.search_messages("jazz", user="bob", since=UNWRITABLE[0], until=UNWRITABLE[1])
+        assert memory.add("jazz", user="bob", created=datetime.min).created.year == 1  # noqa: DTZ901 -- an unset date
+
+
+@pytest.mark.parametrize("created", UNWRITABLE)
+def test_a_published_event_with_such_a_time_is_refused(created: str) -> None:
+    """`POST /commands` and the inbox read events with this function."""
+    data = {"target": {"agent": "a", "invoker": "bob"}, "parts": [{"content": "jazz", "created": created}]}
+    event = {"specversion": "1.0", "id": "1", "type": "memory.add-memory.v1", "source": "agent/a", "data": data}
+    with pytest.raises(Malformed, match="years 1 and 9999"):
+        cloud_event.read(event)
+
+
+def test_such_times_that_an_earlier_release_has_stored_are_readable(tmp_path: Path) -> None:
+    """They are shown as the first and the last time that there is, and the log still verifies."""
+    owner = {"agent": "assistant", "invoker": "bob"}
+    slot = slot_of_command("local", "", sample_commands.add_memory("jazz", **owner))
+    kinds = [
+        ("memory.add-memory.v1", owner, {"content": "jazz"}),
+        ("message.add-messages.v1", owner | {"group": "monday"}, {"role": "USER", "content": "jazz"}),
+    ]
+    records = [
+        CommandRecord(
+            str(slot),
+            command_headers(f"{kind}{created}", kind, "local", "anonymous"),
+            command_value(f"{kind[:7]}{created}".encode(), target, [part | {"created": created}]),
+        )
+        for created in UNWRITABLE
+        for kind, target, part in kinds
+    ]
+    log = FolderFiles(tmp_path).log()
+    asyncio.run(log.append(0, records))
+    asyncio.run(log.close())
+    with Memory(tmp_path) as memory:
+        assert [entry.created.year for entry in memory.list()] == [1, 9999]
+        assert [one.created.year for one in memory.conversation("monday", user="bob").messages()] == [1, 9999]
+        assert len(memory.search("jazz", user="bob")) == 2
+        assert memory.search_messages("jazz last week", user="bob")
+        assert "jazz" in memory.context("jazz", user="bob").text
+        assert memory.conversations(user="bob")
+    for command in (["audit", "verify"], ["list"], ["people", "export", "bob"], ["people", "show", "bob"]):
+        assert main([*command, "--data", str(tmp_path)]) == 0

@@ -1,0 +1,101 @@
+"""A clock that leaps is not believed, one that is set right is, and a log that has gone ahead comes back."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from mnemolog.domain.codec import Envelope, encode_command
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import DAY, SECOND
+from mnemolog.process import clock
+from mnemolog.process.clock import SteadyClock, check_clock_against_log
+from mnemolog.server import data_folder as folders
+from mnemolog.server.data_folder import FolderFiles, check_clock
+from tests.support import sample_commands
+
+pytestmark = pytest.mark.unit
+NOON = 1_797_595_200 * SECOND
+YEAR = 365 * DAY
+
+
+def test_a_leap_is_reported_and_not_followed(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    """Ahead or back; what is less than a day is set right, and time runs on meanwhile."""
+    shown, running = [NOON], [0]
+    monkeypatch.setattr(clock.time, "time_ns", lambda: shown[0] * 1_000)
+    monkeypatch.setattr(clock, "_read_uptime", lambda: running[0])
+    steady = SteadyClock()
+    for leap in (YEAR, -YEAR):
+        shown[0] += leap
+        running[0] += 5 * SECOND
+        with caplog.at_level(logging.ERROR):
+            assert steady.now() == NOON + running[0]
+        shown[0] -= leap
+    assert "has jumped from 2026-12-18T12:00:05" in caplog.text
+    assert len(caplog.records) == 1  # again after a minute
+    shown[0] = NOON + 3_600 * SECOND
+    assert steady.now() == shown[0]
+    shown[0], running[0] = shown[0] + 30 * DAY, running[0] + 30 * DAY  # the machine has slept
+    assert steady.now() == shown[0]
+
+
+def test_a_clock_is_compared_with_the_log() -> None:
+    """Far behind its last entry, or far ahead of it; an empty log says nothing."""
+    assert "the log has gone ahead" in check_clock_against_log(NOON, NOON + YEAR)
+    assert "if it is ahead" in check_clock_against_log(NOON + YEAR, NOON)
+    assert (
+        check_clock_against_log(NOON, 0)
+        == check_clock_against_log(NOON, NOON - 10 * DAY)
+        == check_clock_against_log(NOON, NOON + 3_600 * SECOND)
+        == ""
+    )
+
+
+def test_a_log_that_has_gone_ahead_comes_back(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """What comes next is dated by the clock; an hour back is made up for as before."""
+    at = [NOON]
+    monkeypatch.setattr(folders, "now", lambda: at[0])
+
+    async def times() -> list[int]:
+        log = FolderFiles(data).log()
+        for number, moment in enumerate((NOON, NOON - 3_600 * SECOND, NOON + YEAR, NOON + SECOND, NOON + 2 * SECOND)):
+            at[0] = moment
+            command = sample_commands.add_memory(str(number))
+            slot = slot_of_command("acme", str(number), command) or 0
+            await log.append(0, [encode_command(Envelope(str(number), "acme", "client/x", slot, bytes(32), command))])
+        found = [record.time for record in await log.commands(0, 0, 10)]
+        await log.close()
+        return found
+
+    first, second, ahead, *back = asyncio.run(times())
+    assert (first, second, ahead) == (NOON, NOON + 1, NOON + YEAR)
+    assert back == [NOON + SECOND, NOON + 2 * SECOND]
+    assert all(one < other for one, other in pairwise(back))
+
+
+def test_a_clock_without_a_battery_is_refused_where_the_log_knows_better(
+    data: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """1970 is never right; a year back may be, and is reported."""
+    at = [NOON]
+    monkeypatch.setattr(folders, "now", lambda: at[0])
+    folder = FolderFiles(data)
+    check_clock(folder)
+    log = folder.log()
+    command = sample_commands.add_memory("x")
+    record = encode_command(Envelope("c", "acme", "client/x", 0, bytes(32), command))
+    asyncio.run(log.append(0, [record]))
+    asyncio.run(log.close())
+    check_clock(folder)
+    assert not caplog.records
+    at[0] = NOON - YEAR
+    check_clock(folder)
+    assert "the log has gone ahead" in caplog.text
+    at[0] = 5 * SECOND
+    with pytest.raises(Unavailable, match="the machine's clock says 1970-01-01"):
+        check_clock(folder)

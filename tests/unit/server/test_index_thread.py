@@ -1,0 +1,275 @@
+"""How much indexing takes of a machine that others write on, and that nothing ends it but the stop."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import qdrant_edge as engine
+
+from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, Vectors
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.folder import scrubbing
+from mnemolog.process.watermark import Watermark
+from mnemolog.projections.embedding.batching import LOT, cores
+from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index import index as vectors_edge
+from mnemolog.projections.qdrant_edge_index import migration
+from mnemolog.projections.qdrant_edge_index.folder import SHARD, lock_folder
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.projections.vectors.in_memory import InMemoryVectors
+from mnemolog.providers.embedding_model import LazyIndex
+from mnemolog.server import index_thread
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.index_thread import Begun, IndexLag, IndexThread, make_lazy_index, open_folder_index
+from mnemolog.settings.settings import Settings
+from tests.support.command_line import Run, bring, facts
+from tests.support.sample_commands import add_memory, delete_memory
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.unit
+
+
+def never(*_: object) -> Any:
+    """Stand in for what a test does not begin."""
+    pytest.fail("something was begun")
+
+
+@pytest.mark.parametrize(("here", "beside_writers", "alone"), [(1, 16, 32), (2, 16, 64), (8, 112, 256)])
+def test_one_core_is_left_to_writers_while_they_write(
+    monkeypatch: pytest.MonkeyPatch, here: int, beside_writers: int, alone: int
+) -> None:
+    """A core embeds sixteen texts at a time; whether somebody has written since is asked before each lot."""
+    monkeypatch.setattr(index_thread, "cores", lambda: here)
+    projected = Watermark()
+    some = IndexThread(never, LazyIndex(never, never), projected=projected)
+    projected.advance(7)
+    assert [some._count_allowed_texts(), some._count_allowed_texts(), some._count_allowed_texts()] == [
+        beside_writers,
+        alone,
+        alone,
+    ]
+    projected.advance(9)
+    assert [some._count_allowed_texts(), some._count_allowed_texts()] == [beside_writers, alone]
+
+
+def test_where_nobody_writes_in_this_process_all_cores_index() -> None:
+    """A gateway beside workers has only its index to fill."""
+    assert IndexThread(never, LazyIndex(never, never))._count_allowed_texts() == 2 * LOT * cores()
+
+
+def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Not at once, in the log now and then, and with what is missing."""
+    now = iter([0, 4, 6, 7, 50, 51, 60])
+    monkeypatch.setattr(index_thread, "time", SimpleNamespace(monotonic=lambda: next(now)))
+    caplog.set_level("INFO")
+    late, reasons = IndexLag(3), []
+    for behind in (900, 800, 700, 600, 500, 0, 400):
+        late.update(behind)
+        reasons.append(late.reason)
+    assert [bool(reason) for reason in reasons] == [False, False, True, True, True, False, False]
+    assert "700 changes" in reasons[2]
+    assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING", "INFO"]
+
+
+# ---- on a folder -----------------------------------------------------------------------------------------------------
+
+
+async def nothing(log: Log, store: Store, partition: int) -> None:
+    """Prepare nothing."""
+
+
+@pytest.fixture
+def begin(data: Path) -> Iterator[Callable[..., IndexThread]]:
+    """Return what begins to index the folder, until the end of the test."""
+    begun: list[IndexThread] = []
+
+    @asynccontextmanager
+    async def followed() -> AsyncIterator[tuple[Log, Store]]:
+        log, store = FolderFiles(data).log(), SqliteStore(FolderFiles(data).connection)
+        yield log, store
+        await store.close()
+        await log.close()
+
+    def begin(prepared: Begun = nothing, loading: LazyIndex | None = None) -> IndexThread:
+        loading = loading or make_lazy_index(FolderFiles(data), Settings(model="hashing"))
+        begun.append(IndexThread(followed, loading, begun=prepared))
+        begun[-1].start()
+        return begun[-1]
+
+    yield begin
+    for one in begun:
+        one.stop()
+
+
+def kept(run: Run, data: Path) -> str:
+    """Have a memory kept; return its id."""
+    at = len(facts(data)) if data.exists() else 0
+    bring(data, add_memory("one"))
+    run("clients", "create", "--tenant", "acme")
+    return facts(data)[at].headers["ce_subject"]
+
+
+def erased(run: Run, data: Path, memory: str) -> None:
+    """Have a memory erased."""
+    bring(data, delete_memory(memory))
+    run("clients", "create", "--tenant", "acme")
+
+
+def found(index: IndexThread) -> set[str]:
+    """Return all memories that searches find."""
+    (query,) = index.loading.embed(["one"])
+    return {hit.id for hit in asyncio.run(index.loading.search(Scope("acme", "bot", "ann"), query, 50))}
+
+
+def test_an_index_whose_engine_has_failed_is_opened_again(
+    run: Run,
+    data: Path,
+    begin: Callable[..., IndexThread],
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """It is told; what was written and what came since is found, and what was erased is pushed out after all."""
+    monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
+    monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0.0)  # commands would wait for the index to be closed
+    soiled = data / "vectors" / "soiled"
+    one, two = kept(run, data), kept(run, data)
+    some = begin()
+    until(lambda: not some.check_health() and found(some) == {one, two})
+    erased(run, data, one)
+    until(lambda: found(some) == {two} and not soiled.exists())
+    with pytest.raises(Exception, match="WouldBlock"):  # who does not ask for our lock damages files that are open
+        engine.EdgeShard.load(str(data / "vectors" / SHARD))
+    three = kept(run, data)
+    until(lambda: found(some) == {two, three})
+    erased(run, data, two)
+    until(lambda: "cannot be written" in caplog.text)
+    until(lambda: not some.check_health() and found(some) == {three} and not soiled.exists())
+
+
+def test_a_log_that_cannot_be_opened_at_first_is_waited_for(
+    run: Run, data: Path, begin: Callable[..., IndexThread], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Meanwhile the health check has the reason."""
+
+    def refuse(_: FolderFiles) -> Log:
+        message = "the disk is full"
+        raise Unavailable(message)
+
+    memory = kept(run, data)
+    with monkeypatch.context() as disk:
+        disk.setattr(FolderFiles, "log", refuse)
+        some = begin()
+        until(lambda: some.check_health() == {"search": "the disk is full"})
+    until(lambda: not some.check_health() and found(some) == {memory})
+
+
+def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
+    """A new one is waited for until it is filled: no search is answered by how far the old one had come."""
+
+    class Failing(InMemoryVectors):
+        """Fails when it is told to."""
+
+        async def purge(self, gone) -> None:
+            raise AssertionError(gone)  # nothing is erased, but only an index that has this is scrubbed
+
+        async def scrub(self) -> bool:
+            if failing.is_set():
+                message = "the engine has failed"
+                raise RuntimeError(message)
+            return False
+
+    def opened(embedder: Embedder) -> Vectors:
+        if failing.is_set():
+            message = "not yet"
+            raise Unavailable(message)
+        return Failing(embedder.dimension)
+
+    def indexed() -> bool:
+        return asyncio.run(some.wait_indexed(0, newest, 0))
+
+    failing = threading.Event()
+    left = kept(run, data)
+    newest = facts(data)[-1].offset
+    some = begin(loading=LazyIndex(HashingEmbedder, opened))
+    until(indexed)
+    failing.set()
+    until(lambda: not indexed())
+    failing.clear()
+    until(indexed)
+    assert found(some) == {left}
+
+
+def test_whatever_ends_the_indexing_of_a_partition_it_is_begun_again(
+    run: Run, data: Path, begin: Callable[..., IndexThread], caplog: pytest.LogCaptureFixture
+) -> None:
+    """Also what is no Exception in Python, as a panic of the engine is; meanwhile readiness has the reason."""
+
+    class Panic(BaseException):
+        """Nothing that anybody expects."""
+
+    async def prepared(*_: object) -> None:
+        tries.append(1)
+        if len(tries) < 3:
+            raise Panic
+
+    tries: list[int] = []
+    left = kept(run, data)
+    some = begin(prepared)
+    until(lambda: some.check_health() == {"search": "the vector index cannot be written"})
+    until(lambda: not some.check_health() and found(some) == {left})
+    assert caplog.text.count("trying again") == 2
+
+
+def test_an_index_that_is_open_elsewhere_is_waited_for(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
+    """An audit that reads it while a server starts costs that server its searches for so long, and no longer."""
+    left = kept(run, data)
+    with lock_folder(data / "vectors"):
+        some = begin()
+        until(lambda: "open in another process" in some.check_health().get("search", ""))
+    until(lambda: not some.check_health() and found(some) == {left})
+
+
+@pytest.mark.parametrize("during", ["model", "index"])
+def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
+    run: Run, data: Path, begin: Callable[..., IndexThread], during: str
+) -> None:
+    """By a program that opens its folder twice, one time after the other."""
+    left = kept(run, data)
+    came, goes_on = threading.Event(), threading.Event()
+
+    def slowly(what: str, result: Any) -> Any:
+        if what == during:
+            came.set()
+            goes_on.wait(30)
+        return result
+
+    loading = LazyIndex(
+        lambda: slowly("model", HashingEmbedder()),
+        lambda model: slowly("index", open_folder_index(FolderFiles(data), model)),
+    )
+    first = begin(loading=loading)
+    came.wait(30)
+    first.stop()
+    goes_on.set()
+    second = begin()
+    until(lambda: not second.check_health() and found(second) == {left})
+
+
+def test_an_index_of_another_user_is_told(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With its folder and what to look at, and it is tried again: the thread goes on waiting."""
+
+    def denied(*_: object) -> None:
+        raise PermissionError(13, "Permission denied", "vectors")
+
+    monkeypatch.setattr(migration, "take_over", denied)
+    with pytest.raises(Unavailable, match=f"{data} cannot be written .*Permission denied.*check its owner"):
+        open_folder_index(FolderFiles(data), HashingEmbedder())

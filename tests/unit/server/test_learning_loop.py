@@ -1,0 +1,347 @@
+"""The extraction worker on a real folder, with a model of our own: what it finds is kept once, whatever goes wrong."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from typing import Any
+from unittest.mock import ANY
+
+import pytest
+
+from mnemolog.domain.codec import Envelope
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import make_id, slot_of
+from mnemolog.domain.values.outcomes import Accepted, Outcome
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.schema import Command
+from mnemolog.extraction import backoff
+from mnemolog.folder.log_loop import LogLoop
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.projections.retention_index import StoreRetentionIndex
+from mnemolog.projections.search import ScopedSearch
+from mnemolog.server.bootstrap import NoIndex
+from mnemolog.server.data_folder import FolderFiles
+from mnemolog.server.learning_loop import build_learner
+from mnemolog.service.learning.sessions import SessionLearning
+from mnemolog.settings.settings import Settings
+from tests.support import models, sample_commands
+from tests.support.given import NOON
+
+pytestmark = pytest.mark.unit
+FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [1])]
+LONG = " ".join(f"word{n}" for n in range(2_000))
+OPTIONS = {"agentId": "planner", "metadata": {"source": "chat"}, "softDelete": False}
+
+
+class Story:
+    """A folder with a session whose memories are due, and a model to ask."""
+
+    def __init__(self, folder: Path, model: models.Model) -> None:
+        """Open the folder."""
+        self.core = LogLoop(FolderFiles(folder), Rules())
+        self.core.start()
+        self.model = model
+        self.queries = StoreQueries(self.core.store)
+        self._said = 0
+        self.worker = self.new_worker()
+
+    def new_worker(self, propose: Any = None, tokens: int = 0, is_upgrading: Any = None) -> SessionLearning:
+        """Return a worker that has just started."""
+        settings = Settings(extract_url=self.model.url, extract_model="small", extract_key="secret", extract_wait=2)
+        store, nothing = self.core.store, NoIndex()
+        search = ScopedSearch(store, nothing, nothing, nothing, wait=1)
+        learner = build_learner(
+            replace(settings, learn_tokens=tokens),
+            propose or self.core.commands.propose,
+            store,
+            1,
+            search,
+            None,
+            is_upgrading=is_upgrading,
+        )
+        return SessionLearning(learner, StoreRetentionIndex(store))
+
+    async def say(self, command: Command) -> str:
+        """Have a command accepted; return the subject of its first fact."""
+        self._said += 1
+        name = make_id(NOON, 0, bytes(32), self._said)
+        slot = slot_of_command("acme", name, command) or 0
+        envelope = Envelope(name, "acme", "client/x", slot, self._said.to_bytes(32, "big"), command)
+        outcome = await self.core.commands.submit(envelope)
+        assert isinstance(outcome.result, Accepted), outcome
+        return outcome.result.facts[0].subject
+
+    async def session(self, **options: Any) -> tuple[str, str]:
+        """Make a session whose second event makes its memories due."""
+        space = await self.say(
+            sample_commands.create_space(custom_instructions="Note food only.", llm_model_name="large")
+        )
+        strategy = {"type": "extract_memories", "trigger": {"eventCount": 2}, "opts": options or OPTIONS}
+        session = await self.say(
+            sample_commands.create_session(space, participants=["p1"], lifecycle_strategies=[strategy])
+        )
+        await self.say(
+            sample_commands.append_events(
+                space, session, sample_commands.event("I like tea."), sample_commands.event("In Oslo.")
+            )
+        )
+        return space, session
+
+    async def texts(self) -> list[str]:
+        """Return what is remembered."""
+        return [row["content"] for row in await self.queries.memories("acme", Filter(), 0, None)]
+
+    async def due(self, space: str) -> int:
+        """Return how many sessions wait."""
+        return (await self.queries.extractions("acme", space, 0, 9)).total
+
+
+@pytest.fixture
+def story(tmp_path: Path) -> Iterator[Story]:
+    """Return a new folder and a model."""
+    with models.serving() as model:
+        made = Story(tmp_path, model)
+        yield made
+        made.core.stop()
+
+
+def test_a_held_session_stays_due_and_its_memories_are_written_once(story: Story) -> None:
+    """Completing it would hide it. The model is not asked again, and the release lets it go."""
+
+    async def run() -> None:
+        hold = await story.say(sample_commands.hold_person("p1", slot_of("acme")))
+        space, _ = await story.session(agentId="planner")
+        story.model.says = FACTS
+        assert await story.worker.learn_due([0]) == 0
+        assert (await story.due(space), len(await story.texts())) == (1, 2)
+        rows = await story.queries.memories("acme", Filter(), 0, None)
+        await story.say(sample_commands.close_person(hold))
+        for tries in story.worker._tries.values():
+            tries.backoff = type(tries.backoff)()
+        assert await story.worker.learn_due([0]) == 1
+        assert await story.queries.memories("acme", Filter(), 0, None) == rows
+        assert (await story.due(space), len(story.model.asked)) == (0, 1)
+
+    asyncio.run(run())
+
+
+def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: Story) -> None:
+    """By the space's instructions and model, for the strategy's agent; then the session is done."""
+
+    async def told() -> None:
+        space, session = await story.session()
+        story.model.says = FACTS
+        assert await story.worker.learn_due([0]) == 1
+        rows = await story.queries.memories("acme", Filter(agent="planner", invoker="p1"), 0, None)
+        assert [(row["content"], json.loads(row["metadata"] or "")) for row in rows] == [
+            (text, {"source": "chat", "space": space, "session": session, "events": events}) for text, events in FACTS
+        ]
+        ((headers, body),) = story.model.asked
+        assert (headers["authorization"], body["model"]) == ("Bearer secret", "large")
+        assert "Note food only." in body["messages"][0]["content"]
+        assert [json.loads(line) for line in body["messages"][-1]["content"].splitlines()] == [
+            {"event": 0, "by": "user", "name": "p1", "date": ANY, "text": "I like tea."},
+            {"event": 1, "by": "user", "name": "p1", "date": ANY, "text": "In Oslo."},
+        ]
+        assert (await story.due(space), await story.worker.learn_due([0]), len(story.model.asked)) == (0, 0, 1)
+        assert await story.queries.session("acme", space, session) is not None
+
+    asyncio.run(told())
+
+
+def test_a_long_session_is_read_in_pieces(story: Story) -> None:
+    """Each with its own events; what is found in several is kept once, and by default the session is hidden then."""
+
+    async def told() -> None:
+        space, session = await story.session(softDelete=None)
+        await story.say(
+            sample_commands.append_events(space, session, sample_commands.event(LONG), sample_commands.event(LONG))
+        )
+
+        def tea(handler: BaseHTTPRequestHandler) -> None:
+            shown = json.loads(story.model.asked[-1][1]["messages"][-1]["content"].splitlines()[0])["event"]
+            models.said(handler, json.dumps({"memories": [{"text": "Ann likes tea.", "events": [shown]}]}))
+
+        story.model.says = tea
+        assert await story.worker.learn_due([0]) == 1
+        assert await story.texts() == ["Ann likes tea."]
+        assert max(map(len, story.model.questions)) <= 6_000
+        shown = [json.loads(line)["text"] for piece in story.model.questions for line in piece.splitlines()]
+        assert "".join(shown) == "I like tea.In Oslo." + 2 * LONG
+        assert await story.queries.session("acme", space, session) is None
+
+    asyncio.run(told())
+
+
+def babbles(content: object) -> models.Reply:
+    """Return a reply with a content that was not asked for."""
+    return lambda handler: models.said(handler, content)
+
+
+def drips(handler: BaseHTTPRequestHandler) -> None:
+    """Answer without an end, a byte at a time."""
+    handler.send_response(200)
+    handler.end_headers()
+    while True:
+        handler.wfile.write(b" ")
+        handler.wfile.flush()
+        time.sleep(0.05)
+
+
+WRONG: dict[str, models.Reply] = {
+    "fails": lambda handler: models.written(handler, 500, b"{}"),
+    "leads elsewhere": lambda handler: models.written(handler, 307, b"", location="/v1/chat/completions"),
+    "hangs up": lambda handler: handler.connection.close(),
+    "drips": drips,
+    "floods": lambda handler: models.said(handler, "x" * (1 << 20)),
+    "speaks otherwise": lambda handler: models.written(handler, 200, b'{"choices": []}'),
+    "says nothing": babbles(None),
+    "chats": babbles("Sure! Ann seems nice."),
+    "does not end": babbles('{"memories": [{"text": "Ann likes tea.", "events": [0]}, {"te'),
+}
+
+
+@pytest.mark.parametrize("how", WRONG)
+def test_a_model_that_does_not_do_its_work_loses_and_doubles_nothing(story: Story, how: str) -> None:
+    """The session waits, for longer than until the next look; another try finds everything."""
+
+    async def told() -> None:
+        space, _ = await story.session()
+        story.model.says = WRONG[how]
+        assert await story.worker.learn_due([0]) == 0
+        asked = len(story.model.asked)
+        assert await story.worker.learn_due([0]) == 0
+        assert len(story.model.asked) == asked <= 3
+        assert (await story.texts(), await story.due(space)) == ([], 1)
+        story.model.says = FACTS
+        assert await story.new_worker().learn_due([0]) == 1
+        assert await story.texts() == [text for text, _ in FACTS]
+
+    asyncio.run(told())
+
+
+@pytest.mark.parametrize("after", [1, 2, 3])
+def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: int) -> None:
+    """Although the model says something else the second time, and less."""
+
+    async def told() -> None:
+        await story.session()
+        story.model.says = [*FACTS, ("Ann loves Oslo.", [1])]
+        left = after
+
+        async def dies(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
+            nonlocal left
+            left -= 1
+            if left < 0:
+                raise Unavailable("killed")  # noqa: EM101 -- nobody reads it
+            return await story.core.commands.propose(envelopes)
+
+        assert await story.new_worker(dies).learn_due([0]) == 0
+        assert len(await story.texts()) == after
+        story.model.says = [("Ann drinks tea in Oslo.", [0, 1])]
+        assert await story.new_worker().learn_due([0]) == 1
+        assert await story.texts() == ["Ann drinks tea in Oslo."]
+
+    asyncio.run(told())
+
+
+def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
+    """They ask at the same time, and are told different things."""
+
+    async def told() -> None:
+        await story.session()
+        answers = [FACTS, [("Ann drinks tea.", [0]), ("Ann is from Oslo.", [1]), ("Ann loves Oslo.", [1])]]
+
+        def one_each(handler: BaseHTTPRequestHandler) -> None:
+            mine = answers[len(story.model.asked) % 2]
+            while len(story.model.asked) < 2:
+                time.sleep(0.01)
+            models.said(handler, json.dumps({"memories": [{"text": text, "events": of} for text, of in mine]}))
+
+        story.model.says = one_each
+        assert sorted(await asyncio.gather(story.worker.learn_due([0]), story.new_worker().learn_due([0]))) == [
+            0,
+            1,
+        ]
+        assert await story.texts() in [[text for text, _ in answer] for answer in answers]
+
+    asyncio.run(told())
+
+
+def test_nothing_is_kept_of_a_session_that_is_deleted_meanwhile(story: Story) -> None:
+    """Its user wanted it to be gone."""
+
+    async def told() -> None:
+        space, session = await story.session()
+        loop = asyncio.get_running_loop()
+        story.model.says = FACTS
+        story.model.before = lambda: asyncio.run_coroutine_threadsafe(
+            story.say(sample_commands.delete_session(space, session)), loop
+        ).result()  # type: ignore[assignment] # nobody reads it
+        assert await story.worker.learn_due([0]) == 0
+        assert await story.texts() == []
+
+    asyncio.run(told())
+
+
+@pytest.mark.parametrize("when", ["the model answers", "memories are written"])
+@pytest.mark.parametrize("what", ["appended", "changed"])
+def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
+    async def run():
+        space, session = await story.session(softDelete=True)
+        late = [
+            sample_commands.append_events(space, session, sample_commands.event("I hate peanuts."))
+            if what == "appended"
+            else sample_commands.update_events(space, session, sample_commands.change(1, "I hate peanuts."))
+        ]
+
+        async def propose(envelopes):
+            if late:
+                await story.say(late.pop())
+            return await story.core.commands.propose(envelopes)
+
+        loop, worker = asyncio.get_running_loop(), story.new_worker(propose)
+        story.model.reset()
+        if when == "the model answers":
+            story.model.once(lambda: asyncio.run_coroutine_threadsafe(story.say(late.pop()), loop).result())
+        assert [await worker.learn_due([0]) for _ in range(2)] == [0, 1]
+        assert await story.texts() == ["Noted: I like tea.", "Noted: I hate peanuts."]
+        assert ("tea" in story.model.questions[1]) == (what == "changed")
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("how", "attempts"), [("chats", 3), ("hangs up", 5)])
+def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attempts):
+    monkeypatch.setattr(backoff, "_FIRST_PAUSE_SECONDS", 0)
+
+    async def run():
+        space, session = await story.session(softDelete=True)
+        await story.say(sample_commands.append_events(space, session, sample_commands.event("z" * 5_850)))
+        story.model.says = lambda one: WRONG[how](one) if "zz" in str(one.body) else models.take_notes(one)
+        assert not any([await story.worker.learn_due([0]) for _ in range(9)])
+        assert sum("tea" in question for question in story.model.questions) == 1
+        assert sum("zz" in question for question in story.model.questions) == attempts
+        assert (await story.texts(), await story.due(space)) == (["Noted: I like tea."], 1)
+
+    asyncio.run(run())
+
+
+def test_sessions_spend_the_tokens_of_the_day_and_store_a_sentence_once(story):
+    async def run():
+        spaces = [(await story.session())[0] for _ in range(3)]
+        story.model.says = FACTS
+        assert await story.new_worker(tokens=2 * models.TOKENS).learn_due([0]) == 2
+        assert await story.new_worker(tokens=2 * models.TOKENS).learn_due([0]) == 0
+        assert (len(story.model.asked), await story.texts()) == (2, [text for text, _ in FACTS])
+        assert sum([await story.due(space) for space in spaces]) == 1
+
+    asyncio.run(run())

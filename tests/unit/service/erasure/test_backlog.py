@@ -1,0 +1,65 @@
+"""An erasure takes the parts of its backlog as they arrive, whatever a legal hold keeps meanwhile."""
+
+import asyncio
+import secrets
+
+import pytest
+
+from mnemolog.service.bus import CommandBus, propose_each
+from mnemolog.service.erasure.person import ErasablePeople
+from tests.support.gateway_fakes import Server, World, client_row
+from tests.support.sample_commands import add_memory
+from tests.unit.gateway.native.test_people import Town
+
+pytestmark = pytest.mark.unit
+
+
+class HeldUpInbox:
+    """Three records wait, and every command after the erasure counts as one of them."""
+
+    def __init__(self, town):
+        self.command_ends, self.waiting, self.selections = town.command_ends, 3, 0
+
+    async def read_backlog(self):
+        return [3]
+
+    async def count_waiting(self, _ends):
+        return self.waiting
+
+    async def select_forwarded(self, _ends, _partition, offsets):
+        self.selections += 1
+        return set(offsets)
+
+
+def test_a_hold_on_other_data_does_not_keep_what_arrives():
+    town, world = Town(), World()
+    inbox = HeldUpInbox(town)
+    people = ErasablePeople(CommandBus(propose_each(town.submit), secrets.token_bytes), town.store, 2, inbox)
+    world.clients_by_id = {"planner": [client_row()]}
+    server = Server(world, None, people=people, command_ends=town.command_ends)
+
+    def resume_and_count():
+        town.project()
+        asyncio.run(people.resume(before=0))
+        ann = server.sap("GET", "/people/ann").json()
+        return sum(agent["memories"] for agent in ann.get("agents", ())), len(ann.get("sessions", ()))
+
+    assert server.sap("PUT", "/people/support/hold", json={}).status_code == 200
+    erased = server.sap("DELETE", "/people/ann").json()
+    assert (erased["done"], erased["held"]) == (False, ["support"])
+    for waiting in (2, 1):
+        town.say(add_memory("waited"))
+        inbox.waiting = waiting
+        assert resume_and_count() == (0, 2)
+
+    town.say(add_memory("is forwarded, but the router has not committed that"))
+    selections = inbox.selections
+    assert resume_and_count() == (1, 2)
+    assert inbox.selections == selections, "an erasure that waits reads no commands"
+
+    assert server.sap("DELETE", "/people/support/hold").status_code == 204
+    assert resume_and_count() == (0, 0)
+    assert [note.id for note in asyncio.run(people.views.notes())] == [erased["id"]]
+    inbox.waiting = 0
+    resume_and_count()
+    assert not asyncio.run(people.views.notes())

@@ -1,0 +1,212 @@
+"""A legal hold keeps all data of its person at once, also newer data, and a release ends it everywhere."""
+
+import asyncio
+import secrets
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog.audit.verification.partition import Check, verify_partition
+from mnemolog.audit.verification.rederivation import candidates
+from mnemolog.domain.aggregates.person import list_hold_slots
+from mnemolog.domain.catalogue import COMMANDS, FACTS
+from mnemolog.domain.codec import decode_outcome, encode_command
+from mnemolog.domain.erasure.hold import DELETES, DELETING_FACTS, Deletes
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.times import DAY
+from mnemolog.projections.projector import project
+from mnemolog.service.bus import CommandBus
+from mnemolog.service.context import Context, Principal
+from mnemolog.service.erasure.holds import Holds
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.pipeline import Pipeline
+
+pytestmark = pytest.mark.unit
+
+
+class LogLikeKafka(MemoryLog):
+    """It keeps refused commands, and shows an audit its dead letters."""
+
+    letters = frozenset()
+
+    async def commit(self, partition, transaction):
+        self.letters |= {letter.key for letter in transaction.dead_letters}
+        return await super().commit(partition, transaction)
+
+    def list_strays(self, _partition):
+        return []
+
+    async def find_dead_letters(self, _partition):
+        return set(self.letters)
+
+
+def open_holds(town, meanwhile=None, after=0):
+    """Return the holds of one process. `meanwhile` happens when so many of its commands are decided."""
+    outcomes = []
+
+    async def propose(envelopes):
+        for envelope in envelopes:
+            if meanwhile and len(outcomes) == after:
+                await meanwhile()
+            partition = partition_of(envelope.slot, town.partitions)
+            await town.log.append(partition, [encode_command(envelope)])
+            outcomes.append(decode_outcome((await town.sequencings[partition].step()).outcomes[-1]))
+            while await town.projectors[partition].step():
+                pass
+        return outcomes[-len(envelopes) :]
+
+    return Holds(CommandBus(propose, secrets.token_bytes), town.store, town.partitions)
+
+
+def as_officer(tenant="acme"):
+    return Context(Principal(tenant, "officer"))
+
+
+def add_session(town, space, kind, **trigger):
+    strategies = [{"type": kind, "trigger": trigger}]
+    session = town.say(sample_commands.create_session(space, participants=["ann"], lifecycle_strategies=strategies))
+    town.say(sample_commands.append_events(space, session, sample_commands.event(by="ann")))
+    return session
+
+
+def add_new_data(town):
+    """Store one thing of each kind about Ann, and let all grace periods pass."""
+    space = town.say(sample_commands.create_space())
+    data = SimpleNamespace(
+        memory=town.say(sample_commands.add_memory(agent="doctor")),
+        retired=town.say(sample_commands.add_memory(agent="nurse")),
+        message=town.say(sample_commands.add_message("hello", agent="doctor", group="chat")),
+        own_space=town.say(sample_commands.create_space("ann")),
+        space=space,
+        timed=add_session(town, space, "soft_delete", ttl=60),
+        counted=add_session(town, space, "soft_delete", eventCount=2),
+        measured=add_session(town, space, "soft_delete", tokenCount=10),
+        extracted=add_session(town, space, "extract_memories", eventCount=1),
+    )
+    town.say(sample_commands.retire_memory(data.retired))
+    data.now = town.now = town.now + 40 * DAY
+    return data
+
+
+def list_deletions(data):
+    at_once = [{"type": "soft_delete", "trigger": {"eventCount": 1}}]
+    return [
+        sample_commands.delete_memory(data.memory),
+        sample_commands.delete_message(data.message),
+        sample_commands.delete_conversation(agent="doctor"),
+        sample_commands.erase_owner(agent="doctor"),
+        sample_commands.erase_range("memory", data.retired, cutoff=data.now),
+        sample_commands.expire("memory", data.memory, data.now),
+        sample_commands.expire("message", data.message, data.now),
+        sample_commands.erase("memory", data.memory),
+        sample_commands.erase("message", data.message),
+        sample_commands.erase("session", data.timed),
+        sample_commands.erase("space", data.space),
+        sample_commands.hide("session", data.timed, "event/0"),
+        sample_commands.delete_space(data.own_space, "ann"),
+        sample_commands.delete_space(data.space),
+        sample_commands.delete_session(data.space, data.timed),
+        sample_commands.delete_event(data.space, data.timed, 0),
+        sample_commands.execute(data.timed, "soft_delete", data.now),
+        sample_commands.append_events(data.space, data.counted, sample_commands.event(by="ann")),
+        sample_commands.update_events(data.space, data.measured, sample_commands.change(0, "long " * 20)),
+        sample_commands.update_session(data.space, data.timed, lifecycle_strategies=at_once),
+        sample_commands.complete_extraction(data.space, data.extracted),
+    ]
+
+
+def test_every_kind_of_command_and_fact_declares_whether_it_deletes():
+    assert set(DELETES) == set(COMMANDS.values())
+    records_of_erasure = {"person.erased.v1", "owner.erased.v1"}
+    named_so = {name for name in FACTS if name.endswith(("deleted.v1", "erased.v1"))} - records_of_erasure
+    assert {fact.TYPE for fact in DELETING_FACTS} == named_so
+
+
+@pytest.mark.parametrize("partitions", [1, 4])
+def test_guarantee_7_no_kind_of_command_deletes_what_is_newer_than_the_hold(partitions):
+    town = Pipeline(partitions, log=LogLikeKafka)
+    asyncio.run(open_holds(town).place(as_officer(), "ann", "case 17"))
+    deletions = list_deletions(add_new_data(town))
+    assert set(map(type, deletions)) == {kind for kind, how in DELETES.items() if how is not Deletes.NEVER}
+    assert [town.ask(command).reason for command in deletions] == ["held"] * len(deletions)
+    for partition in range(partitions):
+        check = Check(partitions, town.fresh_state, project, candidates(Rules()))
+        report, *_ = asyncio.run(verify_partition(town.log, partition, check))
+        assert report.found.said == []
+
+
+def test_each_of_these_commands_deletes_after_the_release():
+    town = Pipeline(2)
+    for index in range(len(list_deletions(add_new_data(town)))):
+        asyncio.run(open_holds(town).place(as_officer(), "ann", None))
+        command = list_deletions(add_new_data(town))[index]
+        assert town.ask(command).reason == "held"
+        asyncio.run(open_holds(town).release(as_officer(), "ann"))
+        town.say(command)
+
+
+def test_a_hold_keeps_nothing_of_another_person_or_tenant():
+    town = Pipeline(1)
+    neighbour = next(name for name in map(str, range(99_999)) if slot_of(name) == slot_of("acme"))
+    asyncio.run(open_holds(town).place(as_officer(neighbour), "ann", None))
+    asyncio.run(open_holds(town).place(as_officer(), "bob", None))
+    data = add_new_data(town)
+    town.say(sample_commands.delete_memory(data.memory), sample_commands.delete_session(data.space, data.timed))
+    assert town.ask(sample_commands.delete_memory(data.memory)).reason == "not-found"
+
+
+def test_a_write_and_its_deletion_in_one_batch_do_not_overtake_the_hold():
+    town = Pipeline(1)
+    asyncio.run(open_holds(town).place(as_officer(), "ann", None))
+    records = [
+        town.record(sample_commands.add_memory(agent="new")),
+        town.record(sample_commands.erase_owner(agent="new")),
+    ]
+    records[1] = replace(records[1], headers={**records[1].headers, "inbox": "3@7"})
+    asyncio.run(town.log.append(0, records))
+    transaction = asyncio.run(town.sequencings[0].step())
+    assert decode_outcome(transaction.outcomes[1]).result.reason == "held"
+    assert [letter.key for letter in transaction.dead_letters] == ["memory.commands@0@0:2", "memory.inbox@3@7"]
+
+
+@pytest.fixture
+def town():
+    """Ann is held as an earlier release did it: in the tenant's slot, but not in every partition."""
+    town = Pipeline(4)
+    town.say(sample_commands.hold_person("ann", slot_of("acme"), reason="case 17"))
+    town.project()
+    return town
+
+
+def test_a_hold_of_an_earlier_release_is_spread_to_all_partitions_once(town):
+    holds = open_holds(town)
+    asyncio.run(holds.spread())
+    asyncio.run(holds.spread())
+    assert sorted(note.slot for note in asyncio.run(holds.find())) == list(list_hold_slots("acme", 4))
+    assert {town.ask(command).reason for command in list_deletions(add_new_data(town))} == {"held"}
+
+
+def test_spreading_during_a_release_brings_no_hold_back(town):
+    holds = open_holds(town, open_holds(town).spread)
+    assert asyncio.run(holds.release(as_officer(), "ann"))
+    assert not asyncio.run(holds.find())
+
+
+@pytest.mark.parametrize("after", [0, 1])
+def test_a_release_during_spreading_leaves_no_hold(town, after):
+    holds = open_holds(town, lambda: open_holds(town).release(as_officer(), "ann"), after)
+    asyncio.run(holds.spread())
+    assert not asyncio.run(holds.find())
+
+
+def test_a_hold_that_is_placed_anew_during_spreading_stays_whole(town):
+    async def hold_anew():
+        await open_holds(town).release(as_officer(), "ann")
+        await open_holds(town).place(as_officer(), "ann", "case 18")
+
+    holds = open_holds(town, hold_anew, after=1)
+    asyncio.run(holds.spread())
+    assert {note.slot for note in asyncio.run(holds.find())} == set(list_hold_slots("acme", 4))
