@@ -12,10 +12,12 @@ import pytest
 from mnemolog import Memory
 from mnemolog.integrations.openai_agents import MnemologSession
 from tests.support.browser.house import House
+from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- pytest collects them here
 from tests.support.models import serving
 
+# ruff: noqa: F811 -- arguments name the imported fixtures
+
 pytestmark = [pytest.mark.system, pytest.mark.slow]
-MARKUP = "<img src=x>"
 
 
 @pytest.fixture(scope="module")
@@ -36,22 +38,6 @@ def token(house):
 def memory(house, token):
     with Memory(house.server.url, token=token) as client:
         yield client
-
-
-@pytest.fixture
-def tab(browser, house):
-    tab = browser.tab(house.link())
-    tab.see("Sign out")
-    yield tab
-    assert tab.troubles() == []
-    assert not [url for url in tab.asked() if url.endswith("/x")], "a text was taken for markup"
-    tab.ask("Page.close")
-
-
-def visit(tab, place):
-    """Open a screen, and wait until its history is there."""
-    tab.eval(f"document.querySelector('main').replaceChildren(), location.hash = '#/{place}'")
-    tab.until("document.querySelector('h1') && !document.querySelector('progress')")
 
 
 def sign_in(tab, token):

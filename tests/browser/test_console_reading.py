@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from mnemolog import Memory
-from tests.browser.test_console_memories import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
 from tests.support.browser.house import House
+from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
 
 # ruff: noqa: F811 -- arguments name the imported fixture
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -9,7 +9,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.qdrant_edge_index import folder
-from tests.contract.test_edge_scrub import scrubbed
+from tests.support.edge_scrubbing import scrubbed
 from tests.support.points import apply, found, identifier, point, reopened
 
 pytestmark = pytest.mark.contract

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 import qdrant_edge as engine
 
-from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from tests.support.edge_scrubbing import scrubbed
 from tests.support.files import find_files
 from tests.support.points import apply, found, identifier, point, reopened, vector
 
@@ -24,12 +24,6 @@ def holding(folder: Path, wanted: Sequence[float]) -> set[str]:
     logged = b"".join(b"\xfa" + struct.pack(">f", float(number)) for number in row[:8])
     forms = ((row / np.linalg.norm(row))[:8].tobytes(), logged)
     return find_files(folder, *forms)
-
-
-def scrubbed(made: EdgeVectors) -> bool:
-    """Scrub, as often as one likes."""
-    made._scrubbed = -1e9
-    return asyncio.run(made.scrub())
 
 
 def test_guarantee_7_an_erased_vector_is_in_no_file(tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learning.piece import is_unread
 from mnemolog.settings.settings import Settings
 from tests.support import models
+from tests.support.learning_story import FACTS, Story
 from tests.support.redis_servers import RedisServer
-from tests.unit.server.test_learning_loop import FACTS, Story
 
 pytestmark = pytest.mark.contract
 

@@ -10,8 +10,8 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.versions import hold_lease
-from tests.contract.test_store import story
 from tests.support.redis_stores import Corner
+from tests.support.store_story import story
 
 pytestmark = pytest.mark.contract
 

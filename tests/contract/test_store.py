@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import sqlite3
 import tempfile
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -17,10 +16,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.ports.storage import Checkpoint, Match, Span, Store
+from mnemolog.domain.ports.storage import Match, Span, Store
 from mnemolog.domain.values import conditions
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, Unrank
 from mnemolog.projections.stores import sqlite
 from mnemolog.projections.stores.matching import build_matches
@@ -31,6 +29,7 @@ from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
 from tests.support.redis_servers import shared_cluster
 from tests.support.redis_stores import PassingRedisStore
+from tests.support.store_story import at, story, write
 
 pytestmark = pytest.mark.contract
 
@@ -48,35 +47,6 @@ ADAPTERS: dict[str, Open] = {
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
     """Give an empty store of each adapter; `story` closes it."""
     return ADAPTERS[request.param](tmp_path)
-
-
-def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine, and close the store that it was given, on a loop of its own."""
-
-    async def told(*args: Any, **kwargs: Any) -> None:
-        try:
-            await test(*args, **kwargs)
-        finally:
-            if "store" in kwargs:
-                await kwargs["store"].close()
-
-    @functools.wraps(test)
-    def run(*args: Any, **kwargs: Any) -> None:
-        asyncio.run(told(*args, **kwargs))
-
-    return run
-
-
-def at(offset: int) -> Checkpoint:
-    """Return a checkpoint; the position goes along with the offset."""
-    return Checkpoint(offset, Position(0, offset // 2))
-
-
-async def write(store: Store, *ops: Op) -> None:
-    """Apply one more batch."""
-    stored = await store.checkpoint(0)
-    before = stored.offset if stored else 0
-    assert await store.apply(0, before, ops, at(before + 1)) == "applied"
 
 
 async def keys(store: Store, index: str, **how: Any) -> list[str]:

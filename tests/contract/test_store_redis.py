@@ -12,7 +12,6 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from redis.crc import key_slot
 
-from mnemolog.domain.ports.queries import EventFilter, Filter, SessionFilter
 from mnemolog.domain.ports.storage import Checkpoint, Match
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import Position
@@ -23,7 +22,6 @@ from mnemolog.projections.redis_store import versions
 from mnemolog.projections.redis_store.client import Link, RedisCommand, RedisTransport, connect
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.redis_store.store import RedisStore
-from tests.contract.test_store import at, story, write
 from tests.support import sample_commands
 from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
@@ -31,7 +29,8 @@ from tests.support.histories import Told
 from tests.support.pipeline import Pipeline
 from tests.support.redis_servers import RedisServer, find_cluster_port
 from tests.support.redis_stores import Corner
-from tests.support.simulation.clients import TENANTS
+from tests.support.store_comparison import same_answers, same_store
+from tests.support.store_story import at, story, write
 
 pytestmark = pytest.mark.contract
 
@@ -507,51 +506,6 @@ def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(seed: i
         await corner.clear()
 
     asyncio.run(told())
-
-
-async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, partitions: int) -> None:
-    """Expect the same rows, pages, counts and checkpoints, and nothing else in Redis."""
-    keys = 0
-    for p in range(partitions):
-        rows, places = memory.all_rows.get(p, {}), memory.all_places.get(p, {})
-        indexes = {index for index, _ in places.values()}
-        assert await redis.checkpoint(p) == await memory.checkpoint(p)
-        assert await redis.rows(p, list(rows)) == list(rows.values())
-        for index in indexes:
-            assert await redis.page(p, index) == list(await memory.page(p, index))
-            assert await redis.count(p, index) == await memory.count(p, index)
-        keys += (await memory.checkpoint(p) is not None) + len(rows) + len(indexes)  # none without a fact
-        for name in memory._lists.get(p, {}):
-            assert list(await redis.offsets(p, name, limit=10_000)) == list(await memory.offsets(p, name, limit=10_000))
-        keys += len(memory._lists.get(p, {})) + bool(indexes)  # lists of offsets, and the directory of indexes
-    assert len(await corner.keys()) == keys > partitions
-
-
-async def same_answers(redis: StoreQueries, memory: StoreQueries) -> None:
-    """Expect the same answers to what the faces ask."""
-    for tenant in TENANTS:
-        for wanted in (Filter(), Filter(agent="bot"), Filter(invoker="ann"), Filter(contains=(Match("content", "e"),))):
-            for skip, limit in ((0, None), (0, 3), (2, 5)):
-                assert await redis.memories(tenant, wanted, skip, limit) == await memory.memories(
-                    tenant, wanted, skip, limit
-                )
-                assert await redis.messages(tenant, wanted, skip, limit) == await memory.messages(
-                    tenant, wanted, skip, limit
-                )
-            assert await redis.count_memories(tenant, wanted) == await memory.count_memories(tenant, wanted)
-            assert await redis.count_messages(tenant, wanted) == await memory.count_messages(tenant, wanted)
-        assert await redis.policy(tenant) == await memory.policy(tenant)
-        for user in ("u0", "u1"):
-            spaces = await memory.spaces(tenant, user, None, 0, 100)
-            assert await redis.spaces(tenant, user, None, 0, 100) == spaces
-            for space in spaces.items:
-                sessions = await memory.sessions(tenant, space["id"], SessionFilter(), 0, 100)
-                assert await redis.sessions(tenant, space["id"], SessionFilter(), 0, 100) == sessions
-                for session in sessions.items:
-                    for events in (EventFilter(), EventFilter(type="user"), EventFilter(last=2)):
-                        found = await redis.events(tenant, session["id"], events)
-                        assert found == await memory.events(tenant, session["id"], events)
-    assert await redis.all_clients() == await memory.all_clients()
 
 
 @story

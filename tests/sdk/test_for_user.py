@@ -7,7 +7,7 @@ import pytest
 
 from mnemolog.client import Invalid, Memory, NotAllowed, NotFound, Unavailable
 from mnemolog.client.http_transport import HttpTransport
-from tests.unit.client.test_for_user import (  # noqa: F401 -- pytest collects them here
+from tests.support.view_stories import (  # noqa: F401 -- pytest collects them here
     ann,
     bob,
     stored_bob,

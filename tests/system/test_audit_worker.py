@@ -15,7 +15,7 @@ import pytest
 
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
-from tests.system.test_audit_kafka import lived
+from tests.support.system.audited_history import lived
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 

@@ -14,10 +14,10 @@ from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.server_process import run_json
 from mnemolog.workers.log.kafka_records import headers_of
 from tests.support.examples import run_example
+from tests.support.partition import Partition
 from tests.support.sample_commands import add_memory
 from tests.support.system.gateways import Workers, gateway, surround
 from tests.support.waiting import until
-from tests.unit.domain.test_sequencer import Partition
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 AGENT = Path(__file__).parents[2] / "examples" / "faust_projection.py"

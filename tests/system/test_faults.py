@@ -7,24 +7,22 @@ SQLite meets as a write that fails, and a read-only one by permissions that the 
 
 from __future__ import annotations
 
-import json
 import os
 import random
 import resource
 import shutil
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 
-from mnemolog.process.server_process import ServerProcess, run_json
-from tests.system.test_kill import check_folder, eventually
+from mnemolog.process.server_process import ServerProcess
+from tests.support.system.folder_api import INVOKER, Answer, Api, api_of
+from tests.support.system.folder_checks import check_folder, eventually
 
 pytestmark = [
     pytest.mark.system,
@@ -34,55 +32,6 @@ pytestmark = [
 COMMAND = [sys.executable, "-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data"]
 MEMORIES = 40
 PAGE = 4_096
-INVOKER = {"agentID": "agent", "invokerID": "ann"}
-
-
-class Answer(NamedTuple):
-    """What the server said."""
-
-    status: int
-    body: Any
-
-
-class Api:
-    """A client of `/v1`."""
-
-    def __init__(self, url: str, token: str) -> None:
-        """Take the server's address and an access token."""
-        self.url, self.token = url, token
-
-    def __call__(self, method: str, path: str, body: Any = None) -> Answer:
-        """Send a request."""
-        data = None if body is None else json.dumps(body).encode()
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
-        request = urllib.request.Request(f"{self.url}{path}", data, headers, method=method)  # noqa: S310 -- our own
-        try:
-            with urllib.request.urlopen(request, timeout=20) as answer:  # noqa: S310 -- our own
-                return Answer(answer.status, json.loads(answer.read() or b"null"))
-        except urllib.error.HTTPError as error:
-            return Answer(error.code, json.loads(error.read()))
-
-    def add(self, number: int) -> Answer:
-        """Add a memory of some length."""
-        return self("POST", "/v1/memories", {**INVOKER, "content": f"memory {number} " + "of some length " * 150})
-
-    def listed(self) -> list[int]:
-        """Return the numbers of all memories."""
-        answer = self("GET", "/v1/memories?$top=1000")
-        assert answer.status == 200, answer
-        return [int(row["content"].split()[1]) for row in answer.body["value"]]
-
-    def ready(self) -> Answer:
-        """Ask whether the server takes requests."""
-        return self("GET", "/health/ready")
-
-
-def api_of(server: ServerProcess) -> Api:
-    """Return a client with credentials that are made in the running server's folder."""
-    made = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
-    form = f"grant_type=client_credentials&client_id={made['id']}&client_secret={made['secret']}"
-    with urllib.request.urlopen(f"{server.url}/oauth/token", form.encode(), timeout=20) as answer:  # noqa: S310 -- ours
-        return Api(server.url, json.loads(answer.read())["access_token"])
 
 
 class Kept(NamedTuple):

@@ -17,9 +17,9 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.redis_servers import shared_redis
 from tests.support.sample_commands import add_memory, delete_memory, retire_memory
+from tests.support.system.audited_history import lived, projected, use
 from tests.support.system.gateways import Workers
 from tests.support.system.sequencers import Sequencers
-from tests.system.test_audit_kafka import lived, projected, use
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

@@ -5,7 +5,6 @@ The servers embed by hashing, so that a start takes a second; nothing else is di
 
 from __future__ import annotations
 
-import asyncio
 import http.client
 import itertools
 import json
@@ -28,10 +27,8 @@ from urllib.parse import quote, urlencode, urlsplit
 import pytest
 
 from mnemolog.process.server_process import ServerProcess, run, run_json
-from mnemolog.projections.stores.sqlite import SqliteStore
-from mnemolog.server.data_folder import FolderFiles
 from tests.support.files import read_files
-from tests.support.simulation import invariants
+from tests.support.system.folder_checks import check_folder, eventually
 
 pytestmark = pytest.mark.system
 
@@ -231,39 +228,9 @@ def found(api: Client, query: str, invoker: str = "ann") -> list[str]:
     return [item["content"] for item in answer.body["value"]]
 
 
-def eventually(ask: Callable[[], Any], good: Callable[[Any], bool], seconds: float = 10) -> Any:
-    """Ask until the answer is good; return the last one."""
-    deadline = time.monotonic() + seconds
-    while not good(answer := ask()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return answer
-
-
 def in_files(data: Path, text: bytes) -> list[str]:
     """Return the files of a folder that hold these bytes."""
     return [str(path.relative_to(data)) for path, raw in read_files(data) if text in raw]
-
-
-def check_folder(data: Path) -> None:
-    """Expect of a stopped server's folder that its log is sound and its views are what the log says."""
-
-    async def checked() -> None:
-        folder = FolderFiles(data)
-        log = folder.log()
-        store = SqliteStore(folder.connection)
-        records = await invariants.read(log)
-        invariants.sound(records, whole=not any(r.value is None for r in records))
-        rows, places = invariants.dump(await invariants.rebuilt(log))
-        live = invariants.dump(store)
-        assert live[0] == rows
-        assert live[1] == places
-        reached = await store.checkpoint(0)
-        assert reached is not None
-        assert reached.offset == await log.end(0)
-        await store.close()
-        await log.close()
-
-    asyncio.run(checked())
 
 
 # ---- kills under load ------------------------------------------------------------------------------------------------

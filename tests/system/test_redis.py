@@ -6,29 +6,20 @@ A reader may be refused; what he is told is what a projection in memory says at 
 from __future__ import annotations
 
 import asyncio
-import functools
 import random
 import shutil
-from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, Protocol
+from collections.abc import Callable, Iterator
 
 import pytest
 
-from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild, RebuildResult
-from mnemolog.projections.redis_store.store import RedisStore
-from tests.contract.test_store_redis import same_answers, same_store
-from tests.support.doubles.store import MemoryStore
-from tests.support.histories import Told
 from tests.support.redis_servers import RedisServer
-from tests.support.redis_stores import Corner, forged
-from tests.support.simulation.clients import TENANTS
+from tests.support.redis_stores import forged
+from tests.support.system.redis_deployment import Deployment, N, counted, story
 
 pytestmark = pytest.mark.system
-N = 4
 
 
 @pytest.fixture
@@ -37,91 +28,6 @@ def server() -> Iterator[RedisServer]:
     own = RedisServer()
     yield own
     own.remove()
-
-
-def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Run a test's coroutine on a loop of its own."""
-
-    @functools.wraps(test)
-    def run(*args: Any, **kwargs: Any) -> None:
-        asyncio.run(test(*args, **kwargs))  # type: ignore[arg-type]
-
-    return run
-
-
-class Addressed(Protocol):
-    """What has an address for clients."""
-
-    @property
-    def url(self) -> str:
-        """The address."""
-        ...
-
-
-class Deployment:
-    """A log that grows, a projector per partition that goes on whatever happens, and a reader of its own."""
-
-    def __init__(self, server: Addressed, seed: int) -> None:
-        """Start with an empty log."""
-        self.history = Told(seed, N)
-        self.corner = Corner(server.url)
-        self.store = self.corner.store()
-        self.reader = self.corner.store()
-        self.projectors = [Projector(self.history.log, self.store, p) for p in range(N)]
-        self.refused = 0
-
-    async def project(self) -> None:
-        """Let every projector go to the end of its log, and begin again where it must; Redis must be there."""
-        for projector in self.projectors:
-            while await projector.step():
-                pass
-
-    async def suffer(self, done: asyncio.Event) -> None:
-        """Project on and on; Redis may be away."""
-        while not done.is_set():
-            try:
-                await self.project()
-            except Unavailable:
-                self.refused += 1
-            await asyncio.sleep(0.002)
-
-    async def expect(self) -> None:
-        """Let the reader expect all that is in the log."""
-        for p in range(N):
-            self.reader.expect(p, await self.history.log.end(p))
-
-    async def memory(self) -> MemoryStore:
-        """Return what a projection of the log in memory holds."""
-        memory = MemoryStore()
-        for p in range(N):
-            projector = Projector(self.history.log, memory, p)
-            while await projector.step():
-                pass
-        return memory
-
-    async def recovered(self) -> None:
-        """Project to the end; a connection that Redis's restart has cut may be met once."""
-        try:
-            await self.project()
-        except Unavailable:
-            await self.project()
-
-    async def settled(self) -> None:
-        """Expect Redis to be what the log says, for every question."""
-        await self.recovered()
-        await self.expect()
-        memory = await self.memory()
-        await same_store(self.corner, self.reader, memory, N)
-        await same_answers(StoreQueries(self.reader, N), StoreQueries(memory, N))
-
-    async def close(self) -> None:
-        """Close every store."""
-        await self.corner.close()
-
-
-async def counted(store: RedisStore | MemoryStore) -> list[int]:
-    """Count the memories of every tenant over all partitions."""
-    return [await StoreQueries(store, N).count_memories(tenant, Filter()) for tenant in TENANTS]
 
 
 @story

@@ -20,12 +20,12 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.rebuild import Rebuild
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.projections.redis_store.plan import PartitionKeys
-from tests.contract.test_store import story
-from tests.contract.test_store_redis import same_answers, same_store
 from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 from tests.support.redis_servers import SLOTS, run_cluster, shared_cluster
 from tests.support.redis_stores import Corner
+from tests.support.store_comparison import same_answers, same_store
+from tests.support.store_story import story
 
 pytestmark = pytest.mark.system
 N = 4

@@ -12,7 +12,7 @@ import pytest
 from deploy.stack.kafka import free_port
 from mnemolog.domain.values.errors import Unavailable
 from tests.support.redis_servers import RedisServer
-from tests.system.test_redis import Deployment, counted, story
+from tests.support.system.redis_deployment import Deployment, counted, story
 
 pytestmark = pytest.mark.system
 _PATIENCE = 60.0

@@ -20,7 +20,7 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support.signing import AUTHORITY
-from tests.system.test_faults import Api
+from tests.support.system.folder_api import Api
 
 pytestmark = pytest.mark.system
 

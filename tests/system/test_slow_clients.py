@@ -13,8 +13,8 @@ from urllib.parse import quote, urlsplit
 import pytest
 
 from mnemolog.process.server_process import ServerProcess
-from tests.system.test_faults import INVOKER, Api, api_of
-from tests.system.test_kill import eventually
+from tests.support.system.folder_api import INVOKER, Api, api_of
+from tests.support.system.folder_checks import eventually
 
 pytestmark = pytest.mark.system
 

@@ -6,7 +6,7 @@ from mnemolog.consumers import Malformed, MessageAdded, Tombstone, decode_record
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.workers.log.kafka_records import group_by_topic
 from tests.support import sample_commands
-from tests.unit.domain.test_sequencer import Partition
+from tests.support.partition import Partition
 
 pytestmark = pytest.mark.unit
 

@@ -26,6 +26,7 @@ from mnemolog.producers import Invalid
 from mnemolog.producers.prepared_commands import parsed
 from mnemolog.producers.signing import KeyFile
 from mnemolog.service.errors import ServiceError
+from tests.support.mutation import PIECES, changed
 from tests.support.signing import granted
 
 pytestmark = pytest.mark.unit
@@ -50,24 +51,6 @@ ERASURES = [
     {"lines": 1},
 ]
 KEY = {"id": "k-1", "tenant": "acme", "actor": "agent/x", "key": "ab" * 32, "grant": "{}", "url": "http://127.0.0.1:1"}
-PIECES = [
-    b'"',
-    b"{",
-    b"}",
-    b"[",
-    b"]",
-    b",",
-    b":",
-    b"\\",
-    b"\\u",
-    b"\\ud800",
-    b"null",
-    b"-",
-    b"1e999",
-    b"\xff",
-    b"\0",
-    b"'",
-]
 PIECES += [b" and ", b" or ", b"(", b")", b" eq ", b"contains(", b"$gte", b"$in", b"\r", b"\n", b"[" * 300]
 
 
@@ -110,23 +93,6 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exce
     "an export's manifest": (json.dumps(MANIFEST).encode(), lambda raw, _: ExportManifest.parse(raw), (Malformed,)),
     "a list of erasures": (b"".join(json.dumps(one).encode() + b"\n" for one in ERASURES), erasures, (Malformed,)),
 }
-
-
-def changed(raw: bytes, chance: random.Random) -> bytes:
-    """Return a sample after some accidents: bytes lost, doubled, put elsewhere, or others between them."""
-    text = bytearray(raw)
-    for _ in range(chance.randrange(1, 5)):
-        at, end = sorted(chance.randrange(len(text) + 1) for _ in range(2))
-        match chance.randrange(4):
-            case 0:
-                del text[at : at + chance.randrange(1, 9)]
-            case 1:
-                text[at:at] = chance.choice(PIECES)
-            case 2:
-                text[at:at] = text[at : min(end, at + 40)]
-            case _:
-                text[at : at + 1] = chance.randbytes(1)
-    return bytes(text)
 
 
 @pytest.mark.parametrize("rounds", [600, 20_000])

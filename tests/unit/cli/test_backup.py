@@ -8,42 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog.domain.values.records import FactRecord
-from mnemolog.domain.values.streams import kind_of
 from mnemolog.folder import backup, restore
 from mnemolog.folder.working_folder import create_working_folder
 from tests.support import sample_commands
 from tests.support.command_line import Run, bring, cut_short, facts
-from tests.support.files import find_files
+from tests.support.folder_contents import decided, files_with, ids, of
 
 pytestmark = pytest.mark.unit
 SECRET = "the launch code of the red button is"
-
-
-def decided(run: Run) -> None:
-    """Have everything in the folder decided."""
-    assert run("clients", "create", "--tenant", "other").code == 0
-
-
-def of(data: Path, kind: str) -> list[FactRecord]:
-    """Return the first fact of each stream of a kind, messages each by themselves."""
-    found: dict[tuple[str, str], FactRecord] = {}
-    for record in facts(data):
-        if record.value is not None and record.headers.get("stream") and kind_of(record.headers["stream"]) == kind:
-            found.setdefault(
-                (record.headers["stream"], record.headers["ce_subject"] if kind == "group" else ""), record
-            )
-    return list(found.values())
-
-
-def ids(data: Path, kind: str) -> list[str]:
-    """Return the ids of what there is of a kind."""
-    return [record.headers["ce_subject"].rpartition("/")[2] for record in of(data, kind)]
-
-
-def files_with(folder: Path, text: str) -> list[str]:
-    """Return the files under a folder that hold a text."""
-    return sorted(find_files(folder, text.encode()))
 
 
 @pytest.fixture

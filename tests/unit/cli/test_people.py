@@ -15,8 +15,8 @@ from mnemolog.domain.ports.usage import UsageRecord, UsageScope
 from mnemolog.server.data_folder import FolderFiles
 from tests.support import sample_commands
 from tests.support.command_line import Run, bring
+from tests.support.folder_contents import decided, files_with, ids
 from tests.support.given import NOON
-from tests.unit.cli.test_backup import decided, files_with, ids
 
 pytestmark = pytest.mark.unit
 NAME = "zz-anna-schmidt"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -12,17 +11,12 @@ import pytest
 from mnemolog.domain.aggregates.message import AddMessages
 from mnemolog.domain.codec import Envelope, decode_fact, decode_outcome, encode_command
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.ids import make_id, slot_of
 from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord, Position, Transaction
-from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.schema import Command
 from mnemolog.workers.sequencer import decide_batch
-from mnemolog.workers.sequencer.decide_batch import Sequencer
-from mnemolog.workers.sequencer.state import State
-from tests.support.doubles.snapshot import MemorySnapshot
-from tests.support.given import KEY, NOON
+from tests.support.given import NOON
+from tests.support.partition import Partition
 from tests.support.sample_commands import (
     add_memory,
     add_message,
@@ -37,33 +31,6 @@ from tests.support.sample_commands import (
 )
 
 pytestmark = pytest.mark.unit
-
-
-class Partition:
-    """A sequencer with its command log."""
-
-    def __init__(self, rules: Rules | None = None, *, partition: int = 0, partitions: int = 1) -> None:
-        """Begin empty."""
-        state = State(MemorySnapshot(KEY))
-        self.sequencer = Sequencer(state, rules or Rules(), partition=partition, partitions=partitions)
-        self.said = 0
-        self.now = NOON
-
-    def record(self, command: Command, *, key: str = "", by: str = "client/sb", at: int = 0) -> CommandRecord:
-        """Return the record of a command at the log's next offset."""
-        identifier = key or f"command-{self.said}"
-        slot = slot_of_command("acme", identifier, command) or 0
-        secret = hashlib.sha256(identifier.encode()).digest()
-        return self.placed(encode_command(Envelope(identifier, "acme", by, slot, secret, command)), at)
-
-    def placed(self, record: CommandRecord, at: int = 0) -> CommandRecord:
-        """Return a record at the log's next offset."""
-        self.said, self.now = self.said + 1, self.now + 1_000
-        return replace(record, offset=self.said - 1, time=at or self.now)
-
-    def run(self, *said: CommandRecord | Command) -> Transaction:
-        """Decide a batch."""
-        return self.sequencer.sequence([self.record(c) if isinstance(c, Command) else c for c in said])
 
 
 def results(done: Transaction) -> list[Outcome]:

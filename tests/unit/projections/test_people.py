@@ -15,7 +15,7 @@ from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.schema import Json
 from mnemolog.projections.people import StorePeople
 from mnemolog.workers.retention.eraser import proposals
-from tests.unit.projections.test_queries import Deployment
+from tests.support.partitioned_queries import Deployment
 
 pytestmark = pytest.mark.unit
 

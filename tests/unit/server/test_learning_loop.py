@@ -6,102 +6,23 @@ import asyncio
 import json
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
-from typing import Any
 from unittest.mock import ANY
 
 import pytest
 
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.queries import Filter
-from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import make_id, slot_of
-from mnemolog.domain.values.outcomes import Accepted, Outcome
-from mnemolog.domain.values.rules import Rules
-from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.extraction import backoff
-from mnemolog.folder.log_loop import LogLoop
-from mnemolog.projections.queries import StoreQueries
-from mnemolog.projections.retention_index import StoreRetentionIndex
-from mnemolog.projections.search import ScopedSearch
-from mnemolog.server.bootstrap import NoIndex
-from mnemolog.server.data_folder import FolderFiles
-from mnemolog.server.learning_loop import build_learner
-from mnemolog.service.learning.sessions import SessionLearning
-from mnemolog.settings.settings import Settings
 from tests.support import models, sample_commands
-from tests.support.given import NOON
+from tests.support.learning_story import FACTS, Story
 
 pytestmark = pytest.mark.unit
-FACTS = [("Ann likes tea.", [0]), ("Ann lives in Oslo.", [1])]
 LONG = " ".join(f"word{n}" for n in range(2_000))
-OPTIONS = {"agentId": "planner", "metadata": {"source": "chat"}, "softDelete": False}
-
-
-class Story:
-    """A folder with a session whose memories are due, and a model to ask."""
-
-    def __init__(self, folder: Path, model: models.Model) -> None:
-        """Open the folder."""
-        self.core = LogLoop(FolderFiles(folder), Rules())
-        self.core.start()
-        self.model = model
-        self.queries = StoreQueries(self.core.store)
-        self._said = 0
-        self.worker = self.new_worker()
-
-    def new_worker(self, propose: Any = None, tokens: int = 0, is_upgrading: Any = None) -> SessionLearning:
-        """Return a worker that has just started."""
-        settings = Settings(extract_url=self.model.url, extract_model="small", extract_key="secret", extract_wait=2)
-        store, nothing = self.core.store, NoIndex()
-        search = ScopedSearch(store, nothing, nothing, nothing, wait=1)
-        learner = build_learner(
-            replace(settings, learn_tokens=tokens),
-            propose or self.core.commands.propose,
-            store,
-            1,
-            search,
-            None,
-            is_upgrading=is_upgrading,
-        )
-        return SessionLearning(learner, StoreRetentionIndex(store))
-
-    async def say(self, command: Command) -> str:
-        """Have a command accepted; return the subject of its first fact."""
-        self._said += 1
-        name = make_id(NOON, 0, bytes(32), self._said)
-        slot = slot_of_command("acme", name, command) or 0
-        envelope = Envelope(name, "acme", "client/x", slot, self._said.to_bytes(32, "big"), command)
-        outcome = await self.core.commands.submit(envelope)
-        assert isinstance(outcome.result, Accepted), outcome
-        return outcome.result.facts[0].subject
-
-    async def session(self, **options: Any) -> tuple[str, str]:
-        """Make a session whose second event makes its memories due."""
-        space = await self.say(
-            sample_commands.create_space(custom_instructions="Note food only.", llm_model_name="large")
-        )
-        strategy = {"type": "extract_memories", "trigger": {"eventCount": 2}, "opts": options or OPTIONS}
-        session = await self.say(
-            sample_commands.create_session(space, participants=["p1"], lifecycle_strategies=[strategy])
-        )
-        await self.say(
-            sample_commands.append_events(
-                space, session, sample_commands.event("I like tea."), sample_commands.event("In Oslo.")
-            )
-        )
-        return space, session
-
-    async def texts(self) -> list[str]:
-        """Return what is remembered."""
-        return [row["content"] for row in await self.queries.memories("acme", Filter(), 0, None)]
-
-    async def due(self, space: str) -> int:
-        """Return how many sessions wait."""
-        return (await self.queries.extractions("acme", space, 0, 9)).total
 
 
 @pytest.fixture

@@ -13,6 +13,7 @@ import pytest
 
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.domain.values.times import to_text
+from tests.support.audit.routes import got, served
 from tests.support.given import NOON
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import (
@@ -27,7 +28,6 @@ from tests.support.sample_commands import (
     event,
     update_memory,
 )
-from tests.unit.gateway.native.test_audit import got, served
 
 pytestmark = pytest.mark.unit
 LIMIT = 50

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support import sample_commands
 from tests.support.command_line import Run, bring
-from tests.unit.cli.test_backup import decided
+from tests.support.folder_contents import decided
 
 pytestmark = pytest.mark.unit
 HOSTILE = "a\x9b31m b\x7f c\u202e d\u2066 e\u200f f\x1b[2J g\u2028 h"

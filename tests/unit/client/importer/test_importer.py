@@ -18,7 +18,7 @@ from mnemolog.client.exports import collect_items
 from mnemolog.client.importer import Chat, ExportedMemory, Problem, files, import_items, json_stream, read_exports
 from mnemolog.client.importer.times import parse_time
 from mnemolog.domain.values.errors import Malformed
-from tests.unit.test_own_parsers import changed
+from tests.support.mutation import changed
 
 pytestmark = pytest.mark.unit
 AT = "2024-07-23T10:30:00+00:00"

@@ -8,29 +8,10 @@ import pytest
 
 from mnemolog.domain.ports.queries import SessionFilter
 from mnemolog.domain.values.outcomes import Reason, Rejected
+from tests.support.datarobot_calls import DEFAULT, SESSION, SPACE, detail, session_of, space_of
 from tests.support.gateway_fakes import Server, World, id_in
 
 pytestmark = pytest.mark.unit
-
-SPACE, SESSION = id_in(3), id_in(3, 1)
-DEFAULT = {"type": "soft_delete", "trigger": {"ttl": 15_552_000}}
-
-
-def space_of(server: Server) -> str:
-    """Open a space and return its path."""
-    return f"memory/{server.api('POST', 'memory/new/').json()['memorySpaceId']}/"
-
-
-def session_of(server: Server) -> str:
-    """Open a session in a new space and return its path."""
-    path = space_of(server) + "sessions/"
-    body = {"participants": ["ada"], "lifecycleStrategies": [DEFAULT]}
-    return f"{path}{server.api('POST', path, json=body).json()['id']}/"
-
-
-def detail(response: Any) -> Any:
-    """Return what went wrong."""
-    return response.json()["detail"]
 
 
 # ---- spaces ----------------------------------------------------------------------------------------------------------

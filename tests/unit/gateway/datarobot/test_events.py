@@ -8,8 +8,8 @@ import pytest
 
 from mnemolog.domain.ports.queries import EventFilter
 from mnemolog.domain.values.outcomes import Accepted, Landed, Reason, Rejected
+from tests.support.datarobot_calls import SESSION, SPACE, detail, session_of
 from tests.support.gateway_fakes import Server, World
-from tests.unit.gateway.datarobot.test_common import SESSION, SPACE, detail, session_of
 
 pytestmark = pytest.mark.unit
 

@@ -20,37 +20,13 @@ from mnemolog.domain.values.streams import name_singleton
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import project
-from tests.support.gateway_fakes import API_TOKEN, Server, World, client_row, sha256, token_row
+from tests.support.audit.routes import got, served
+from tests.support.gateway_fakes import API_TOKEN
 from tests.support.given import NOON
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import add_memory, create_client, delete_memory, set_retention, update_memory
 
 pytestmark = pytest.mark.unit
-
-
-def served(line: Pipeline, *, roles: tuple[str, ...] = ("auditor",), tenant: str = "acme") -> Server:
-    """Return a server over a log, whose client has these roles."""
-    world = World()
-    world.clients_by_id = {"planner": [client_row(roles=list(roles), tenant=tenant)]}
-    world.tokens = {sha256(API_TOKEN): token_row(tenant) | {"roles": list(roles)}}
-    return Server(world, audits_of(line))
-
-
-def audits_of(line: Pipeline) -> LogAudits:
-    """Return the port over a log."""
-
-    @asynccontextmanager
-    async def opened() -> AsyncIterator[Facts]:
-        yield line.log
-
-    return LogAudits(opened, FactIndex(line.store, line.partitions), project, HashingEmbedder())
-
-
-def got(server: Server, path: str, **asked: str) -> Any:
-    """Return the answer to a question, which must be one."""
-    answer = server.sap("GET", f"/audit/{path}", params=asked)
-    assert answer.status_code == 200, answer.text
-    return answer.json()
 
 
 @pytest.fixture

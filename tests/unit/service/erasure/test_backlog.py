@@ -9,7 +9,7 @@ from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.erasure.person import ErasablePeople
 from tests.support.gateway_fakes import Server, World, client_row
 from tests.support.sample_commands import add_memory
-from tests.unit.gateway.native.test_people import Town
+from tests.support.town import Town
 
 pytestmark = pytest.mark.unit
 

@@ -15,7 +15,7 @@ from tests.support import sample_commands
 from tests.support.doubles.usage import MemoryUsage
 from tests.support.erasure.services import make_context, make_services
 from tests.support.given import NOON
-from tests.unit.gateway.native.test_people import Town
+from tests.support.town import Town
 
 pytestmark = pytest.mark.unit
 

@@ -1,0 +1,13 @@
+"""Scrub the in-process vector index, and judge its files."""
+
+from __future__ import annotations
+
+import asyncio
+
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+
+
+def scrubbed(made: EdgeVectors) -> bool:
+    """Scrub, as often as one likes."""
+    made._scrubbed = -1e9
+    return asyncio.run(made.scrub())

@@ -1,0 +1,61 @@
+"""A history on Kafka and Redis for audits to check."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mnemolog.domain.values.outcomes import Accepted
+from mnemolog.domain.values.schema import Command
+from mnemolog.projections.projector import Projector
+from mnemolog.projections.redis_store import client as redis_wire
+from mnemolog.projections.redis_store.store import RedisStore
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.support.redis_servers import shared_redis
+from tests.support.sample_commands import add_memory, add_message, delete_memory
+from tests.support.system.sequencers import Sequencers
+
+
+def use(monkeypatch: pytest.MonkeyPatch, cluster: Cluster) -> None:
+    """Let commands run on these topics."""
+    for name, value in {
+        "RUNTIME": "kafka",
+        "KAFKA": cluster.servers,
+        "PARTITIONS": str(cluster.partitions),
+        "TOPIC_PREFIX": cluster.prefix,
+        "REDIS": shared_redis(),
+    }.items():
+        monkeypatch.setenv(f"MNEMOLOG_{name}", value)
+
+
+async def lived(cluster: Cluster, folder: Path, *, owners: int) -> str:
+    """Let owners remember something, erase some of it, and project all into Redis; return the id of what is erased."""
+    folder.mkdir()  # noqa: ASYNC240 -- a test has no other to hold up
+    async with Sequencers(cluster, folder) as sequencers:
+        ids = [await said(sequencers, add_memory(f"text {n}", invoker=f"i{n}")) for n in range(owners)]
+        for n in range(owners):
+            await said(sequencers, add_message(f"text {n}", invoker=f"i{n}"))
+        for identifier in ids[::3]:
+            await said(sequencers, delete_memory(identifier))
+    await projected(cluster)
+    return ids[0]
+
+
+async def said(sequencers: Sequencers, command: Command) -> str:
+    """Have a command decided; return the id that is new with it."""
+    outcome = await sequencers.tell(command)
+    assert isinstance(outcome.result, Accepted)
+    return outcome.result.facts[0].subject.rpartition("/")[2]
+
+
+async def projected(cluster: Cluster) -> None:
+    """Bring the views up to date."""
+    log, store = KafkaLog(cluster), RedisStore(redis_wire.connect(shared_redis()), app=f"{cluster.prefix}mnemolog")
+    for partition in range(cluster.partitions):
+        projector = Projector(log, store, partition)
+        while await projector.step():
+            pass
+    await store.close()
+    await log.close()

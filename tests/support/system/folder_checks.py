@@ -1,0 +1,43 @@
+"""Check a folder whose server was killed."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from mnemolog.projections.stores.sqlite import SqliteStore
+from mnemolog.server.data_folder import FolderFiles
+from tests.support.simulation import invariants
+
+
+def eventually(ask: Callable[[], Any], good: Callable[[Any], bool], seconds: float = 10) -> Any:
+    """Ask until the answer is good; return the last one."""
+    deadline = time.monotonic() + seconds
+    while not good(answer := ask()) and time.monotonic() < deadline:
+        time.sleep(0.05)
+    return answer
+
+
+def check_folder(data: Path) -> None:
+    """Expect of a stopped server's folder that its log is sound and its views are what the log says."""
+
+    async def checked() -> None:
+        folder = FolderFiles(data)
+        log = folder.log()
+        store = SqliteStore(folder.connection)
+        records = await invariants.read(log)
+        invariants.sound(records, whole=not any(r.value is None for r in records))
+        rows, places = invariants.dump(await invariants.rebuilt(log))
+        live = invariants.dump(store)
+        assert live[0] == rows
+        assert live[1] == places
+        reached = await store.checkpoint(0)
+        assert reached is not None
+        assert reached.offset == await log.end(0)
+        await store.close()
+        await log.close()
+
+    asyncio.run(checked())

@@ -1,0 +1,224 @@
+"""What a person's view must keep to, on a folder and on each server. Each suite provides the fixture `memory`."""
+
+import asyncio
+import json
+import pickle
+import uuid
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog.client import (
+    Invalid,
+    NotAllowed,
+    NotFound,
+    requests,
+)
+from mnemolog.client.asynchronous import borrow_memory
+from mnemolog.client.importer import import_items, read_exports
+
+SECRET = "oak"
+"""A word in all that Bob has stored."""
+BY_ID = {
+    "get": lambda view, of: view.get(of.entry.id),
+    "update": lambda view, of: view.update(of.entry.id, text="Changed."),
+    "retire": lambda view, of: view.retire(of.entry.id),
+    "restore": lambda view, of: view.restore(of.retired.id),
+    "delete": lambda view, of: view.delete(of.entry.id),
+    "history": lambda view, of: view.history(of.entry.id),
+    "origin": lambda view, of: view.origin(of.entry.id),
+    "get_message": lambda view, of: view.get_message(of.answer.id),
+    "given": lambda view, of: view.given(of.answer.id),
+    "answers": lambda view, of: view.answers(of.entry.id),
+    "undo": lambda view, of: view.undo(of=of.undo.id).apply(),
+    "plan_erasure": lambda view, of: view.plan_erasure(about=of.entry.id).apply(),
+    "send": lambda view, of: view.send(requests.delete_message(of.answer.id)),
+    "Conversation.delete_message": lambda view, of: view.conversation("chat").delete_message(of.answer.id),
+    "Conversation.finish_turn": lambda view, of: view.conversation("chat").finish_turn(of.turn, "Here."),
+}
+"""Another person's id is missing."""
+BY_USER = {
+    "for_user": lambda view, user: view.for_user(user or view.user).list(),
+    "add": lambda view, user: view.add("Hello.", key="tree", user=user),
+    "add_many": lambda view, user: view.add_many([{"text": "Hello.", "key": "tree", "user": user}]),
+    "search": lambda view, user: view.search("treasure", user=user),
+    "list": lambda view, user: view.list(user=user),
+    "iterate": lambda view, user: list(view.iterate(user=user)),
+    "count": lambda view, user: view.count(user=user),
+    "undo": lambda view, user: view.undo(conversation="chat", user=user).apply(),
+    "plan_erasure": lambda view, user: view.plan_erasure(containing="treasure", user=user).apply(),
+    "export": lambda view, user: view.export(user=user),
+    "import_person": lambda view, user: view.import_person(view.export(), user=user),
+    "forget": lambda view, user: view.forget(user=user),
+    "conversation": lambda view, user: view.conversation("chat", user=user).messages(),
+    "conversations": lambda view, user: view.conversations(user=user),
+    "search_messages": lambda view, user: view.search_messages("treasure", user=user),
+    "wait_indexed": lambda view, user: view.wait_indexed(user=user),
+    "context": lambda view, user: view.context("Where is the treasure?", user=user, threshold=0),
+    "Conversation.begin_turn": lambda view, user: view.conversation("chat", user=user).begin_turn("The treasure?"),
+    "Conversation.add": lambda view, user: view.conversation("chat", user=user).add("user", "Hello."),
+    "Conversation.add_many": lambda view, user: view.conversation("chat", user=user).add_many(
+        [{"role": "user", "text": "Hello."}]
+    ),
+    "Conversation.context": lambda view, user: view.conversation("chat", user=user).context("The treasure?"),
+    "Conversation.messages": lambda view, user: view.conversation("chat", user=user).messages(last=5),
+    "Conversation.delete": lambda view, user: view.conversation("chat", user=user).delete(),
+}
+"""Without a user, the call is about the view's person. Another user is refused."""
+NEED_A_MODEL = {"Conversation.learn", "Conversation.estimate_learning"}
+REFUSED = {
+    "receipt": lambda view, of: view.receipt(of.entry.id),
+    "set_retention": lambda view, _: view.set_retention(memory_days=1),
+    "preview_retention": lambda view, _: view.preview_retention(memory_days=1),
+}
+"""These are about the whole tenant."""
+
+
+def store_person(memory, word):
+    """Store one of everything for a new person, whose name is awkward in a path and in a header."""
+    user = f" {word}/../ü %2F?{uuid.uuid4().hex}"
+    text = f"The treasure is under the {word}."
+    entry = memory.add(text, user=user, key="tree", pinned=True)
+    retired = memory.retire(memory.add(text, user=user).id)
+    turn = memory.conversation("chat", user=user).begin_turn(f"Is the treasure under the {word}?")
+    answer = turn.finish(text)
+    memory.conversation("undone", user=user).add("user", text)
+    undo = memory.undo(conversation="undone", user=user).apply()
+    return SimpleNamespace(user=user, entry=entry, retired=retired, turn=turn, answer=answer, undo=undo)
+
+
+@pytest.fixture
+def ann(memory):
+    return store_person(memory, "elm")
+
+
+@pytest.fixture(scope="module")
+def stored_bob(memory):
+    person = store_person(memory, SECRET)
+    return person, memory.export(user=person.user)
+
+
+@pytest.fixture
+def bob(memory, stored_bob):
+    """Return a person of whom no test may change anything."""
+    person, before = stored_bob
+    yield person
+    assert memory.export(user=person.user) | {"searches": []} == before | {"searches": []}
+
+
+@pytest.fixture
+def view(memory, ann):
+    return memory.for_user(ann.user)
+
+
+@pytest.mark.parametrize("name", BY_ID)
+def test_another_persons_id_is_missing(view, ann, bob, name):
+    with pytest.raises(NotFound) as refusal:
+        BY_ID[name](view, bob)
+    assert SECRET not in str(refusal.value)
+    BY_ID[name](view, ann)  # The refusal proves something only if the person's own id works.
+
+
+@pytest.mark.parametrize("name", BY_USER)
+def test_no_argument_widens_a_view(view, bob, name):
+    with pytest.raises(NotAllowed, match="for one person"):
+        BY_USER[name](view, bob.user)
+    result = BY_USER[name](view, None)
+    assert SECRET not in repr(list(result) if isinstance(result, list) else result)
+
+
+def test_the_rest_of_the_tenant_is_out_of_reach(memory, view, ann, bob):
+    for call in REFUSED.values():
+        with pytest.raises(NotAllowed, match="for one person"):
+            call(view, bob)
+    for name in NEED_A_MODEL:
+        with pytest.raises(NotAllowed):
+            getattr(view.conversation("chat", user=bob.user), name.partition(".")[2])()
+    assert [person.user for person in view.people()] == [ann.user]
+    assert (view.count(), view.count(user=ann.user), view.list()) == (1, 1, [ann.entry])
+    assert view.retention() == memory.retention()
+
+
+def test_an_answer_that_names_another_persons_id_shows_nothing_of_it(view, bob):
+    answer = view.conversation("chat").add("assistant", "Hello.", given=[bob.entry, bob.answer])
+    assert [(item.status, item.text, item.user) for item in view.given(answer.id)] == [("erased", None, None)] * 2
+    assert SECRET not in repr(view.plan_erasure(about=answer.id)) + repr(view.undo(conversation="chat"))
+
+
+def test_a_plan_stays_with_its_person_whoever_applies_it(memory, view, ann, bob):
+    for foreign in (
+        memory.undo(conversation="chat", user=bob.user),
+        memory.plan_erasure(user=bob.user, containing="e"),
+    ):
+        with pytest.raises(NotAllowed):
+            foreign.apply(view)
+    plan = pickle.loads(pickle.dumps(view.undo(conversation="chat")))  # noqa: S301 -- our own
+    assert {change.user for change in plan.apply(memory).changes} == {ann.user}
+
+
+def test_an_import_stays_with_its_person(memory, view, ann, bob, tmp_path):
+    export = memory.export(user=bob.user)
+    with pytest.raises(NotAllowed):
+        view.import_person(export)
+    assert view.import_person(export, user=ann.user, agent="copy").messages == 3
+    assert [entry.id != bob.entry.id for entry in view.list(agent="copy")] == [True]
+    file = tmp_path / "mem0.json"
+    file.write_text(json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "mallory"}]}))
+    with pytest.raises(NotAllowed):
+        import_items(view, read_exports([file]), user=None)
+    assert memory.count(user="mallory") == 0
+
+
+def test_each_person_has_idempotency_keys_of_their_own(memory):
+    views = [memory.for_user(uuid.uuid4()) for _ in "ab"]
+    first, second, repeat = (view.add("Hello.", idempotency_key="1") for view in (*views, views[0]))
+    assert (first.user, second.user, repeat.id) == (views[0].user, views[1].user, first.id)
+
+
+def test_an_account_that_never_chatted_is_exported_and_forgotten(memory, view):
+    newcomer = memory.for_user(view.user[:-1])
+    export = newcomer.export()
+    assert export == {name: [] for name in view.export()} | {"user": newcomer.user}
+    assert newcomer.import_person(export).problems == []
+    forgotten = newcomer.forget(receipt=True)
+    assert (forgotten.id, forgotten.done, forgotten.similar, view.count()) == (None, True, (), 1)
+    with pytest.raises(NotFound):
+        memory.forget(user=newcomer.user)
+
+
+def test_a_view_forgets_with_a_receipt_and_names_nobody_else(memory, view):
+    memory.add("Hello.", user=f"memories.{view.user}")
+    forgotten = view.forget(receipt=True)
+    assert (forgotten.agents, forgotten.similar, forgotten.receipt["left"]["views"]) == (1, (), 0)
+    assert (view.people(), memory.count(user=f"memories.{view.user}")) == ([], 1)
+
+
+def test_a_view_stays_one_for_asyncio_and_closes_nothing(view, ann, bob):
+    async def use_view():
+        async with borrow_memory(view) as borrowed:  # The integrations do this.
+            with pytest.raises(NotFound):
+                await borrowed.delete(bob.entry.id)
+            with pytest.raises(NotAllowed):
+                await borrowed.forget(user=bob.user)
+            assert (await borrowed.export())["user"] == ann.user
+            return await borrowed.list()
+
+    with view:
+        assert asyncio.run(use_view()) == [ann.entry]
+    assert view.count() == 1
+
+
+def test_a_conversation_erases_only_its_own_messages(memory, ann, bob):
+    talk = memory.conversation("chat", user=ann.user)
+    others = [memory.conversation("undone", user=ann.user), memory.conversation("chat", user=ann.user, agent="other")]
+    refusals = set()
+    for conversation, message in [(talk, bob.answer), (talk, ann.entry), *((other, ann.answer) for other in others)]:
+        with pytest.raises(NotFound) as refusal:
+            conversation.delete_message(message.id)
+        refusals.add(str(refusal.value))
+    assert len(refusals) == 1
+    with pytest.raises(Invalid, match="say whose"):
+        memory.conversation("chat").delete_message(ann.answer.id)
+    request = requests.delete_message_in("chat", {"user": ann.user}, ann.answer.id)
+    assert [memory.send(request) for _ in "ab"] == [None, None]  # A request without an answer is repeated.
+    assert talk.messages() == [ann.turn.question]
