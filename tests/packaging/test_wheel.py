@@ -31,7 +31,9 @@ HEAVY = {
     *("aiokafka", "cryptography", "faust", "mode", "numpy", "qdrant_client", "qdrant_edge", "redis"),
     *("sentence_transformers", "starlette", "torch", "transformers", "uvicorn"),
 }
-SERVER = tuple(f"mnemolog.{part}" for part in ("gateway", "projections", "runtime", "workers"))
+SERVER = tuple(
+    f"mnemolog.{part}" for part in ("cluster", "folder", "gateway", "projections", "server", "settings", "workers")
+)
 
 LOADED = """
 import importlib, json, pkgutil, sys

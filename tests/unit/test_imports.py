@@ -3,12 +3,13 @@
 A layering that only a document states is soon gone. Each rule is proven able to fail, by small samples that break it.
 
 1. `mnemolog.domain` is pure: nothing else of ours, no I/O, no clock, no randomness, no environment.
-2. `producers`, `workers`, `projections`, `mnemolog.gateway`, `mnemolog.audit` know `mnemolog.domain` and themselves.
-   `mnemolog.service` combines domain, projections and audit; the gateway calls it.
-3. `mnemolog.runtime` and `mnemolog.cli` may import all, and alone read the environment.
+2. The rooms stand in the order of `MAY_IMPORT`, and each imports only rooms that stand before it. So do the features of
+   the service. `docs/flow.md` has a line for each.
+3. Only the rooms that start processes read the environment.
 4. Only `workers/hosting/faust_host.py` imports Faust.
 5. No modules import one another in a circle, lazily or not: each can be read after those that it names.
 6. No handler of `mnemolog.gateway` can go round the use cases: it reaches neither a port nor the bus.
+7. Tests take their helpers only from `tests/support/`, and never from one another.
 """
 
 from __future__ import annotations
@@ -30,48 +31,47 @@ PACKAGES = ("mnemolog", "producers", "projections", "workers")
 BESIDE = {"producers", "projections", "workers"}
 """Folders at the top of the repository that are imported below `mnemolog`, where links lead to them."""
 
-# Which modules of ours a package may name, itself included. `mnemolog` is its own `__init__`.
+REQUESTS = {f"mnemolog.client.{name}" for name in ("errors", "models", "recall", "requests")}
+"""The part of the client that only describes calls. It is a room of its own, which the tools of MCP use, too."""
+FEATURES = (
+    *("access", "memories", "spaces", "erasure", "people", "audit"),
+    *("corrections", "imports", "conversations", "learning", "recall", "turns"),
+)
+"""The folders of the service, in their order. The modules beside them are shared by all."""
+_LIBRARY = ("version", "api", "files", "http_client", "domain")
+_USE_CASES = (*_LIBRARY, "producers", "workers", "projections", "audit", "extraction", "service", "gateway")
+_SERVER = (*_USE_CASES, "settings", "process", "monitoring", "providers", "server")
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
-    "mnemolog": ("mnemolog.client", "mnemolog.producers", "mnemolog.version"),
-    "mnemolog.api": (),
-    "mnemolog.version": (),
-    "mnemolog.client": (
-        "mnemolog.api",
-        "mnemolog.domain",
-        "mnemolog.http_client",
-        "mnemolog.client",
-        "mnemolog.runtime",
-    ),
-    "mnemolog.integrations": ("mnemolog.client", "mnemolog.integrations"),
-    "mnemolog.consumers": ("mnemolog.domain",),
-    "mnemolog.domain": ("mnemolog.domain",),
-    "mnemolog.http_client": ("mnemolog.version",),
-    "mnemolog.gateway": (
-        "mnemolog.api",
-        "mnemolog.version",
-        "mnemolog.client.recall",  # these two only describe calls, for the tools of MCP
-        "mnemolog.client.requests",
-        "mnemolog.domain",
-        "mnemolog.gateway",
-        "mnemolog.service",
-    ),
-    "mnemolog.extraction": ("mnemolog.domain", "mnemolog.extraction", "mnemolog.projections.words"),
-    "mnemolog.service": (
-        "mnemolog.api",
-        "mnemolog.domain",
-        "mnemolog.extraction",
-        "mnemolog.service",
-        "mnemolog.projections",
-        "mnemolog.audit",
-    ),
-    "mnemolog.cli": ("mnemolog",),
-    "mnemolog.audit": ("mnemolog.domain", "mnemolog.audit"),
-    "mnemolog.runtime": ("mnemolog",),
-    "mnemolog.producers": ("mnemolog.domain", "mnemolog.http_client", "mnemolog.producers"),
-    "mnemolog.files": (),
-    "mnemolog.projections": ("mnemolog.domain", "mnemolog.files", "mnemolog.http_client", "mnemolog.projections"),
-    "mnemolog.workers": ("mnemolog.domain", "mnemolog.workers"),
+    "version": (),
+    "api": (),
+    "files": (),
+    "http_client": ("version",),
+    "domain": (),
+    "consumers": ("domain",),
+    "producers": ("domain", "http_client"),
+    "workers": ("domain",),
+    "projections": ("domain", "files", "http_client"),
+    "audit": ("domain",),
+    "extraction": ("domain", "projections.words"),
+    "service": ("api", "domain", "projections", "audit", "extraction"),
+    "client.requests": ("api", "domain"),
+    "gateway": ("version", "api", "domain", "service", "client.requests"),
+    "settings": _LIBRARY,
+    "process": (*_LIBRARY, "workers"),
+    "monitoring": (*_USE_CASES, "settings", "process"),
+    "providers": (*_USE_CASES, "settings", "process", "monitoring"),
+    "server": (*_USE_CASES, "settings", "process", "monitoring", "providers"),
+    "folder": _SERVER,
+    "cluster": _SERVER,
+    "client": ("api", "http_client", "domain", "client.requests", "settings", "folder"),
+    "integrations": ("client.requests", "client"),
+    "hooks": (*_LIBRARY, "client.requests", "settings", "folder", "client"),
+    "cli": (*_SERVER, "client.requests", "folder", "cluster", "client", "hooks"),
+    "runtime": ("hooks", "cli"),
+    "__init__": ("version", "producers", "client"),
 }
+"""What each room below `mnemolog` may import beside itself."""
+READ_ENVIRONMENT = {"settings", "process", "monitoring", "server", "folder", "hooks", "cli"}
 
 PURE_THIRD_PARTY = {"pydantic", "pydantic_core"}
 # A library that computes and nothing else, in extras: imported where it is called, by the one module that may.
@@ -102,9 +102,11 @@ def module_name(path: str) -> str:
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
-def package_of(module: str) -> str:
-    """Return the package whose rule holds: `mnemolog.gateway` for `mnemolog.gateway.app`."""
-    return ".".join(module.split(".")[:2])
+def room_of(name: str) -> str:
+    """Return the room of a module, or of a name in one: `gateway` for `mnemolog.gateway.app`."""
+    if any(within(name, module) for module in REQUESTS):
+        return "client.requests"
+    return [*name.split("."), "__init__"][1]
 
 
 def within(name: str, package: str) -> bool:
@@ -194,14 +196,35 @@ def names_of(path: str, source: str) -> Names:
 def foreign_packages(path: str, source: str) -> Iterator[str]:
     """Yield each import of ours that the module's package may not make."""
     module = module_name(path)
-    allowed = MAY_IMPORT.get(package_of(module))
-    if allowed is None:
-        yield f"{path}: {package_of(module)} has no import rule; add it to MAY_IMPORT"
+    room = room_of(module)
+    if room not in MAY_IMPORT:
+        yield f"{path}: {room} has no import rule; add it to MAY_IMPORT"
+        return
+    allowed = (room, *MAY_IMPORT[room])
+    for name, line in names_of(path, source).imports:
+        is_ours = name.partition(".")[0] in PACKAGES
+        if is_ours and room_of(name) not in allowed and ".".join(name.split(".")[1:3]) not in allowed:
+            yield f"{path}:{line}: {module} must not import {name}"
+
+
+def later_features(path: str, source: str) -> Iterator[str]:
+    """Yield each import by which a feature of the service names one that stands after it."""
+    folder = PurePosixPath(path).parent
+    if str(folder.parent) != "mnemolog/service":
+        return
+    if folder.name not in FEATURES:
+        yield f"{path}: {folder.name} has no place; add it to FEATURES"
         return
     for name, line in names_of(path, source).imports:
-        ours = name.partition(".")[0] in PACKAGES
-        if ours and not any(within(name, package) for package in allowed):
-            yield f"{path}:{line}: {module} must not import {name}"
+        if any(within(name, f"mnemolog.service.{later}") for later in FEATURES[FEATURES.index(folder.name) + 1 :]):
+            yield f"{path}:{line}: {folder.name} must not import {name}"
+
+
+def foreign_helpers(path: str, source: str) -> Iterator[str]:
+    """Yield each import of a test's helper that lies neither in `tests/support/` nor beside the golden files."""
+    for name, line in names_of(path, source).imports:
+        if within(name, "tests") and not any(within(name, f"tests.{place}") for place in ("support", "golden")):
+            yield f"{path}:{line}: move {name} to tests/support/"
 
 
 def impurities(path: str, source: str) -> Iterator[str]:
@@ -221,12 +244,12 @@ def impurities(path: str, source: str) -> Iterator[str]:
 
 
 def environment_reads(path: str, source: str) -> Iterator[str]:
-    """Yield each look at the environment outside the composition root."""
-    if package_of(module_name(path)) in {"mnemolog.runtime", "mnemolog.cli"}:
+    """Yield each look at the environment in a room that should be handed its settings."""
+    if room_of(module_name(path)) in READ_ENVIRONMENT:
         return
     for name, line in names_of(path, source).uses:
         if any(within(name, read) for read in ENVIRONMENT):
-            yield f"{path}:{line}: only mnemolog.runtime reads configuration, not {name} here"
+            yield f"{path}:{line}: this room is handed its settings, it must not use {name}"
 
 
 def faust_imports(path: str, source: str) -> Iterator[str]:
@@ -281,8 +304,35 @@ def broken(rule: Callable[[str, str], Iterator[str]]) -> list[str]:
 
 
 def test_each_package_imports_only_what_its_rule_allows() -> None:
-    """Domain knows nothing of ours, the packages beside it only the domain, and only the runtime knows all."""
+    """Domain knows nothing of ours, the packages beside it only the domain, and only the command line knows all."""
     assert broken(foreign_packages) == []
+
+
+def test_each_room_may_import_only_rooms_before_it() -> None:
+    """So no rule can allow a circle between rooms."""
+    rooms = list(MAY_IMPORT)
+    for place, room in enumerate(rooms):
+        allowed = {name if name in rooms else name.partition(".")[0] for name in MAY_IMPORT[room]}
+        assert allowed <= set(rooms[:place]), room
+
+
+def test_each_feature_of_the_service_imports_only_features_before_it() -> None:
+    assert broken(later_features) == []
+    assert list(later_features("mnemolog/service/memories/use_cases.py", "from ..turns import models"))
+    assert list(later_features("mnemolog/service/new/use_cases.py", ""))
+    assert not list(later_features("mnemolog/service/turns/use_cases.py", "from ..memories import models"))
+
+
+def test_the_manual_names_the_rooms_and_features_in_their_order() -> None:
+    page = (ROOT / "docs" / "flow.md").read_text("utf-8").partition("## The rooms")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| `(?:mnemolog/)?([\w/]+?)(?:/|\.py)`", page, re.MULTILINE)
+    assert [row.replace("/", ".") for row in rows] == [*MAY_IMPORT, *FEATURES]
+
+
+def test_tests_take_their_helpers_only_from_support() -> None:
+    paths = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("*.py")]
+    assert [problem for path in paths for problem in foreign_helpers(path, (ROOT / path).read_text("utf-8"))] == []
+    assert list(foreign_helpers("tests/system/test_a.py", "from tests.system.test_b import Api"))
 
 
 def test_the_domain_is_pure() -> None:
@@ -290,8 +340,8 @@ def test_the_domain_is_pure() -> None:
     assert broken(impurities) == []
 
 
-def test_only_the_runtime_reads_the_environment() -> None:
-    """`os.environ` and its relatives appear below `mnemolog/runtime` alone."""
+def test_only_rooms_that_start_processes_read_the_environment() -> None:
+    """`os.environ` and its relatives appear in the rooms of `READ_ENVIRONMENT` alone."""
     assert broken(environment_reads) == []
 
 
@@ -376,6 +426,9 @@ def test_the_rule_of_circles_can_fail(back: str) -> None:
             "mnemolog.workers.replay.Replay",
         ),
         ("workers/sequencer.py", "import mnemolog.projections as p", "mnemolog.projections"),
+        ("mnemolog/cluster/gateway.py", "from mnemolog.folder import server", "mnemolog.folder.server"),
+        ("mnemolog/gateway/mcp/tools.py", "from mnemolog.client import transport", "mnemolog.client.transport"),
+        ("mnemolog/extraction/prompt.py", "from mnemolog.projections import search", "mnemolog.projections.search"),
         ("mnemolog/extra/new.py", "", "no import rule"),
     ],
 )
@@ -392,7 +445,7 @@ def test_the_import_rule_can_fail(path: str, source: str, named: str) -> None:
         ("mnemolog/domain/session.py", "from . import ids\nfrom .ids import slot_of\nimport mnemolog.domain.record"),
         ("mnemolog/gateway/sap.py", "from mnemolog.domain import ports\nfrom .auth import Principal"),
         (
-            "mnemolog/runtime/cli.py",
+            "mnemolog/cli/main.py",
             "import mnemolog.workers, mnemolog.producers, mnemolog.projections\nfrom mnemolog.gateway import app",
         ),
         ("workers/sequencer.py", "from mnemolog import domain\nfrom mnemolog.workers import position"),
@@ -459,9 +512,9 @@ def test_the_rule_of_purity_lets_pure_code_pass(source: str) -> None:
     ],
 )
 def test_the_rule_of_configuration_can_fail(source: str) -> None:
-    """A look at the environment is found in every spelling, and allowed at the composition root."""
+    """A look at the environment is found in every spelling, and allowed in the settings."""
     assert list(environment_reads("workers/log_kafka.py", source))
-    assert not list(environment_reads("mnemolog/runtime/config.py", source))
+    assert not list(environment_reads("mnemolog/settings/loading.py", source))
 
 
 @pytest.mark.parametrize(
@@ -470,5 +523,5 @@ def test_the_rule_of_configuration_can_fail(source: str) -> None:
 def test_the_rule_of_faust_can_fail(source: str) -> None:
     """Faust is found in any module but its host."""
     assert list(faust_imports("workers/sequencer.py", source))
-    assert list(faust_imports("mnemolog/runtime/kafka.py", source))
+    assert list(faust_imports("mnemolog/cluster/worker.py", source))
     assert not list(faust_imports("workers/hosting/faust_host.py", source))

@@ -2,6 +2,7 @@
 
 import json
 import pkgutil
+import re
 from pathlib import Path
 
 import pytest
@@ -14,3 +15,11 @@ RELEASED = json.loads((Path(__file__).parents[1] / "golden" / "released-names.js
 def test_a_released_name_stays(module):
     for name in RELEASED[module]:
         assert pkgutil.resolve_name(f"{module}:{name}") is not None
+
+
+def test_a_logger_keeps_its_name_when_its_module_moves():
+    """Operators filter and alert by these names."""
+    root = Path(__file__).parents[2]
+    sources = [path.read_text("utf-8") for path in (root / "mnemolog").rglob("*.py")]
+    names = {name for source in sources for name in re.findall(r'getLogger\("([\w.]+)"\)', source)}
+    assert set(json.loads((root / "tests" / "golden" / "released-loggers.json").read_bytes())) <= names

@@ -39,8 +39,6 @@ from tests.support.view_stories import (  # noqa: F401 -- pytest collects them h
     view,
 )
 
-# ruff: noqa: F811 -- arguments name the imported fixtures
-
 pytestmark = pytest.mark.unit
 
 TESTED_ALONE = {"people", "retention", "close"}
