@@ -23,8 +23,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.fixture(autouse=True)
-def in_own_folder(as_before: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    del as_before
+def in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
 

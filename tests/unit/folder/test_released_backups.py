@@ -20,8 +20,7 @@ FOLDER, RESTORED = Path("folder"), Path("restored")
 
 
 @pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470"])
-def release(request: pytest.FixtureRequest, as_before: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    del as_before
+def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with tarfile.open(BACKUPS / f"{request.param}.tar.xz") as archive:
