@@ -19,12 +19,13 @@ pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
 
 
-@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470"])
-def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3"])
+def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with tarfile.open(BACKUPS / f"{request.param}.tar.xz") as archive:
         archive.extractall(filter="data")
+    return request.param
 
 
 def check_folder(run: Run, folder: Path, memories: list[str]) -> None:
@@ -39,12 +40,12 @@ def check_folder(run: Run, folder: Path, memories: list[str]) -> None:
     assert verified.code == 0, verified
 
 
-def test_a_released_backup_is_restored_with_its_released_list(run: Run) -> None:
-    """That list has no identity, and the restore says what it cannot know."""
+def test_a_released_backup_is_restored_with_its_released_list(run: Run, release: str) -> None:
+    """A list from before 0.2.0 has no identity, and the restore says what it cannot know."""
     assert b"asthma" in Path("backup.tar").read_bytes()
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
     assert restored.code == 0, restored
-    assert "knows nothing of later legal holds" in restored.err
+    assert ("knows nothing of later legal holds" in restored.err) == (release != "38f171e3")
     check_folder(run, RESTORED, ["Bob likes tea."])
 
 
