@@ -26,7 +26,7 @@ x-settings: &settings
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
-  image: mnemolog:0.2.0-light
+  image: mnemolog:0.3.0-light
   pull_policy: never  # `secrets` builds it, once
   environment: *settings
   read_only: true
@@ -201,7 +201,7 @@ services:
   demo:
     <<: *mnemolog
     profiles: [demo]
-    image: mnemolog:0.2.0-demo
+    image: mnemolog:0.3.0-demo
     build:
       <<: *build
       target: demo
