@@ -65,11 +65,11 @@ class EmbeddedApplication:
         """With the values that the folder keeps now."""
         self._watch = watch = Instrumentation(create_tracing("embedded"))
         # Also if the usage log is off here, because a guest may ask for its own reads to be recorded.
-        counted = Recorder(
+        recorder = Recorder(
             now, secrets.token_bytes, counts=settings.usage != "off", queries=settings.usage == "queries"
         )
         self._folder = folder
-        self._recorder = counted
+        self._recorder = recorder
         self._signatory = signatory
         with folder.translate_errors():
             self.core = core = self._open_log()
@@ -86,39 +86,39 @@ class EmbeddedApplication:
         self.index = IndexThread(open_sources, make_lazy_index(folder, settings), projected=core.projected, watch=watch)
         self._retention = self._make_retention() if maintains else None
         deployment = FolderDeployment(settings, folder)
-        self._beside = [HostedThread("mnemolog-usage", UsageFlusher(counted, deployment.usage))]
-        checking = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
+        self._background_threads = [HostedThread("mnemolog-usage", UsageFlusher(recorder, deployment.usage))]
+        self_check = SelfCheck(folder.connection, core.store, folder.path / "last-whole", now)
         if maintains:
-            self._beside.append(HostedThread("mnemolog-self-check", checking))
-        self._asked = WaitingEmbedder(self.index.loading, settings.search_wait)
+            self._background_threads.append(HostedThread("mnemolog-self-check", self_check))
+        self._query_embedder = WaitingEmbedder(self.index.loading, settings.search_wait)
         open_search = partial(  # each event loop needs its own
             ScopedSearch,
             core.store,
             self.index.loading,
-            self._asked,
+            self._query_embedder,
             self.index.wait_indexed,
             wait=settings.search_wait,
             cache_bytes=settings.search_cache_mib << 20,
-            message_vectors=AttachedVectors(core.store, self._asked),
+            message_vectors=AttachedVectors(core.store, self._query_embedder),
             behind=self.index.explain_lag,
         )
         self.search = open_search()
         if settings.extract_url:
             from mnemolog.server.learning_loop import ExtractionLoop, build_learner
 
-            learner = build_learner(settings, core.commands.propose, core.store, 1, open_search(), self._asked)
+            learner = build_learner(settings, core.commands.propose, core.store, 1, open_search(), self._query_embedder)
             extraction = ExtractionLoop(settings, core.store, learner)
-            self._beside.append(HostedThread("mnemolog-extraction", extraction))
-        self._checking = checking
+            self._background_threads.append(HostedThread("mnemolog-extraction", extraction))
+        self._self_check = self_check
         self._backend = Backend(
             settings=settings,
             deployment=deployment,
             store=core.store,
             propose=propose_each(core.commands.submit),
             search=WatchedSearch(self.search, watch.metrics),
-            embedder=self._asked,
+            embedder=self._query_embedder,
             ready=self._check_readiness,
-            recorder=counted,
+            recorder=recorder,
         )
         services = build_services(self._backend)
         erasures = ErasureRecords(core.store, 1, services.ports.people, LazyReceipts(self._make_receipts))
@@ -140,15 +140,15 @@ class EmbeddedApplication:
             recorder=self._recorder,
             watch=self._watch,
             encode=self._signatory.encode,
-            night=lambda at: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(at),
+            night=lambda time: NightlySchedule(self.settings.retention_at, self.settings.retention_zone).last(time),
         )
 
     @property
-    def _all(self) -> tuple[LogLoop | FrozenLog | HostedThread, ...]:
+    def _parts(self) -> tuple[LogLoop | FrozenLog | HostedThread, ...]:
         return (self.core, *self._list_threads())
 
     def _list_threads(self) -> list[HostedThread]:
-        return self._beside if self._retention is None else [self._retention, *self._beside]
+        return self._background_threads if self._retention is None else [self._retention, *self._background_threads]
 
     def _make_retention(self) -> HostedThread:
         from mnemolog.projections.qdrant_edge_index.migration import drop_forgotten  # loads the vector engine
@@ -185,10 +185,12 @@ class EmbeddedApplication:
         """Return a learner with the language model of these settings, for the event loop that calls `services`."""
         from mnemolog.server.learning_loop import build_learner
 
-        return build_learner(settings, self._backend.propose, self.core.store, 1, self._backend.search, self._asked)
+        return build_learner(
+            settings, self._backend.propose, self.core.store, 1, self._backend.search, self._query_embedder
+        )
 
-    def write_usage(self, more: Sequence[UsageRecord]) -> None:
-        """Block until the reads so far and `more` are in the usage log. Raises Unavailable."""
+    def write_usage(self, extra_records: Sequence[UsageRecord]) -> None:
+        """Block until the reads so far and `extra_records` are in the usage log. Raises Unavailable."""
 
         async def write(records: Sequence[UsageRecord]) -> None:
             async with self._backend.deployment.usage() as usage:
@@ -196,7 +198,7 @@ class EmbeddedApplication:
 
         with self._recorder.writing:
             try:
-                if records := [*self._recorder.take(), *more]:
+                if records := [*self._recorder.take(), *extra_records]:
                     run_blocking(write(records))
             except BaseException:
                 self._recorder.put_back()
@@ -205,13 +207,13 @@ class EmbeddedApplication:
 
     def on_failure(self, end: Callable[[], None]) -> None:
         """Set what to call if a part fails: the others cannot continue without it."""
-        for part in self._all:
+        for part in self._parts:
             part.on_failure = end
 
     @property
     def failed(self) -> bool:
         """Whether a part has failed."""
-        return any(part.failed is not None for part in self._all)
+        return any(part.failed is not None for part in self._parts)
 
     def finish_erasures(self, *, indexing: bool = True) -> None:
         """Block until no file has a trace of what was erased, or say on stderr why not. Any thread may call it."""
@@ -234,7 +236,12 @@ class EmbeddedApplication:
             stack.callback(self._watch.tracing.close)
             stack.callback(self.core.stop)
             last_work = stack.enter_context(ExitStack())
-            for stop in (self.index.stop, self._asked.stop, *(thread.stop for thread in self._beside)):
+            # The stack unwinds in reverse: these stop first, then erasures are finished, and the log stops last.
+            for stop in (
+                self.index.stop,
+                self._query_embedder.stop,
+                *(thread.stop for thread in self._background_threads),
+            ):
                 stack.callback(stop)
             stack.callback(self._stop_retention)
             self.core.start()
@@ -268,7 +275,7 @@ class EmbeddedApplication:
             signatory=self._signatory,
             receipts=LazyReceipts(self._make_receipts),
             metrics=self._render_metrics,
-            integrity=self._checking.integrity,
+            integrity=self._self_check.integrity,
         )
         return MonitoringMiddleware(app, self._watch)
 

@@ -108,12 +108,12 @@ def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) ->
     created = _copy(source, database, on_progress)
     with suppress(FileNotFoundError):
         shutil.copyfile(source.path / KEPT_FILE, folder / KEPT_FILE)
-    kept = {name: entry.value for name, entry in read_kept(folder).items()}
+    kept_settings = {name: entry.value for name, entry in read_kept(folder).items()}
     log = FolderFiles(folder).log()  # opens the copy, so the source's write-ahead log is not touched
     try:
         asyncio.run(log.scrub())  # copied pages may contain remains of erased data
         facts = asyncio.run(log.end(0))
-        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress, settings=kept))
+        erasures = asyncio.run(write(log, 1, folder / ERASURES, created, on_progress, settings=kept_settings))
         inconsistency = asyncio.run(_find_inconsistency(log, on_progress))
     finally:
         asyncio.run(log.close())
@@ -138,14 +138,14 @@ def _copy(source: FolderFiles, target: Path, on_progress: OnProgress) -> str:
         database.execute("SELECT count(*) FROM sqlite_master").fetchone()  # the first read fixes the moment
         created = to_text(now())
 
-        def step(_: int, left: int, whole: int) -> None:
-            on_progress("copying pages", whole - left, whole)
+        def step(_: int, pages_left: int, page_count: int) -> None:
+            on_progress("copying pages", page_count - pages_left, page_count)
 
         database.backup(copy, pages=_PAGES_PER_STEP, progress=step)
         database.execute("COMMIT")
-        (said,) = copy.execute("PRAGMA quick_check(1)").fetchone()
-        if said != "ok":
-            message = f"the database file {source.database} is damaged ({said.splitlines()[-1]}); {REMEDY}"
+        (verdict,) = copy.execute("PRAGMA quick_check(1)").fetchone()
+        if verdict != "ok":
+            message = f"the database file {source.database} is damaged ({verdict.splitlines()[-1]}); {REMEDY}"
             raise Corrupt(message)
     return created
 
@@ -153,11 +153,11 @@ def _copy(source: FolderFiles, target: Path, on_progress: OnProgress) -> str:
 def digest_of(path: Path, on_progress: OnProgress) -> str:
     """Return the SHA-256 of a file, as hex."""
     digest = hashlib.sha256()
-    done = 0
-    whole = path.stat().st_size
+    read_bytes = 0
+    total_bytes = path.stat().st_size
     with path.open("rb") as file:
         while block := file.read(_BLOCK_BYTES):
             digest.update(block)
-            done += len(block)
-            on_progress("reading bytes", done, whole)
+            read_bytes += len(block)
+            on_progress("reading bytes", read_bytes, total_bytes)
     return digest.hexdigest()

@@ -29,22 +29,22 @@ async def decide_all(folder: FolderFiles, log: SqliteLog, store: SqliteStore, ru
     """
     connection, usage = folder.connection(), folder.usage()
     try:
-        sequencing = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
-        await sequencing.start()
-        erasing = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None, store=store)
-        await erasing.step()
+        sequencer = SequencerLoop(log, lambda: SqliteSnapshot(connection, rules), rules)
+        await sequencer.start()
+        usage_eraser = UsageEraser(log, usage, FollowedOffsets(folder.usage_places), forget=lambda _: None, store=store)
+        await usage_eraser.step()
         announce_at = time.monotonic() + LONG_WAIT_SECONDS
         while True:
-            while (transaction := await sequencing.step()) is not None:
-                await erasing.take(transaction.facts)
-            proposed = proposals(sequencing.state, secrets.token_bytes, encode, ERASE_LIMIT)
-            if not proposed:
+            while (transaction := await sequencer.step()) is not None:
+                await usage_eraser.take(transaction.facts)
+            commands = proposals(sequencer.state, secrets.token_bytes, encode, ERASE_LIMIT)
+            if not commands:
                 break
             if time.monotonic() > announce_at:
                 announce_wait(folder, "finishing a large erasure")
                 announce_at = math.inf
-            await log.append(0, proposed)
-        sequencing.save()
+            await log.append(0, commands)
+        sequencer.save()
         projector = Projector(log, store)
         while await projector.step():
             pass

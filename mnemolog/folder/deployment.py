@@ -108,7 +108,7 @@ class FolderDeployment:
 
         return [
             self.vectors,
-            *(partial(EdgeDump, made) for made in list_pending_indexes(self._settings.data / "vectors")),
+            *(partial(EdgeDump, path) for path in list_pending_indexes(self._settings.data / "vectors")),
         ]
 
     @asynccontextmanager
@@ -124,14 +124,14 @@ class FolderDeployment:
         """Yield the newest outcomes, then new ones as they come."""
         log = require_folder(self._settings).log()
         try:
-            at = max(0, await log.outcomes_end(0) - last)
+            offset = max(0, await log.outcomes_end(0) - last)
             limit = last
             while True:
-                found = await log.outcomes(0, at, limit)
-                yield [PartitionOutcome(0, decode_outcome(record)) for _, record in found]
-                at = found[-1][0] + 1 if found else at
+                page = await log.outcomes(0, offset, limit)
+                yield [PartitionOutcome(0, decode_outcome(record)) for _, record in page]
+                offset = page[-1][0] + 1 if page else offset
                 limit = _PAGE_RECORDS
-                if not found:
+                if not page:
                     await asyncio.sleep(_POLL_SECONDS)
         finally:
             await log.close()

@@ -25,26 +25,31 @@ SELECT id, headers FROM commands WHERE key IN (SELECT CAST(value AS TEXT) FROM j
 """
 
 
-def find_remains(settings: Settings, found: Footprint, commands: int | None) -> Sequence[Remainder]:
+def find_remains(settings: Settings, footprint: Footprint, commands: int | None) -> Sequence[Remainder]:
     """Return what log, commands and files have."""
     folder = require_folder(settings)
     with closing(folder.connection()) as database:
-        commands = _count_commands(database, found) if commands is None else commands
-        files = int(read_mark(database, DATABASE) <= found.offset)
-        if read_mark(database, VECTORS) <= found.offset:
+        commands = _count_commands(database, footprint) if commands is None else commands
+        files = int(read_mark(database, DATABASE) <= footprint.offset)
+        if read_mark(database, VECTORS) <= footprint.offset:
             files += len(list(folder.path.glob("vectors*/soiled")))
+    # The last night before this time tomorrow is the next night.
     night = NightlySchedule(settings.retention_at, settings.retention_zone).last(now() + DAY)
     days = settings.command_days
     return [
-        Remainder("log", found.values.total(), "what was not deleted stays, and a large erasure goes in steps"),
-        Remainder("commands", commands, f"MNEMOLOG_COMMAND_DAYS is {days}", found.time + days * DAY),
+        Remainder("log", footprint.values.total(), "what was not deleted stays, and a large erasure goes in steps"),
+        Remainder("commands", commands, f"MNEMOLOG_COMMAND_DAYS is {days}", footprint.time + days * DAY),
         Remainder("files", files, "they are rewritten when the folder is closed, or at the latest at night", night),
     ]
 
 
-def _count_commands(database: sqlite3.Connection, found: Footprint) -> int:
+def _count_commands(database: sqlite3.Connection, footprint: Footprint) -> int:
     """Count the commands in an erasure's slots that have a text or a name, but no fact. Earlier versions kept such."""
-    slots = canonical_json.text(sorted(range(SLOTS) if found.slots is None else found.slots))
-    rows = database.execute(_WITH_CONTENT, (slots, found.time))
-    loose = [unpack_headers(headers, identifier) for identifier, headers in rows if identifier not in found.standing]
-    return sum(one.get("tenant") == found.tenant and one.get("ce_type") != ClosePerson.TYPE for one in loose)
+    slots = canonical_json.text(sorted(range(SLOTS) if footprint.slots is None else footprint.slots))
+    rows = database.execute(_WITH_CONTENT, (slots, footprint.time))
+    factless = [
+        unpack_headers(headers, identifier) for identifier, headers in rows if identifier not in footprint.standing
+    ]
+    return sum(
+        headers.get("tenant") == footprint.tenant and headers.get("ce_type") != ClosePerson.TYPE for headers in factless
+    )

@@ -51,7 +51,7 @@ _log = logging.getLogger("mnemolog.runtime.embedded.log_loop")
 _ERASING_WAIT_SECONDS = 0.001
 _WAIT_SECONDS = 0.05
 _RESTING_WAIT_SECONDS = 0.5
-"""Between two looks at a quiet file, to which the commands of earlier releases append directly."""
+"""How often an idle loop checks the file. The command line of earlier releases appends to it without waking us."""
 _DISK_RETRY_SECONDS = 1.0
 _CACHED_KINDS = ("token", "client")
 _STOPPED = "the server has stopped on an error of its log"
@@ -234,6 +234,7 @@ class LogLoop:
         """Append commands, tell publishers their offsets, and return the next offset."""
         offsets = await self._log.append(0, [command.record for command in arrived])
         pairs = zip(arrived, offsets, strict=True)
+        # An offset promises that the command is stored, which is untrue if the folder has been removed.
         if receipts := [(command.loop, command.appended, offset) for command, offset in pairs if command.appended]:
             self._folder.require_in_place()
             settle(receipts)
@@ -267,9 +268,9 @@ class LogLoop:
         while not self._stopping.is_set():
             try:
                 await self._recover()
-            except DISK_ERRORS as again:
+            except DISK_ERRORS as retry_error:
                 self._folder.require_in_place()
-                _log.warning("still cannot write: %s", again)
+                _log.warning("still cannot write: %s", retry_error)
                 self._stopping.wait(_DISK_RETRY_SECONDS)
             else:
                 self._is_disk_failing = False

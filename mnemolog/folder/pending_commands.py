@@ -36,25 +36,30 @@ class PendingCommand(NamedTuple):
     outcome: asyncio.Future[Outcome]
 
 
-def fail_callers(several: Iterable[PendingCommand], what: str) -> None:
+def fail_callers(commands: Iterable[PendingCommand], reason: str) -> None:
     """Raise Unavailable with this text for all these callers."""
-    futures = ((one.loop, future) for one in several for future in (one.appended, one.outcome) if future is not None)
-    settle((loop, future, Unavailable(what)) for loop, future in futures)
+    futures = (
+        (command.loop, future)
+        for command in commands
+        for future in (command.appended, command.outcome)
+        if future is not None
+    )
+    settle((loop, future, Unavailable(reason)) for loop, future in futures)
 
 
-def settle(several: Iterable[Settled]) -> None:
+def settle(settlements: Iterable[Settled]) -> None:
     """Set the results of futures in their event loops. Each loop is woken once."""
     by_loop: dict[asyncio.AbstractEventLoop, list[Settled]] = {}
-    for one in several:
-        by_loop.setdefault(one[0], []).append(one)
-    for loop, its in by_loop.items():
+    for settlement in settlements:
+        by_loop.setdefault(settlement[0], []).append(settlement)
+    for loop, loop_settlements in by_loop.items():
         # If the loop has ended, nobody waits there.
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(_resolve_futures, its)
+            loop.call_soon_threadsafe(_resolve_futures, loop_settlements)
 
 
-def _resolve_futures(several: Iterable[Settled]) -> None:
-    for _, future, result in several:
+def _resolve_futures(settlements: Iterable[Settled]) -> None:
+    for _, future, result in settlements:
         if future.done():
             continue
         if isinstance(result, Unavailable):
@@ -70,39 +75,39 @@ class PendingCallers:
         """Nobody waits yet."""
         self._waiting: dict[str, deque[PendingCommand]] = {}
 
-    def add(self, several: Iterable[PendingCommand]) -> None:
+    def add(self, commands: Iterable[PendingCommand]) -> None:
         """Add callers."""
-        for one in several:
-            self._waiting.setdefault(one.record.headers["ce_id"], deque()).append(one)
+        for command in commands:
+            self._waiting.setdefault(command.record.headers["ce_id"], deque()).append(command)
 
     def answer(self, outcomes: Iterable[OutcomeRecord]) -> None:
         """Pass outcomes, in the order of the log, to the callers."""
-        several: list[Settled] = []
+        settlements: list[Settled] = []
         for record in outcomes:
             waiting = self._waiting.get(record.key)
             if waiting is None:
                 continue
             # The same command id may wait twice, with two bodies. Outcomes come in the order of the log, one for each
             # command.
-            first = waiting.popleft()
-            several.append((first.loop, first.outcome, decode_outcome(record)))
+            command = waiting.popleft()
+            settlements.append((command.loop, command.outcome, decode_outcome(record)))
             if not waiting:
                 del self._waiting[record.key]
-        settle(several)
+        settle(settlements)
 
-    def fail_all(self, what: str) -> None:
+    def fail_all(self, reason: str) -> None:
         """Raise Unavailable with this text for all callers."""
         for waiting in self._waiting.values():
-            fail_callers(waiting, what)
+            fail_callers(waiting, reason)
         self._waiting.clear()
 
 
 _BATCH_COMMANDS = 500
-_ALONE, BESIDE = 50, 3
+_PROPOSALS_ALONE, BESIDE = 50, 3
 """Proposals in a round: without and with users who write. With 15 instead of 3, users waited three times as long."""
 _WRITING_SECONDS = 1.0
 """Seconds after a user's last command during which users count as writing."""
-_CROWD, _PAUSE_SECONDS = 4, 0.001
+_CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
 
 class PendingQueue:
@@ -112,8 +117,8 @@ class PendingQueue:
         """Start empty."""
         self._commands: queue.SimpleQueue[PendingCommand | None] = queue.SimpleQueue()
         self._proposals: deque[PendingCommand] = deque()
-        self._together = 0
-        self._written = 0.0
+        self._expected_commands = 0
+        self._last_write_at = 0.0
 
     def put(self, command: PendingCommand) -> None:
         """Add a user's command."""
@@ -131,27 +136,28 @@ class PendingQueue:
     @property
     def users_write(self) -> bool:
         """Whether a user's command was taken recently."""
-        return time.monotonic() - self._written < _WRITING_SECONDS
+        return time.monotonic() - self._last_write_at < _WRITING_SECONDS
 
     def take(self, seconds: float) -> list[PendingCommand]:
         """Wait up to `seconds` for a command, then return all that are there, and some proposals."""
-        taken: list[PendingCommand] = []
+        batch: list[PendingCommand] = []
         with suppress(queue.Empty):
             if not self._proposals:
-                _add(taken, self._commands.get(timeout=seconds))
-                self._gather()
-            while len(taken) < _BATCH_COMMANDS:
-                _add(taken, self._commands.get_nowait())
-        self._together = len(taken) if len(taken) >= _CROWD else 0
-        if taken:
-            self._written = time.monotonic()
-        room = BESIDE if self.users_write else _ALONE
-        return taken + [self._proposals.popleft() for _ in range(min(room, len(self._proposals)))]
+                _add_command(batch, self._commands.get(timeout=seconds))
+                self._wait_for_more()
+            while len(batch) < _BATCH_COMMANDS:
+                _add_command(batch, self._commands.get_nowait())
+        self._expected_commands = len(batch) if len(batch) >= _CROWD_COMMANDS else 0
+        if batch:
+            self._last_write_at = time.monotonic()
+        proposal_limit = BESIDE if self.users_write else _PROPOSALS_ALONE
+        return batch + [self._proposals.popleft() for _ in range(min(proposal_limit, len(self._proposals)))]
 
-    def _gather(self) -> None:
-        known = 0
-        while known < (there := 1 + self._commands.qsize()) < self._together:
-            known = there
+    def _wait_for_more(self) -> None:
+        # Pause while commands keep arriving, until there are as many as in the last round. One is taken already.
+        previous_count = 0
+        while previous_count < (queued_count := 1 + self._commands.qsize()) < self._expected_commands:
+            previous_count = queued_count
             time.sleep(_PAUSE_SECONDS)
 
     def take_all(self) -> Iterator[PendingCommand]:
@@ -160,7 +166,7 @@ class PendingQueue:
             yield self._proposals.popleft()
 
 
-def _add(taken: list[PendingCommand], one: PendingCommand | None) -> None:
+def _add_command(batch: list[PendingCommand], command: PendingCommand | None) -> None:
     """Add a command; None only wakes the thread."""
-    if one is not None:
-        taken.append(one)
+    if command is not None:
+        batch.append(command)

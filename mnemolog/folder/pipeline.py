@@ -125,9 +125,9 @@ class Pipeline:
     def may_have_work(self) -> bool:
         """Return whether the state is unsaved, or the file has changed since the last call, by whichever process."""
         (version,) = self._snapshot_connection.execute("PRAGMA data_version").fetchone()
-        before = self._data_version
+        previous_version = self._data_version
         self._data_version = version
-        return version != before or bool(self.sequencer.state.unsaved)
+        return version != previous_version or bool(self.sequencer.state.unsaved)
 
     def report_progress(self) -> None:
         """Report that everything has been decided and projected."""

@@ -44,7 +44,7 @@ class NoNewerList(MnemologError):
     """A restore would bring back what was erased after its backup."""
 
 
-_WITHOUT = (
+_LIST_NEEDED = (
     "a backup brings back what was erased after it. Give the newest list with --erasures FILE: `mnemolog erasures list`"
     " writes it from the live folder, and every backup holds the one of its time. If none is newer than this backup,"
     " --force restores without"
@@ -59,7 +59,7 @@ def restore_backup(
     The folder keeps the settings of the backup, unless the list has newer ones, or the caller has `named` others.
     """
     if erasures is None and not force:
-        raise NoNewerList(_WITHOUT)
+        raise NoNewerList(_LIST_NEEDED)
     target = settings.data
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):
         message = f"{target} is not empty: restore into a new folder, or move what is there away"
@@ -70,8 +70,8 @@ def restore_backup(
             if erasures is not None:
                 _check_list_is_newer(manifest, erasures, force=force)
             as_backed_up = apply_kept(replace(settings, data=work))
-            done = asyncio.run(_apply_erasures(as_backed_up, erasures, bar.update, force=force))
-            if erasures is not None and _is_newer(erasures, manifest) and not done.foreign:
+            reapplied = asyncio.run(_apply_erasures(as_backed_up, erasures, bar.update, force=force))
+            if erasures is not None and _is_newer(erasures, manifest) and not reapplied.foreign:
                 keep_settings(work, erasures.settings)
             keep_settings(work, named or {})
             _fsync_tree(work)
@@ -81,7 +81,7 @@ def restore_backup(
     except (OSError, sqlite3.OperationalError) as error:
         message = f"{backup} cannot be restored into {target}: {error}"
         raise Unavailable(message) from error
-    return manifest, done
+    return manifest, reapplied
 
 
 def _unpack_backup(backup: Path, work: Path, on_progress: OnProgress) -> BackupManifest:
@@ -131,7 +131,7 @@ def _check_list_is_newer(manifest: BackupManifest, erasures: Erasures, *, force:
     if not _is_newer(erasures, manifest) and not force:
         message = (
             f"the list of erasures is of {erasures.created}, the backup of {manifest.created}: it knows nothing of what"
-            f" was erased since. {_WITHOUT[0].upper()}{_WITHOUT[1:]}"
+            f" was erased since. {_LIST_NEEDED[0].upper()}{_LIST_NEEDED[1:]}"
         )
         raise NoNewerList(message)
 
@@ -159,13 +159,13 @@ async def _apply_erasures(
             outcomes = [await log.outcome(0, envelope.id) for envelope in envelopes]
             return [decode_outcome(outcome) for outcome in outcomes if outcome is not None]
 
-        result = Reapplied()
+        reapplied = Reapplied()
         if erasures is not None:
             await decide([])  # a command that was waiting during the backup may store what was erased later
-            result = await apply(AuditLog(log, 1), decide, store, erasures, on_progress, force=force)
+            reapplied = await apply(AuditLog(log, 1), decide, store, erasures, on_progress, force=force)
             await PeopleUpkeep(decide, store).resume_erasures()
         await log.scrub()
-    return result
+    return reapplied
 
 
 def _fsync_tree(folder: Path) -> None:

@@ -23,21 +23,22 @@ class NightlyRewrite:
         self._log = log
         self._path = database
         self._night = night
-        self._done = LastRunFile(database.with_name("last-rewrite"))
+        self._last_rewrite = LastRunFile(database.with_name("last-rewrite"))
 
     async def step(self) -> bool:
         """Rewrite the file if rows were erased and it is time for that; return whether it was done."""
         if not await self._log.copies():
             return False
         night = self._night(now())
-        done = self._done.read()
-        if done is None:  # after the first start, wait for the next night
-            self._done.write(night)
-            done = night
-        if not (self._log.small or night > done or done > now()):
+        last_night = self._last_rewrite.read()
+        if last_night is None:  # after the first start, wait for the next night
+            self._last_rewrite.write(night)
+            last_night = night
+        # A last night in the future means that the clock was set back, which must not put the rewrite off.
+        if not (self._log.small or night > last_night or last_night > now()):
             return False
-        self._done.write(night)  # even if it fails: the next night is early enough to try again
-        begun = time.monotonic()
+        self._last_rewrite.write(night)  # even if it fails: the next night is early enough to try again
+        started_at = time.monotonic()
         try:
             await self._log.rewrite()
         except sqlite3.OperationalError as error:
@@ -49,5 +50,5 @@ class NightlyRewrite:
             )
             return False
         level = logging.DEBUG if self._log.small else logging.INFO  # a small file is rewritten at each start
-        _log.log(level, "rewritten without what was erased, in %.1f s", time.monotonic() - begun)
+        _log.log(level, "rewritten without what was erased, in %.1f s", time.monotonic() - started_at)
         return True

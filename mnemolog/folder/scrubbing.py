@@ -29,9 +29,11 @@ PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
 """Removes memories from the folder's index if this process has it open; returns whether it has."""
 
 
-def announce_wait(folder: FolderFiles, what: str) -> None:
+def announce_wait(folder: FolderFiles, activity: str) -> None:
     """Say why a program or a command does not end yet."""
-    sys.stderr.write(f"mnemolog: {what} in {folder.path}; if this is interrupted, the next opening goes on with it\n")
+    sys.stderr.write(
+        f"mnemolog: {activity} in {folder.path}; if this is interrupted, the next opening goes on with it\n"
+    )
 
 
 @contextmanager
@@ -65,36 +67,36 @@ async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
             folder,
             f"overwriting erased data takes about {sqlite_scrub.estimate_rewrite_seconds(folder.database):.0f} s",
         )
-    done = await log.rewrite()
+    is_scrubbed = await log.rewrite()
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    while not done:
+    while not is_scrubbed:
         if time.monotonic() > deadline:
             message = "another connection is reading the database"
             raise Unavailable(message)
         await asyncio.sleep(_PAUSE_SECONDS)
-        done = await log.cut_off()
+        is_scrubbed = await log.cut_off()
 
 
 async def scrub_vectors(folder: FolderFiles, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
     """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable."""
     with closing(folder.connection()) as database:
         streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
-        if gone := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
+        if erased_ids := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
             from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
-            await _purge_index(folder.vectors, gone, purge_open)
+            await _purge_index(folder.vectors, erased_ids, purge_open)
             for path in list_pending_indexes(folder.vectors):
-                await _purge_index(path, gone, None)
+                await _purge_index(path, erased_ids, None)
         if streams:
             sqlite_scrub.write_mark(database, sqlite_scrub.VECTORS, end)
 
 
-async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
+async def _purge_index(path: Path, erased_ids: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
     from mnemolog.projections.qdrant_edge_index.folder import identity_in
     from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    while (identity := identity_in(path)) and not (purge_open and await purge_open(gone)):
+    while (identity := identity_in(path)) and not (purge_open and await purge_open(erased_ids)):
         try:
             index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
         except Unavailable:
@@ -103,7 +105,7 @@ async def _purge_index(path: Path, gone: Sequence[str], purge_open: PurgeOpenInd
             await asyncio.sleep(_PAUSE_SECONDS)
             continue
         try:
-            await index.purge(gone)
+            await index.purge(erased_ids)
         finally:
             await index.close()
         return

@@ -40,9 +40,9 @@ _FIRST_PAUSE_SECONDS = 1.0
 _RECHECK_SECONDS = 86_400.0
 """Seconds until an unchanged file is checked again, because disks can fail."""
 _POLL_SECONDS = 0.05
-_SAID = 20
-_ALL = -1
-_MEND = "Start the server again: it makes all of that anew from the log."
+_LOGGED_DIFFERENCES = 20
+_NO_LIMIT = -1
+_REMEDY = "Start the server again: it makes all of that anew from the log."
 _FACTS = """
 SELECT "offset" - 1, key, headers, value FROM facts INDEXED BY facts_stream
     WHERE stream = ? AND "offset" > ? ORDER BY "offset" LIMIT ?
@@ -66,18 +66,18 @@ class SelfCheck:
         """`kept` is the file for the time of the last success; `share` and `between` determine the pauses."""
         self._connect = connect
         self._store = store
-        self._done = LastRunFile(kept)
+        self._last_success = LastRunFile(kept)
         self._clock = clock
         self._share = share
-        self._between = between
+        self._pause_seconds = between
         self._stopping = asyncio.Event()
         self._views: dict[str, str] = {}
         self._facts: set[str] = set()
-        self._whole = self._done.read()
+        self._intact_at = self._last_success.read()
 
     async def integrity(self) -> Integrity:
         """Return when everything was last intact, and what differs now."""
-        return Integrity(self._whole, len(self._views) or len(self._store.altered), len(self._facts), _MEND)
+        return Integrity(self._intact_at, len(self._views) or len(self._store.altered), len(self._facts), _REMEDY)
 
     async def run(self) -> None:
         """Check again and again until stopped. If the file cannot be read, try again later."""
@@ -90,56 +90,63 @@ class SelfCheck:
     async def _run_forever(self) -> None:
         with ExitStack() as stack:
             database = None
-            checked = -1
-            at = 0.0
+            checked_version = -1
+            checked_at = 0.0
             while True:
                 # A server has other work right after its start.
-                await asyncio.sleep(min(_FIRST_PAUSE_SECONDS, self._between))
+                await asyncio.sleep(min(_FIRST_PAUSE_SECONDS, self._pause_seconds))
                 try:
                     database = database or stack.enter_context(closing(self._connect()))
                     (version,) = database.execute("PRAGMA data_version").fetchone()  # changes with each write by others
-                    if version != checked or self._views or self._facts or time.monotonic() - at > _RECHECK_SECONDS:
+                    if (
+                        version != checked_version
+                        or self._views
+                        or self._facts
+                        or time.monotonic() - checked_at > _RECHECK_SECONDS
+                    ):
                         await self.round()
-                        checked, at = version, time.monotonic()
+                        checked_version, checked_at = version, time.monotonic()
                     else:
-                        self._whole = self._clock()
+                        self._intact_at = self._clock()
                 except (OSError, sqlite3.OperationalError) as error:
                     _log.warning("the views could not be compared with the log: %s", error)
-                await asyncio.sleep(self._between)
+                await asyncio.sleep(self._pause_seconds)
 
     async def round(self) -> None:
         """Check everything once."""
         views = dict[str, str]()
         facts = set[str]()
-        begun = self._clock()
+        started_at = self._clock()
         database = self._connect()
         try:
-            used = time.thread_time()
-            async for of_views, of_facts in _round(database):
-                self._record_differences(database, of_views, of_facts)
-                views |= of_views
-                facts.update(of_facts)
-                await asyncio.sleep(min(_MAX_PAUSE_SECONDS, (time.thread_time() - used) / self._share))
-                used = time.thread_time()
+            cpu_seconds = time.thread_time()
+            async for view_differences, fact_differences in _check_in_steps(database):
+                self._record_differences(database, view_differences, fact_differences)
+                views |= view_differences
+                facts.update(fact_differences)
+                # The pause grows with the processor time of the step, which keeps the check within its share.
+                await asyncio.sleep(min(_MAX_PAUSE_SECONDS, (time.thread_time() - cpu_seconds) / self._share))
+                cpu_seconds = time.thread_time()
         finally:
             database.close()
         self._views = views
         self._facts = facts
         if not (views or facts or self._store.altered):
-            self._whole = begun
-            self._done.write(begun)
+            self._intact_at = started_at
+            self._last_success.write(started_at)
 
     def _record_differences(
-        self, database: sqlite3.Connection, of_views: Mapping[str, str], of_facts: Sequence[str]
+        self, database: sqlite3.Connection, view_differences: Mapping[str, str], fact_differences: Sequence[str]
     ) -> None:
-        fresh = [text for place, text in of_views.items() if place not in self._views]
-        fresh += [text for text in of_facts if text not in self._facts]
-        if len(self._views) + len(self._facts) < _SAID:
-            for text in fresh[:_SAID]:
+        new_differences = [text for place, text in view_differences.items() if place not in self._views]
+        new_differences += [text for text in fact_differences if text not in self._facts]
+        if len(self._views) + len(self._facts) < _LOGGED_DIFFERENCES:
+            for text in new_differences[:_LOGGED_DIFFERENCES]:
                 _log.error("edited without the server, or damaged: %s", text)
-        self._views |= of_views
-        self._facts.update(of_facts)
-        if of_views and not of_facts:
+        self._views |= view_differences
+        self._facts.update(fact_differences)
+        # Views are only marked for rebuilding if this step found their facts intact.
+        if view_differences and not fact_differences:
             distrust(database)
 
 
@@ -147,49 +154,47 @@ Found = tuple[Mapping[str, str], Sequence[str]]
 """What a step has found: differences in the views, by place, and in the log."""
 
 
-async def _round(database: sqlite3.Connection) -> AsyncIterator[Found]:
+async def _check_in_steps(database: sqlite3.Connection) -> AsyncIterator[Found]:
     """Yield the results of each step."""
     views = SqliteDump(database)
     name = ""
     while names := _list_next_streams(database, name):
         name = names[-1]
-        async for found in _check_streams(database, views, names):
-            yield found
-    at = 0
+        async for differences in _check_streams(database, views, names):
+            yield differences
+    last_id = 0
     while rows := database.execute(
-        "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (at, _STEP_RECORDS)
+        "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (last_id, _STEP_RECORDS)
     ).fetchall():
-        at = rows[-1][0]
-        edited = {key: f"row {key} was edited" for _, key, text, said in rows if said != checksum(key, text or "")}
+        last_id = rows[-1][0]
+        edited = {key: f"row {key} was edited" for _, key, text, stated in rows if stated != checksum(key, text or "")}
         yield edited, [f"the facts of row {key} are gone" for _, key, *_ in rows if _is_orphan(database, key)]
-    at = 0
-    counted = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
+    last_id = 0
+    count_sql = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
     while sizes := database.execute(
-        f"SELECT id, size, {counted} FROM view_indexes i WHERE id > ? ORDER BY id LIMIT ?",  # noqa: S608 -- ours
-        (at, _STEP_RECORDS),
+        f"SELECT id, size, {count_sql} FROM view_indexes i WHERE id > ? ORDER BY id LIMIT ?",  # noqa: S608 -- ours
+        (last_id, _STEP_RECORDS),
     ).fetchall():
-        at = sizes[-1][0]
-        wrong = [(f"index {index}", size, there) for index, size, there in sizes if size != there]
-        yield {index: f"{index} says it has {size} rows, not {there}" for index, size, there in wrong}, []
+        last_id = sizes[-1][0]
+        wrong = [(f"index {index}", size, actual) for index, size, actual in sizes if size != actual]
+        yield {index: f"{index} says it has {size} rows, not {actual}" for index, size, actual in wrong}, []
 
 
 def _list_next_streams(database: sqlite3.Connection, name: str) -> list[str]:
     """Return the names of the next streams to check: several small ones, or a large one."""
     names: list[str] = []
-    room = _STEP_RECORDS
-    while room > 0:
-        found = database.execute(
-            "SELECT stream FROM facts WHERE stream > ? ORDER BY stream LIMIT 1", (name,)
-        ).fetchone()
-        if found is None:
+    records_left = _STEP_RECORDS
+    while records_left > 0:
+        row = database.execute("SELECT stream FROM facts WHERE stream > ? ORDER BY stream LIMIT 1", (name,)).fetchone()
+        if row is None:
             break
-        (name,) = found
+        (name,) = row
         sql = "SELECT count(*) FROM (SELECT 1 FROM facts WHERE stream = ? LIMIT ?)"
         (size,) = database.execute(sql, (name, _STEP_RECORDS + 1)).fetchone()
-        if size > room and names:
+        if size > records_left and names:
             break
         names.append(name)
-        room -= size
+        records_left -= size
     return names
 
 
@@ -201,37 +206,39 @@ def _is_orphan(database: sqlite3.Connection, key: str) -> bool:
 
 async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names: Sequence[str]) -> AsyncIterator[Found]:
     """Read the facts of these streams, then compare their rows. Each step also reads new facts."""
-    some = StreamSubset(project)
-    limit = _STEP_RECORDS if len(names) == 1 else _ALL
-    while len(records := _select_facts(database, names, some.offset, limit)) == limit:
-        some.take(records)
+    subset = StreamSubset(project)
+    limit = _STEP_RECORDS if len(names) == 1 else _NO_LIMIT
+    while len(records := _select_facts(database, names, subset.offset, limit)) == limit:
+        subset.take(records)
         yield {}, []
     rows: Sequence[str] | None = None
     while rows is None or rows:
-        await _begin(database, views)
+        await _begin_caught_up(database, views)
         try:
-            some.take(_select_facts(database, names, some.offset, _ALL))
+            subset.take(_select_facts(database, names, subset.offset, _NO_LIMIT))
             if rows is None:
-                some.finish()
-                rows = some.rows
-            await some.compare(views, rows[:_STEP_RECORDS])
+                subset.finish()
+                rows = subset.rows
+            await subset.compare(views, rows[:_STEP_RECORDS])
         finally:
             database.execute("COMMIT")
         rows = rows[_STEP_RECORDS:]
-        yield some.of_views, some.of_log.said
+        yield subset.of_views, subset.of_log.said
 
 
 def _select_facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
-    found = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
-    return [FactRecord(key, unpack_headers(text, key), value, at) for at, key, text, value in sorted(found)]
+    rows = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
+    return [
+        FactRecord(key, unpack_headers(text, key), value, fact_offset) for fact_offset, key, text, value in sorted(rows)
+    ]
 
 
-async def _begin(database: sqlite3.Connection, views: SqliteDump) -> None:
+async def _begin_caught_up(database: sqlite3.Connection, views: SqliteDump) -> None:
     """Start a read transaction at a moment when the views include the whole log."""
     while True:
         database.execute("BEGIN")
-        at = await views.checkpoint(0)
-        if not database.execute(_BEHIND, (at.offset if at else 0,)).fetchone():
+        checkpoint = await views.checkpoint(0)
+        if not database.execute(_BEHIND, (checkpoint.offset if checkpoint else 0,)).fetchone():
             return
         database.execute("COMMIT")
         await asyncio.sleep(_POLL_SECONDS)

@@ -33,7 +33,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
     signatory.ready()
     with folder.translate_damage(), claim_for_server(settings, folder), bind_socket(settings) as listening:
         check_clock(folder)
-        first = needs_first_token(settings, folder)
+        is_first_start = needs_first_token(settings, folder)
         parts = EmbeddedApplication(settings, folder, signatory)
         server = http_server(allow_origins(parts.app, settings))
 
@@ -52,7 +52,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
                 if on_start:
                     on_start(url)
                 else:
-                    _print_access(settings, folder, parts, url, first=first)
+                    _print_access(settings, folder, parts, url, first=is_first_start)
                 with asyncio.Runner(loop_factory=create_event_loop) as runner:
                     runner.run(answer_requests())
     return 1 if parts.failed else 0

@@ -31,6 +31,7 @@ def create_working_folder(target: Path) -> Iterator[Path]:
     work = parent / f"{_PREFIX}{secrets.token_hex(8)}"
     lock = _get_lock(work)
     try:
+        # The lock is taken before the folder exists, so no other process can take it for abandoned.
         with lock:
             work.mkdir()
             try:

@@ -140,6 +140,7 @@ def _copy_small_files(source: Path, work: Path) -> list[str]:
             continue
         except (OSError, Corrupt, Unavailable):
             content = b""
+        # A file that is empty or has only zeros counts as damaged, whatever its size.
         if any(content) and len(content) == _FILE_BYTES.get(name, len(content)):
             (work / name).touch(mode=0o600)
             (work / name).write_bytes(content)
@@ -190,11 +191,11 @@ async def _write_folder(folder: FolderFiles, salvage: Salvage, report: RepairRep
         log = folder.log()
         stack.push_async_callback(log.close)
         await log.take(0)
-        begun, facts = Position(salvage.decided.epoch + 1, 0), salvage.read_log()
+        position, facts = Position(salvage.decided.epoch + 1, 0), salvage.read_log()
         while batch := page_of(facts, _RECORDS_AT_ONCE):
-            written = await log.commit(0, Transaction(begun, "", control=False, facts=tuple(batch)))
+            written = await log.commit(0, Transaction(position, "", control=False, facts=tuple(batch)))
             on_progress("writing facts", written, 0)
-        await log.commit(0, Transaction(begun, "", control=True))
+        await log.commit(0, Transaction(position, "", control=True))
         if not report.streams:  # otherwise a command that seems undecided may have a stand-in already
             commands = salvage.read_commands(salvage.decided.offset)
             while undecided := page_of(commands, _RECORDS_AT_ONCE):
@@ -202,8 +203,8 @@ async def _write_folder(folder: FolderFiles, salvage: Salvage, report: RepairRep
         usage = folder.usage()
         stack.push_async_callback(usage.close)
         records = salvage.read_usage()
-        while some := list(islice(records, _RECORDS_AT_ONCE)):
-            await usage.write(some)
+        while usage_batch := list(islice(records, _RECORDS_AT_ONCE)):
+            await usage.write(usage_batch)
         await usage.write_uses([LastUse(*use) for use in salvage.last_uses])
         extent = await verify_extent(log, 1, on_progress)
         await replace_views(folder, on_progress)

@@ -81,7 +81,9 @@ class Mender:
                 is_update = isinstance(draft.payload, MemoryUpdated)
                 records.append(self._append(draft, own_rows[stream]["updated"] if is_update else self._now))
             versions = missing.get(stream, set())
-            losses.append(StreamLoss(stream, sorted(versions), self._judge(stream, versions, records, own_rows)))
+            losses.append(
+                StreamLoss(stream, sorted(versions), self._judge_outcome(stream, versions, records, own_rows))
+            )
             self._salvage.remove_stream(stream)
             for record in _renumber(stream, records):
                 self._salvage.put_fact(record)
@@ -91,8 +93,8 @@ class Mender:
         """Account for the ordinals that no fact has."""
         self._ordinals.clear()
         for slot in self._salvage.count_empty_ordinals():
-            taken = self._salvage.list_ordinals(slot)
-            empty = [ordinal for ordinal in range(max(taken)) if ordinal not in taken]
+            used_ordinals = self._salvage.list_ordinals(slot)
+            empty = [ordinal for ordinal in range(max(used_ordinals)) if ordinal not in used_ordinals]
             tenant = next(self._salvage.read_slot(slot)).headers["tenant"]
             for start in range(0, len(empty), ERASE_LIMIT):
                 identifier = make_id(self._now, slot, secrets.token_bytes(32), 0)
@@ -110,21 +112,23 @@ class Mender:
         return {stream for stream, _, _ in self._locate_rows()}
 
     def _select_differing(self, doubtful: set[str]) -> Iterator[str]:
-        left = iter(doubtful)
-        while batch := set(islice(left, _STREAMS_AT_ONCE)):
+        remaining = iter(doubtful)
+        while batch := set(islice(remaining, _STREAMS_AT_ONCE)):
             for stream, rows in self._collect_rows(batch).items():
                 facts = map(decode_fact, self._salvage.read_stream(stream))
                 if rows and any(stand_ins.make_changes(stream, facts, rows)):
                     yield stream
 
-    def _judge(self, stream: str, versions: set[int], records: list[FactRecord], rows: Mapping[str, Row]) -> Outcome:
+    def _judge_outcome(
+        self, stream: str, versions: set[int], records: list[FactRecord], rows: Mapping[str, Row]
+    ) -> Outcome:
         if versions & self._salvage.find_erased_versions(stream):
             return "erased"
         if not records:
             return "lost"
         has_one_row = kind_of(stream) not in {"group", "session"}
-        known = bool(rows) if has_one_row else self._views_intact and self._salvage.is_projected(stream)
-        return "recovered" if known and kind_of(stream) != "access" else "incomplete"
+        is_state_known = bool(rows) if has_one_row else self._views_intact and self._salvage.is_projected(stream)
+        return "recovered" if is_state_known and kind_of(stream) != "access" else "incomplete"
 
     # ---- the rows of the views ---------------------------------------------------------------------------------------
 
@@ -176,11 +180,11 @@ class Mender:
         while ordinal in self._get_ordinals(slot):
             ordinal += 1
         sql = "SELECT source FROM facts WHERE slot = ? AND ordinal < ? ORDER BY ordinal DESC LIMIT 1"
-        (before,) = database.execute(sql, (slot, ordinal)).fetchone() or (0,)
+        (previous_source,) = database.execute(sql, (slot, ordinal)).fetchone() or (0,)
         sql = "SELECT source FROM facts WHERE slot = ? AND ordinal > ? ORDER BY ordinal LIMIT 1"
-        source = max(before, opening.source or 0)
-        (after,) = database.execute(sql, (slot, ordinal)).fetchone() or (source,)
-        self._store(opening.draft, opening.time, ordinal, min(source, after))
+        source = max(previous_source, opening.source or 0)
+        (next_source,) = database.execute(sql, (slot, ordinal)).fetchone() or (source,)
+        self._store(opening.draft, opening.time, ordinal, min(source, next_source))
 
     def _append(self, draft: Draft, time: int) -> FactRecord:
         slot = find_slot(draft.stream)
@@ -192,9 +196,9 @@ class Mender:
         slot = find_slot(draft.stream)
         secret = secrets.token_bytes(32)
         tenant = tenant_of(draft.stream)
-        case = DecisionContext(str(uuid.uuid4()), tenant, ACTOR, slot, secret, _NO_COMMAND, time, self._rules)
+        context = DecisionContext(str(uuid.uuid4()), tenant, ACTOR, slot, secret, _NO_COMMAND, time, self._rules)
         _, record = seal(
-            draft, case, time=time, version=_TEMPORARY_VERSIONS + ordinal, ordinal=ordinal, index=0, count=1,
+            draft, context, time=time, version=_TEMPORARY_VERSIONS + ordinal, ordinal=ordinal, index=0, count=1,
             before=b"", source=Position(*divmod(source, 1 << 40)), trace="",
         )  # fmt: skip
         self._get_ordinals(slot).add(ordinal)
@@ -226,7 +230,7 @@ def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
     """Return a stream's records with versions that have no gaps, times that rise, and a chain over them."""
     facts = {fact.ordinal: (fact, record) for record in records for fact in [decode_fact(record)]}
     erasures = [fact.payload for fact, _ in facts.values() if isinstance(fact.payload, Erased)]
-    links = {gone.ordinal: bytes.fromhex(gone.link) for erasure in erasures for gone in erasure.took}
+    links = {erased.ordinal: bytes.fromhex(erased.link) for erasure in erasures for erased in erasure.took}
     versions = {ordinal: version for version, ordinal in enumerate(sorted(facts.keys() | links.keys()))}
     chain = hash_chain.start(stream)
     time = 0
@@ -251,8 +255,8 @@ def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
 def _correct_erasure(value: bytes, versions: Mapping[int, int], messages: int) -> bytes:
     """Return an erasure with the new versions of what it took, and the number of messages that are left."""
     parsed: dict[str, Any] = canonical_json.reread(value)
-    for gone in parsed["body"]["took"]:
-        gone["version"] = versions[gone["ordinal"]]
+    for erased in parsed["body"]["took"]:
+        erased["version"] = versions[erased["ordinal"]]
     if "live" in parsed["body"]:
         parsed["body"]["live"] = messages
     return canonical_json.dumps(parsed)

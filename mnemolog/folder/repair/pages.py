@@ -73,11 +73,11 @@ class PageFile:
         header = _read_at(self._log, 0, _WAL_HEADER_BYTES).ljust(_WAL_HEADER_BYTES, b"\0")
         order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
         salts = header[16:24]
-        before = header[24:]
+        previous_checksum = header[24:]
         frame_bytes = _FRAME_HEADER_BYTES + self.page_bytes
         end = self._log.seek(0, 2)
         starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
-        if starts and _compute_checksum(header[:24], bytes(8), order) != before:
+        if starts and _compute_checksum(header[:24], bytes(8), order) != previous_checksum:
             heads = (_read_at(self._log, start + 8, 8) for start in starts)
             salts = next((candidate for candidate in heads if any(candidate)), salts)
             self.damage.frames += 1
@@ -91,8 +91,8 @@ class PageFile:
                 damaged = damaged + 1
                 follows_gap = True
                 continue
-            intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], before, order) == frame[16:24]
-            before = frame[16:24]
+            intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], previous_checksum, order) == frame[16:24]
+            previous_checksum = frame[16:24]
             follows_gap = False
             pending[number] = start + _FRAME_HEADER_BYTES if intact else None
             damaged += not intact
@@ -113,33 +113,34 @@ class RecordReader:
 
     def read(self, tables: Collection[str]) -> Iterator[Record]:
         """Yield the records of these tables and indexes, and those of pages whose table is not known any more."""
-        schema = list(self._read_tree(1, SCHEMA, wanted=True))
+        schema = list(self._read_tree(1, SCHEMA, with_records=True))
         for record in schema:
             match record.values:
                 case (str(), str() as name, str(), int() as root, _) if root:
-                    yield from self._read_tree(root, name, wanted=name in tables)
+                    yield from self._read_tree(root, name, with_records=name in tables)
         if self._file.damage.pages or self._file.damage.frames:
             self._skip_free_pages()
             for number in range(2, self._file.page_count + 1):
                 if number not in self._visited:
                     yield from self._read_stray_page(number)
 
-    def _read_tree(self, root: int, name: str, *, wanted: bool) -> Iterator[Record]:
-        waiting = [root]
-        while waiting:
-            number = waiting.pop()
+    def _read_tree(self, root: int, name: str, *, with_records: bool) -> Iterator[Record]:
+        page_stack = [root]
+        while page_stack:
+            number = page_stack.pop()
             if number in self._visited:
                 self._file.damage.pages.setdefault(number, name)
                 continue
             self._visited.add(number)
             try:
                 page = _TreePage(self._file, number)
-                waiting += reversed(page.list_children())
+                page_stack += reversed(page.list_children())
             except _UNREADABLE:
                 self._file.damage.pages[number] = name
+                # The page may still have readable cells, so the search for stray pages tries it again.
                 self._visited.discard(number)
                 continue
-            for record in page.read_records() if wanted else ():
+            for record in page.read_records() if with_records else ():
                 if record is None:
                     self._file.damage.pages[number] = name
                 else:
@@ -152,12 +153,13 @@ class RecordReader:
     def _skip_free_pages(self) -> None:
         with suppress(*_UNREADABLE):
             header = self._file.read(1)
+            # Free pages may hold deleted rows. Marking them as visited keeps them out of the search for stray pages.
             trunk = int.from_bytes(header[32:36]) if header.startswith(_MAGIC) else 0
             while trunk and trunk not in self._visited:
                 page = self._file.read(trunk)
-                following, count = struct.unpack_from(">II", page)
+                next_trunk, count = struct.unpack_from(">II", page)
                 self._visited.update((trunk, *struct.unpack_from(f">{count}I", page, 8)))
-                trunk = following
+                trunk = next_trunk
 
 
 class _TreePage:
@@ -191,22 +193,24 @@ class _TreePage:
         size, start = _read_varint(self._page, start)
         rowid = None
         usable = len(self._page)
-        most_here = (usable - 12) * 64 // 255 - 23
+        # The file format fixes how much of a payload stays on its page. The rest is in a chain of overflow pages.
+        max_local = (usable - 12) * 64 // 255 - 23
         if self._kind == _TABLE_LEAF:
             rowid, start = _read_varint(self._page, start)
-            most_here = usable - 35
-        if size <= most_here:
+            max_local = usable - 35
+        if size <= max_local:
             return Record(rowid, _parse_values(self._page[start : start + size]))
-        least_here = (usable - 12) * 32 // 255 - 23
-        here = least_here + (size - least_here) % (usable - 4)
-        here = here if here <= most_here else least_here
-        payload = bytearray(self._page[start : start + here])
-        (following,) = struct.unpack_from(">I", self._page, start + here)
-        seen: set[int] = set()
-        while len(payload) < size and following not in seen:
-            seen.add(following)
-            overflow = self._file.read(following)
-            following = int.from_bytes(overflow[:4])
+        min_local = (usable - 12) * 32 // 255 - 23
+        local_bytes = min_local + (size - min_local) % (usable - 4)
+        local_bytes = local_bytes if local_bytes <= max_local else min_local
+        payload = bytearray(self._page[start : start + local_bytes])
+        (next_page,) = struct.unpack_from(">I", self._page, start + local_bytes)
+        # A damaged chain may lead in a circle.
+        visited: set[int] = set()
+        while len(payload) < size and next_page not in visited:
+            visited.add(next_page)
+            overflow = self._file.read(next_page)
+            next_page = int.from_bytes(overflow[:4])
             payload += overflow[4:]
         return Record(rowid, _parse_values(bytes(payload[:size])))
 
@@ -244,8 +248,8 @@ def _read_varint(data: bytes, start: int) -> tuple[int, int]:
     raise ValueError(message)
 
 
-def _compute_checksum(data: bytes, before: bytes, order: str) -> bytes:
-    first, second = struct.unpack(">II", before)
+def _compute_checksum(data: bytes, previous_checksum: bytes, order: str) -> bytes:
+    first, second = struct.unpack(">II", previous_checksum)
     for even, odd in struct.iter_unpack(f"{order}II", data):
         first = (first + even + second) & 0xFFFF_FFFF
         second = (second + odd + first) & 0xFFFF_FFFF

@@ -70,44 +70,48 @@ class _SlotReplay:
         self._state = state
         self._rules_by_hash = {candidate.hash: candidate for candidate in rules}
         self._rules = rules[0]
-        self._taken = salvage.list_ordinals(slot)
-        self._erased = salvage.list_erased_ordinals(slot)
-        self._last: Fact | None = None
+        self._used_ordinals = salvage.list_ordinals(slot)
+        self._erased_ordinals = salvage.list_erased_ordinals(slot)
+        self._last_fact: Fact | None = None
 
     def run(self) -> list[FactRecord]:
         recovered: list[FactRecord] = []
         facts = map(decode_fact, self._salvage.read_slot(self._slot))
-        following = next(facts, None)
+        next_fact = next(facts, None)
         for command in self._salvage.read_commands(slot=self._slot):
             source = Position(self._salvage.decided.epoch, command.offset)
             if source >= self._salvage.decided and not self._missing:
                 break  # the new folder will decide these
-            own: list[Fact] = []
-            while following is not None and following.source <= source:
-                self._rules = self._rules_by_hash.get(following.rules, self._rules)
-                if following.source == source:
-                    own.append(following)
+            readable_facts: list[Fact] = []
+            while next_fact is not None and next_fact.source <= source:
+                self._rules = self._rules_by_hash.get(next_fact.rules, self._rules)
+                if next_fact.source == source:
+                    readable_facts.append(next_fact)
                 else:
-                    self._fold([following])
-                following = next(facts, None)
-            sealed = [] if own and len(own) == own[0].of else self._decide(command, source, own)
+                    self._fold([next_fact])
+                next_fact = next(facts, None)
+            sealed = (
+                []
+                if readable_facts and len(readable_facts) == readable_facts[0].of
+                else self._decide(command, source, readable_facts)
+            )
             for fact, record in sealed:
-                if fact.ordinal not in self._taken:
+                if fact.ordinal not in self._used_ordinals:
                     self._missing.pop((fact.stream, fact.version), None)
                     recovered.append(record)
-                    self._taken.add(fact.ordinal)
-            self._fold([fact for fact, _ in sealed] or own)
+                    self._used_ordinals.add(fact.ordinal)
+            self._fold([fact for fact, _ in sealed] or readable_facts)
             if not (self._missing or self._index_damaged):
                 break
         return recovered
 
-    def _decide(self, command: CommandRecord, source: Position, own: Sequence[Fact]) -> Sealed:
+    def _decide(self, command: CommandRecord, source: Position, readable_facts: Sequence[Fact]) -> Sealed:
         """Return the facts of a command if they are its readable ones, and missing ones at free places."""
         counters = self._state.slot(self._slot)
-        ordinal = own[0].ordinal - own[0].nth if own else counters.ordinal
-        while not own and ordinal in self._erased:
+        ordinal = readable_facts[0].ordinal - readable_facts[0].nth if readable_facts else counters.ordinal
+        while not readable_facts and ordinal in self._erased_ordinals:
             ordinal += 1
-        if not own and ordinal in self._taken:
+        if not readable_facts and ordinal in self._used_ordinals:
             return []
         self._state.apply(replace(empty_delta(), slots={self._slot: counters._replace(ordinal=ordinal)}))
         try:
@@ -116,15 +120,15 @@ class _SlotReplay:
             return []
         if not isinstance(sealed, list):
             return []
-        readable = {fact.chain for fact in own}
-        new = [fact for fact, _ in sealed if fact.chain not in readable]
-        if not (new and all(map(self._fits, new)) and len(new) + len(own) == len(sealed)):
+        readable_chains = {fact.chain for fact in readable_facts}
+        new_facts = [fact for fact, _ in sealed if fact.chain not in readable_chains]
+        if not (new_facts and all(map(self._fits, new_facts)) and len(new_facts) + len(readable_facts) == len(sealed)):
             return []
-        return sealed if own or self._is_next(new[0]) else []
+        return sealed if readable_facts or self._is_next(new_facts[0]) else []
 
     def _fits(self, fact: Fact) -> bool:
         # The true record of an erasure names facts that are gone, so no decision can give it again.
-        if fact.ordinal in self._taken or isinstance(fact.payload, Erased):
+        if fact.ordinal in self._used_ordinals or isinstance(fact.payload, Erased):
             return False
         if (fact.stream, fact.version) in self._missing:
             return True
@@ -132,13 +136,13 @@ class _SlotReplay:
 
     def _is_next(self, fact: Fact) -> bool:
         """Return whether no other missing fact lies between the last folded one and this; it would need the ordinal."""
-        last = self._salvage.find_offset(self._last.stream, self._last.version) if self._last else None
+        last = self._salvage.find_offset(self._last_fact.stream, self._last_fact.version) if self._last_fact else None
         between = range(0 if last is None else last + 1, self._missing.get((fact.stream, fact.version), 0))
         return not any(offset in between for offset in self._missing.values())
 
     def _fold(self, facts: Iterable[Fact]) -> None:
         for fact in facts:
             self._state.apply(evolve(self._state, fact))
-            self._last = fact
+            self._last_fact = fact
         if self._state.unsaved > _SAVE_AT_CHANGES:
             self._state.save()

@@ -94,8 +94,8 @@ class Salvage:
             case (None, str() as name, str() as slot, bytes() | str() as headers, bytes() as value, int() as time):
                 row = (offset, slot, json.dumps(unpack_headers(headers, name)), value, time)
                 self.database.execute("INSERT OR IGNORE INTO commands VALUES (?, ?, ?, ?, ?)", row)
-            case (None, str() as key, str() as fields, stated):
-                if stated == checksum(key, fields):
+            case (None, str() as key, str() as fields, stated_checksum):
+                if stated_checksum == checksum(key, fields):
                     self.database.execute("INSERT OR IGNORE INTO view_rows VALUES (?, ?)", (key, fields))
                 else:
                     self.altered_rows += 1
@@ -119,6 +119,7 @@ class Salvage:
             case (str() as key, str(), int(), _, _, _, str(), bytes() as value):
                 self.database.execute("INSERT OR IGNORE INTO usage VALUES (?, NULL)", (key,))
                 decode_usage(key, value)
+                # This is only reached if the record decodes. Otherwise its NULL stays, and it is counted as lost.
                 self.database.execute("UPDATE usage SET value = ? WHERE key = ?", (value, key))
             case (str(), int(), str() as key):  # an entry of the usage log's index by time
                 self.database.execute("INSERT OR IGNORE INTO usage VALUES (?, NULL)", (key,))
@@ -129,6 +130,7 @@ class Salvage:
 
     def _note_record(self, offset: int, key: str, state: str) -> None:
         if match := _FACT_KEY.fullmatch(key):
+            # Records come in any order, and a mere listing must not replace what the row itself has shown.
             conflict = "IGNORE" if state == _LISTED else "REPLACE"
             row = (offset, match[1], int(match[2]), state)
             self.database.execute(f"INSERT OR {conflict} INTO records VALUES (?, ?, ?, ?)", row)  # noqa: S608
@@ -142,8 +144,8 @@ class Salvage:
         place = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.time, fact.source.packed, fact.subject)
         row = (*place, link_of(record), json.dumps(dict(record.headers)), record.value)
         self.database.execute("INSERT OR REPLACE INTO facts VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
-        for gone in fact.payload.took if isinstance(fact.payload, Erased) else ():
-            trace = (fact.stream, gone.version, fact.slot, gone.ordinal, bytes.fromhex(gone.link), gone.subject)
+        for erased in fact.payload.took if isinstance(fact.payload, Erased) else ():
+            trace = (fact.stream, erased.version, fact.slot, erased.ordinal, bytes.fromhex(erased.link), erased.subject)
             self.database.execute("INSERT OR REPLACE INTO erased VALUES (?, ?, ?, ?, ?, ?)", trace)
         self._advance(record.completed)
         return fact
@@ -165,9 +167,9 @@ class Salvage:
 
     def remove_facts(self, stream: str, keys: Container[str]) -> None:
         """Forget some facts of a stream."""
-        others = [record for record in self.read_stream(stream) if record.key not in keys]
+        remaining = [record for record in self.read_stream(stream) if record.key not in keys]
         self.remove_stream(stream)
-        for record in others:
+        for record in remaining:
             self.put_fact(record)
 
     def find_altered_facts(self) -> Iterator[tuple[str, int]]:
@@ -179,16 +181,16 @@ class Salvage:
         for stream, links in groupby(rows, itemgetter(0)):
             # After an altered fact, either its stated chain or the computed one is right. After a gap, none is known.
             chains = {hash_chain.start(stream)}
-            following = 0
-            for _, version, link, stated in links:
-                chains = {hash_chain.extend(chain, link) for chain in chains} if version == following else set()
-                following = version + 1
-                if stated is None:
+            next_version = 0
+            for _, version, link, stated_chain in links:
+                chains = {hash_chain.extend(chain, link) for chain in chains} if version == next_version else set()
+                next_version = version + 1
+                if stated_chain is None:
                     continue
-                if not chains or bytes.fromhex(stated) in chains:
-                    chains = {bytes.fromhex(stated)}
+                if not chains or bytes.fromhex(stated_chain) in chains:
+                    chains = {bytes.fromhex(stated_chain)}
                 else:
-                    chains = {bytes.fromhex(stated), *list(chains)[:2]}
+                    chains = {bytes.fromhex(stated_chain), *list(chains)[:2]}
                     yield stream, version
 
     # ---- what is missing ---------------------------------------------------------------------------------------------
@@ -200,10 +202,10 @@ class Salvage:
             f"SELECT stream, version FROM records EXCEPT SELECT * FROM ({_PRESENT})"  # noqa: S608 -- ours
         ):
             missing[stream].add(version)
-        for stream, listed in self.database.execute(
+        for stream, version_list in self.database.execute(
             f"SELECT stream, group_concat(version) FROM ({_PRESENT}) GROUP BY stream HAVING max(version) >= count(*)"  # noqa: S608
         ):
-            versions = set(map(int, listed.split(",")))
+            versions = set(map(int, version_list.split(",")))
             missing[stream] |= set(range(max(versions))) - versions
         return dict(missing)
 

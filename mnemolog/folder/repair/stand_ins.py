@@ -84,9 +84,9 @@ def _order_events(stream: str, openings: list[Opening], opened: Mapping[str, int
             late.add(subject)
         else:
             earliest_after = times[subject]
-    for before, subject in pairwise(order):
+    for previous, subject in pairwise(order):
         if subject in late:
-            times[subject] = times[before] + 1
+            times[subject] = times[previous] + 1
     return [opening._replace(time=times[opening.draft.subject]) for opening in openings]
 
 
@@ -102,18 +102,18 @@ def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
     match kind_of(stream):
         case "memory" if "content" in row:
             fields = {"created": _format_time(row.get("known")), "expires": _format_time(row.get("expires"))}
-            return _make(memory.MemoryAdded, {**row, **fields, "metadata": _parse_metadata(row)})
+            return _make_payload(memory.MemoryAdded, {**row, **fields, "metadata": _parse_metadata(row)})
         case "group" if "content" in row:
             fields = {"created": _format_time(row.get("said")), "metadata": _parse_metadata(row)}
-            return _make(message.MessageAdded, {**row, **fields})
+            return _make_payload(message.MessageAdded, {**row, **fields})
         case "session" if subject != own_id(stream):
             if row.get("body") is None:
                 return None
-            return _make(session.EventAppended, {**row, "tokens": _count_event_tokens(row)})
+            return _make_payload(session.EventAppended, {**row, "tokens": _count_event_tokens(row)})
         case "person":
-            return _make(person.PersonHeld if row["what"] == "hold" else person.PersonErasing, row)
+            return _make_payload(person.PersonHeld if row["what"] == "hold" else person.PersonErasing, row)
         case kind:
-            return _make(_CREATIONS[kind], row) if kind in _CREATIONS else None
+            return _make_payload(_CREATIONS[kind], row) if kind in _CREATIONS else None
 
 
 def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Draft]:
@@ -127,61 +127,65 @@ def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Dra
             for payload in _compare_rows(row_kind, present, rows[key]):
                 yield Draft(stream, subject, payload)
         elif row_kind in _REVOCATIONS:
-            yield Draft(stream, subject, _make(_REVOCATIONS[row_kind], {row_kind: identifier}))
+            yield Draft(stream, subject, _make_payload(_REVOCATIONS[row_kind], {row_kind: identifier}))
     if kind == "policy" and not projected and rows:
-        yield Draft(stream, kind, _make(policy.RetentionSet, rows[keys.policy(tenant_of(stream))]))
-    if kind == "budget" and (spent := rows.get(key := keys.budget(tenant_of(stream)))) and spent != projected.get(key):
-        yield Draft(stream, kind, _make(budget.TokensSpent, {**spent, "tokens": 0}))
+        yield Draft(stream, kind, _make_payload(policy.RetentionSet, rows[keys.policy(tenant_of(stream))]))
+    if (
+        kind == "budget"
+        and (budget_row := rows.get(key := keys.budget(tenant_of(stream))))
+        and budget_row != projected.get(key)
+    ):
+        yield Draft(stream, kind, _make_payload(budget.TokensSpent, {**budget_row, "tokens": 0}))
     if kind in _DELETIONS and stream in projected and _name_hidden_row(stream) in rows:
         yield Draft(stream, own_id(stream), _DELETIONS[kind]())
 
 
-def _compare_rows(kind: str, present: Row, wanted: Row) -> Iterator[Payload]:
+def _compare_rows(kind: str, present: Row, target: Row) -> Iterator[Payload]:
     def select_changed(payload: type[Payload]) -> dict[str, Any]:
-        names = (name for name in payload.model_fields if (present.get(name) or None) != (wanted.get(name) or None))
-        return {name: wanted.get(name) for name in names}
+        names = (name for name in payload.model_fields if (present.get(name) or None) != (target.get(name) or None))
+        return {name: target.get(name) for name in names}
 
     match kind:
         case "memory":
-            yield from _compare_memories(present, wanted)
+            yield from _compare_memories(present, target)
         case "message":
-            if select_changed(message.MessageRead) or ("piece" in wanted and "piece" not in present):
-                yield _make(message.MessageRead, wanted)
-            if bool(present.get("withdrawn")) != bool(wanted.get("withdrawn")):
-                change = message.MessageWithdrawn if wanted.get("withdrawn") else message.MessageReinstated
-                yield change(undo=wanted.get("undo") or "")
-        case "event" if wanted.get("deleted"):
+            if select_changed(message.MessageRead) or ("piece" in target and "piece" not in present):
+                yield _make_payload(message.MessageRead, target)
+            if bool(present.get("withdrawn")) != bool(target.get("withdrawn")):
+                change = message.MessageWithdrawn if target.get("withdrawn") else message.MessageReinstated
+                yield change(undo=target.get("undo") or "")
+        case "event" if target.get("deleted"):
             yield from [] if present.get("deleted") else [session.EventDeleted()]
         case "event" if changed := select_changed(session.EventUpdated):
             if "body" in changed:
-                changed["tokens"] = _count_event_tokens(wanted)
+                changed["tokens"] = _count_event_tokens(target)
             yield session.EventUpdated(**changed)
         case "session" if changed := select_changed(session.SessionUpdated):
-            yield session.SessionUpdated(**{**changed, "version": wanted["version"]})
+            yield session.SessionUpdated(**{**changed, "version": target["version"]})
         case "space" if changed := select_changed(space.SpaceUpdated):
             yield space.SpaceUpdated(**changed)
-        case "policy" if any(present.get(name) != wanted.get(name) for name in policy.RetentionSet.model_fields):
-            yield policy.RetentionSet(**{name: wanted.get(name) for name in policy.RetentionSet.model_fields})
+        case "policy" if any(present.get(name) != target.get(name) for name in policy.RetentionSet.model_fields):
+            yield policy.RetentionSet(**{name: target.get(name) for name in policy.RetentionSet.model_fields})
 
 
-def _compare_memories(present: Row, wanted: Row) -> Iterator[Payload]:
-    expires = _format_time(wanted.get("expires"))
+def _compare_memories(present: Row, target: Row) -> Iterator[Payload]:
+    expires = _format_time(target.get("expires"))
     values = {
-        "content": wanted["content"],
-        "metadata": _parse_metadata(wanted),
+        "content": target["content"],
+        "metadata": _parse_metadata(target),
         "expires": expires,
-        "pinned": bool(wanted.get("pinned")),
+        "pinned": bool(target.get("pinned")),
     }
     changed = {
-        name: value for name, value in values.items() if (present.get(name) or None) != (wanted.get(name) or None)
+        name: value for name, value in values.items() if (present.get(name) or None) != (target.get(name) or None)
     }
-    moved = any(present.get(name) != wanted.get(name) for name in ("retired", "successor"))
-    if moved and not wanted.get("retired"):
-        yield memory.MemoryRestored(expires=expires, kept=bool(wanted.get("kept")))
+    moved = any(present.get(name) != target.get(name) for name in ("retired", "successor"))
+    if moved and not target.get("retired"):
+        yield memory.MemoryRestored(expires=expires, kept=bool(target.get("kept")))
     if changed:
         yield memory.MemoryUpdated(**changed)
-    if moved and wanted.get("retired"):
-        yield memory.MemoryRetired(why=wanted["retired"], by=wanted.get("successor"))
+    if moved and target.get("retired"):
+        yield memory.MemoryRetired(why=target["retired"], by=target.get("successor"))
 
 
 def _project_rows(facts: Iterable[Fact]) -> dict[str, dict[str, Any]]:
@@ -195,7 +199,7 @@ def _project_rows(facts: Iterable[Fact]) -> dict[str, dict[str, Any]]:
     return rows
 
 
-def _make(kind: type[Payload], row: Row) -> Payload:
+def _make_payload(kind: type[Payload], row: Row) -> Payload:
     """Return a fact with the fields that a row has under the same names."""
     return kind.model_validate({name: row[name] for name in kind.model_fields if row.get(name) is not None})
 

@@ -76,6 +76,6 @@ def dump_reads(records: Sequence[UsageRecord]) -> bytes:
 def parse_reads(body: bytes) -> list[UsageRecord]:
     """Read what `dump_reads` has written. The operator's reads have no queries."""
     return [
-        UsageRecord(key, tenant, actor, action, UsageScope(*scope), first, last, calls, found)
-        for key, tenant, actor, action, scope, first, last, calls, found, *_ in json.loads(body or b"[]")
+        UsageRecord(key, tenant, actor, action, UsageScope(*scope), first, last, calls, row_count)
+        for key, tenant, actor, action, scope, first, last, calls, row_count, *_ in json.loads(body or b"[]")
     ]

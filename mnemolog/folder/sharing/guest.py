@@ -73,6 +73,7 @@ class Guest:
     def _exchange(self, connection: Connection, call: Call) -> Reply:
         self._busy.add(connection)
         try:
+            # The check follows the line above, so `abort` either finds this connection or is noticed here.
             if self._aborted:
                 raise ConnectionAbortedError
             return _make_call(connection, call)
@@ -172,9 +173,9 @@ def _make_call(connection: Connection, call: Call) -> Reply:
             call.on_progress(*header["progress"])
 
 
-def _is_same_model(one: str, other: str) -> bool:
+def _is_same_model(model: str, other_model: str) -> bool:
     """Return whether two names are equal, but for a revision that only one of them has."""
-    shorter, longer = sorted((one, other), key=len)
+    shorter, longer = sorted((model, other_model), key=len)
     return f"{longer}@".startswith(f"{shorter}@")
 
 

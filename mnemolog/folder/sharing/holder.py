@@ -110,6 +110,7 @@ class Dispatcher:
         """Begin a call; see `_ends_with_caller` for cancelling. This, or the future, may raise HolderGone."""
         pending: Future[Reply] = Future()
         if not _ends_with_caller(call):
+            # A running future cannot be cancelled, so this call is finished even if its caller leaves.
             pending.set_running_or_notify_cancel()
         removed = self._folder.is_removed()
         with self._lock:
@@ -143,7 +144,9 @@ class Dispatcher:
             await asyncio.sleep(_UPKEEP_SECONDS)
             with suppress(MnemologError):  # the present values go on holding, and the next opening reports it
                 self._parts.apply_kept_settings()
-            self._programs = {named: program for named, program in self._programs.items() if not program.is_unused()}
+            self._programs = {
+                settings_json: program for settings_json, program in self._programs.items() if not program.is_unused()
+            }
 
     def _find_program(self, call: Call) -> Program:
         if call.program not in self._programs:
@@ -297,6 +300,7 @@ def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
     since = time.monotonic()
     try:
         with folder.translate_errors():
+            # While this lock is held, no program takes the folder over, so the server gets it next.
             precedence.acquire(timeout=1)
         while not lock.acquire():
             with suppress(HolderGone):

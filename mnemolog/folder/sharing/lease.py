@@ -90,14 +90,14 @@ class FolderLease:
 
         Raises FolderInUse, Unavailable, Corrupt, ImportError.
         """
-        own = {name: value for name, value in caller.named.items() if name in OF_PROGRAM}
+        program_settings = {name: value for name, value in caller.named.items() if name in OF_PROGRAM}
         self.has_erased = False
         self._path = settings.data
         self._deleted_by = os.getpid() if temporary else None
         self._actor = caller.actor
-        self._program = json.dumps(own, sort_keys=True) if own else ""
+        self._program = json.dumps(program_settings, sort_keys=True) if program_settings else ""
         self._records_reads = False
-        self._learns_when_idle = bool(own.get("learn_after"))
+        self._learns_when_idle = bool(program_settings.get("learn_after"))
         self._idle_learning: IdleLearningRequest | None = None
         self._patience = max(patience, MIN_PATIENCE_SECONDS)
         with _process.lock:
@@ -107,7 +107,7 @@ class FolderLease:
             keep_settings(self._path, caller.named)  # first, or a holder could erase something under the former values
             reply = self._folder.call(Call(OPEN, caller.tenant or "", actor=self._actor), self._patience, create=True)
             self._tenant = _require_success(reply).decode()
-            self._records_reads = own.get("usage", "off") != "off"
+            self._records_reads = program_settings.get("usage", "off") != "off"
             self._request_idle_learning()
         except BaseException:
             self.release()
@@ -179,18 +179,18 @@ class FolderLease:
 
     def abandon(self) -> None:
         """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
-        done = _thread.allocate_lock()
-        done.acquire()
+        finished = _thread.allocate_lock()
+        finished.acquire()
 
         def release() -> None:
             try:
                 self.release()
             finally:
-                done.release()
+                finished.release()
 
         with suppress(RuntimeError):  # Python is ending, which closes all folders
             _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
-            done.acquire(timeout=_FINALIZER_WAIT_SECONDS)
+            finished.acquire(timeout=_FINALIZER_WAIT_SECONDS)
 
     def _prepare(self, call: Call) -> Call:
         if self not in self._folder.leases:
@@ -313,6 +313,7 @@ class _SharedFolder:
             with suppress(HolderGone):
                 pending = self.submit_here(call)
                 return pending.result() if pending else self._guest.call(call, min(patience, MAX_SILENCE_SECONDS))
+            # The first attempt to take over comes at once. Only later ones pause, and count against the patience.
             if since is None:
                 since = time.monotonic()
             else:

@@ -74,6 +74,7 @@ class Listener:
         with selectors.DefaultSelector() as selector:
             selector.register(self._socket, selectors.EVENT_READ)
             selector.register(self._woken, selectors.EVENT_READ)
+            # `close` writes to the socket pair, which ends this loop.
             while all(key.fileobj is self._socket for key, _ in selector.select()):
                 try:
                     connection = Connection(self._socket.accept()[0])
@@ -111,6 +112,7 @@ class Listener:
         pending = self._submit(call._replace(on_progress=lambda *step: progress.append(step)))
         try:
             while wait([pending], HEARTBEAT_SECONDS).not_done:
+                # Only the newest progress is sent. Without any, an empty frame is the heartbeat.
                 steps, progress[:] = progress[-1:], []
                 connection.send({"progress": steps[0]} if steps else {})
         finally:

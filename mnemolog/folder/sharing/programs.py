@@ -27,9 +27,9 @@ _UNUSED_SECONDS = 600.0
 class Program:
     """All callers with the same settings. They share one learner, so that none pays for what another is learning."""
 
-    def __init__(self, parts: EmbeddedApplication, named: str, default_usage: str | None) -> None:
-        """`named` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""
-        values = json.loads(named or "{}")
+    def __init__(self, parts: EmbeddedApplication, settings_json: str, default_usage: str | None) -> None:
+        """`settings_json` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""
+        values = json.loads(settings_json or "{}")
         self.used_at = time.monotonic()
         self._parts = parts
         self._usage = values.get("usage", default_usage)

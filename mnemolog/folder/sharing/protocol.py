@@ -99,11 +99,11 @@ class Connection:
 
     def authenticate(self, secret: bytes, *, as_holder: bool) -> None:
         """Exchange proofs. Each covers its sender's side, so it cannot be sent back as the answer."""
-        own = os.urandom(_PROOF_BYTES)
-        self.socket.sendall(own)
-        other = self._read(_PROOF_BYTES)
-        self.socket.sendall(hmac.digest(secret, bytes([as_holder]) + own + other, "sha256"))
-        expected = hmac.digest(secret, bytes([not as_holder]) + other + own, "sha256")
+        own_nonce = os.urandom(_PROOF_BYTES)
+        self.socket.sendall(own_nonce)
+        peer_nonce = self._read(_PROOF_BYTES)
+        self.socket.sendall(hmac.digest(secret, bytes([as_holder]) + own_nonce + peer_nonce, "sha256"))
+        expected = hmac.digest(secret, bytes([not as_holder]) + peer_nonce + own_nonce, "sha256")
         if not hmac.compare_digest(self._read(_PROOF_BYTES), expected):
             raise ConnectionRefusedError
 
@@ -136,12 +136,12 @@ class Connection:
             self.socket.close()
 
     def _read(self, size: int) -> bytes:
-        data = bytearray()
-        while len(data) < size:
-            if not (chunk := self.socket.recv(min(size - len(data), 1 << 20))):
+        buffer = bytearray()
+        while len(buffer) < size:
+            if not (chunk := self.socket.recv(min(size - len(buffer), 1 << 20))):
                 raise ConnectionResetError
-            data += chunk
-        return bytes(data)
+            buffer += chunk
+        return bytes(buffer)
 
 
 def get_version() -> str:
