@@ -138,10 +138,11 @@ class ChatEndpoint:
             except NoReply as error:
                 if not error.reached:
                     raise ModelUnavailable(str(error)) from None
+                # The endpoint may have worked on the request, so it is counted with a whole answer.
                 meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
                 return _Failure(str(error), timed_out=error.timed_out)
             if reply.status != HTTPStatus.OK:
-                adapted = next((other for other in dialect.adapt(reply) if other not in tried), None)
+                adapted = next((candidate for candidate in dialect.adapt(reply) if candidate not in tried), None)
                 if adapted is None:
                     return self._describe_refusal(reply, prompt)
                 dialect = adapted
@@ -153,7 +154,7 @@ class ChatEndpoint:
                 dialect = dialect._replace(answer_tokens=_THINKING_TOKENS)
                 continue
             if not completion.cut:
-                if not completion.text.strip():  # So answer both an overloaded provider and a model that declines.
+                if not completion.text.strip():  # The provider may be overloaded, or the model may decline.
                     return _Failure("its answer is empty", refused=True)
                 self._remember(model, dialect)
             return completion

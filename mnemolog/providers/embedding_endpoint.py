@@ -134,6 +134,7 @@ class EndpointEmbedder:
         # Another prefix gives other vectors, which an index must not mix with its own.
         prefix = settings.embed_text_prefix
         self.model = f"{settings.model}#{_digest(prefix).hex()[:8]}" if prefix else settings.model
+        # While the dimension is 0, `_read_vectors` accepts any, so that the first reply can set it.
         self.dimension = 0
         self.dimension = len(run_steps(self._probe(_Call(self._outcomes))))
         if settings.embed_dimensions not in {0, self.dimension}:
@@ -266,13 +267,14 @@ class EndpointEmbedder:
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return None
         try:
-            items = reply.body["data"]
+            entries = reply.body["data"]
             # Some servers leave out an index of 0, and some number nothing.
-            numbered = any(item.get("index") for item in items)
+            numbered = any(entry.get("index") for entry in entries)
             by_index = {
-                (item.get("index") or 0) if numbered else at: item["embedding"] for at, item in enumerate(items)
+                (entry.get("index") or 0) if numbered else position: entry["embedding"]
+                for position, entry in enumerate(entries)
             }
-            rows = np.asarray_chkfinite([by_index[at] for at in range(count)], dtype=np.float32)
+            rows = np.asarray_chkfinite([by_index[position] for position in range(count)], dtype=np.float32)
             _, dimension = rows.shape
         except (ValueError, LookupError, TypeError, AttributeError):
             return None

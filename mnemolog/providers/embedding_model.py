@@ -26,7 +26,7 @@ _log = logging.getLogger("mnemolog.runtime.search.model")
 _POLL_SECONDS = 0.01
 _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 8.0
-_TOLD = f"{NOT_LOADED}; the server's log says why"
+_PUBLIC_FAILURE = f"{NOT_LOADED}; the server's log says why"
 """The message for clients. The reason is only logged, because it may name files of the server."""
 
 
@@ -166,10 +166,10 @@ class LazyIndex:
     If the index fails during a change, it is closed, because its engine would fail again. Then it can be opened again.
     """
 
-    def __init__(self, load: Callable[[], Embedder], opened: Callable[[Embedder], Vectors]) -> None:
-        """`load` loads the model, `opened` opens the index for it."""
+    def __init__(self, load: Callable[[], Embedder], open_index: Callable[[Embedder], Vectors]) -> None:
+        """`load` loads the model, `open_index` opens the index for it."""
         self._load = load
-        self._opened = opened
+        self._open_index = open_index
         self._embedder: Embedder | None = None
         self._vectors: Vectors | None = None
         self.failed: str | None = None
@@ -189,13 +189,13 @@ class LazyIndex:
         except Exception as error:  # noqa: BLE001 -- searches say so
             missing = explain_missing_module(error) if isinstance(error, ModuleNotFoundError) else None
             self.failed = f"{NOT_LOADED}: {missing or error}"
-            known = missing is not None or isinstance(error, MnemologError)
-            _log.error("search is not available: %s", missing or error, exc_info=None if known else error)
+            is_expected = missing is not None or isinstance(error, MnemologError)
+            _log.error("search is not available: %s", missing or error, exc_info=None if is_expected else error)
 
-    def _load_model(self, wanted: Callable[[], bool]) -> None:
+    def _load_model(self, is_needed: Callable[[], bool]) -> None:
         """Load the model. Its endpoint may start later than this process, so that is waited for."""
         pause = _FIRST_PAUSE_SECONDS
-        while self._embedder is None and wanted():
+        while self._embedder is None and is_needed():
             try:
                 self._embedder = self._load()
                 self.trouble = ""
@@ -208,7 +208,7 @@ class LazyIndex:
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""
-        self._vectors = self._opened(self._require_model())
+        self._vectors = self._open_index(self._require_model())
         _log.info("search is ready", extra={"printed": True})
 
     @property
@@ -294,7 +294,7 @@ class LazyIndex:
     def _require_model(self) -> Embedder:
         if self._embedder is None:
             waiting = self.trouble or "the embedding model is still being loaded; try again shortly"
-            raise Unready(_TOLD if self.failed else waiting)
+            raise Unready(_PUBLIC_FAILURE if self.failed else waiting)
         return self._embedder
 
     def require_index(self) -> Vectors:
@@ -302,7 +302,7 @@ class LazyIndex:
         vectors = self._vectors
         if vectors is None:
             self._require_model()
-            message = _TOLD if self.failed else "the vector index is being opened; try again shortly"
+            message = _PUBLIC_FAILURE if self.failed else "the vector index is being opened; try again shortly"
             raise Unready(message)
         return vectors
 
@@ -348,8 +348,8 @@ class WaitingEmbedder:
         while not self._ending.is_set():
             try:
                 next(steps)
-            except StopIteration as ended:
-                return cast("Sequence[Encoding]", ended.value)
+            except StopIteration as stop:
+                return cast("Sequence[Encoding]", stop.value)
             yield
         message = "the server is stopping"
         raise Unready(message)

@@ -47,59 +47,61 @@ class IssuerKeys:
         self._fetch = fetch
         self._pause = pause
         self._lifetime = lifetime
-        self._away = away
-        self._known: dict[str | None, jwt.PyJWK] | None = None
-        self._tried = float("-inf")
-        self._fetched = float("-inf")
+        self._outage_seconds = away
+        self._keys: dict[str | None, jwt.PyJWK] | None = None
+        self._tried_at = float("-inf")
+        self._fetched_at = float("-inf")
         self._fetching: asyncio.Task[None] | None = None
 
     async def key(self, identifier: str | None) -> jwt.PyJWK | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
-        if self._known is None or identifier not in self._known or self._is_older_than(self._lifetime):
+        if self._keys is None or identifier not in self._keys or self._is_older_than(self._lifetime):
             await self._await_refresh()
-        if self._known is None or self._is_older_than(max(self._away, self._lifetime)):
+        if self._keys is None or self._is_older_than(max(self._outage_seconds, self._lifetime)):
             message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
             raise Unavailable(message)
-        return self._known.get(identifier)
+        return self._keys.get(identifier)
 
     def _is_older_than(self, seconds: float) -> bool:
-        return time.monotonic() - self._fetched > seconds
+        return time.monotonic() - self._fetched_at > seconds
 
     async def _await_refresh(self) -> None:
         """Fetch the keys and wait for that, unless the last fetch was too recent."""
         if fetching := self._start_fetch():
+            # Other requests wait for the same fetch, so a cancelled one must not cancel it.
             await asyncio.shield(fetching)
 
     def _start_fetch(self) -> asyncio.Task[None] | None:
         """Start a fetch, or return the one in progress; None if it is too early for another."""
         if self._fetching is not None and not self._fetching.done():
             return self._fetching
-        if time.monotonic() - self._tried < self._pause:
+        if time.monotonic() - self._tried_at < self._pause:
             return None
-        self._tried = time.monotonic()
+        self._tried_at = time.monotonic()
         self._fetching = asyncio.create_task(self._fetch_all(), name="mnemolog-issuer-keys")
         return self._fetching
 
     async def _fetch_all(self) -> None:
         try:
-            self._known = select_usable_keys(await self._fetch())
+            self._keys = select_usable_keys(await self._fetch())
         except (OSError, ValueError, TypeError) as error:
             _log.warning("the issuer's keys could not be fetched: %s", error)
         else:
-            self._fetched = time.monotonic()
+            self._fetched_at = time.monotonic()
 
 
-def select_usable_keys(found: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
+def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
     """Return the keys for checking signatures, by id. A single key is also used for tokens that name none.
 
     Raises ValueError, TypeError.
     """
     keys: dict[str | None, jwt.PyJWK] = {}
-    for one in found["keys"] if isinstance(found.get("keys"), list) else ():
-        if not isinstance(one, dict) or one.get("kty") not in ALGORITHMS or one.get("use", "sig") != "sig":
+    for jwk in key_set["keys"] if isinstance(key_set.get("keys"), list) else ():
+        if not isinstance(jwk, dict) or jwk.get("kty") not in ALGORITHMS or jwk.get("use", "sig") != "sig":
             continue
         try:
-            key = jwt.PyJWK.from_dict({name: value for name, value in one.items() if name != "d"})
+            # "d" is the private part of a key. Without it, PyJWT always builds a public key.
+            key = jwt.PyJWK.from_dict({name: value for name, value in jwk.items() if name != "d"})
         except (jwt.PyJWTError, ValueError, TypeError) as error:
             _log.warning("a key of the issuer cannot be used: %s", type(error).__name__)
             continue

@@ -24,10 +24,10 @@ from mnemolog.settings.checks import is_private_connection
 from mnemolog.settings.settings import Settings
 
 _log = logging.getLogger("mnemolog.runtime.oidc_provider")
-_SECONDS = 5.0
+_TIMEOUT_SECONDS = 5.0
 _MAX_BODY_BYTES = 1 << 20
 _LIFETIME_SECONDS = 300.0
-_REFUSED = {400, 401, 403}
+_REFUSAL_STATUSES = {400, 401, 403}
 
 
 class IssuerProvider:
@@ -38,8 +38,8 @@ class IssuerProvider:
         self.client = settings.oidc_client
         self._settings = settings
         self._context = context
-        self._described: Mapping[str, Any] | None = None
-        self._fetched = self._tried = float("-inf")
+        self._description: Mapping[str, Any] | None = None
+        self._fetched_at = self._tried_at = float("-inf")
         self._fetching = asyncio.Lock()
 
     async def address(self) -> str:
@@ -56,17 +56,17 @@ class IssuerProvider:
 
     async def redeem(self, form: Mapping[str, str]) -> Mapping[str, Any]:
         """Return the tokens for a code, or the issuer's `error`. Raises Unavailable."""
-        described = await self._fetch_description()
+        description = await self._fetch_description()
         headers = {"accept": "application/json"}
         secret = self._settings.oidc_client_secret
         form = {**form, "client_id": self.client}
-        if secret and "client_secret_post" in described.get("token_endpoint_auth_methods_supported", ()):
+        if secret and "client_secret_post" in description.get("token_endpoint_auth_methods_supported", ()):
             form |= {"client_secret": secret}
         elif secret:  # some refuse a client that is named twice
             del form["client_id"]
-            named = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
-            headers["authorization"] = f"Basic {base64.b64encode(named).decode()}"
-        url = get_endpoint(described, "token_endpoint")
+            credentials = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
+            headers["authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
+        url = get_endpoint(description, "token_endpoint")
         try:
             return await fetch_json(url, self._context, form, headers)
         except (OSError, ValueError) as error:
@@ -75,19 +75,19 @@ class IssuerProvider:
     async def _fetch_description(self) -> Mapping[str, Any]:
         async with self._fetching:
             now = time.monotonic()
-            if self._described is not None and now - self._fetched < _LIFETIME_SECONDS:
-                return self._described
-            if now - self._tried < self._settings.oidc_pause:
+            if self._description is not None and now - self._fetched_at < _LIFETIME_SECONDS:
+                return self._description
+            if now - self._tried_at < self._settings.oidc_pause:
                 raise Unavailable
-            self._tried = now
+            self._tried_at = now
             try:
-                found = await fetch_description(self._settings, self._context)
+                description = await fetch_description(self._settings, self._context)
                 for name in ("authorization_endpoint", "token_endpoint"):
-                    get_endpoint(found, name)
+                    get_endpoint(description, name)
             except (OSError, ValueError) as error:
                 raise _report_unavailable(error) from None
-            self._described, self._fetched, self._tried = found, time.monotonic(), float("-inf")
-            return found
+            self._description, self._fetched_at, self._tried_at = description, time.monotonic(), float("-inf")
+            return description
 
 
 def _report_unavailable(error: Exception) -> Unavailable:
@@ -98,16 +98,16 @@ def _report_unavailable(error: Exception) -> Unavailable:
 
 async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
     """Fetch the issuer's own configuration. Raises OSError, ValueError."""
-    described = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
-    if described.get("issuer") != settings.oidc_issuer:
-        message = f"the issuer describes itself as {described.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
+    description = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
+    if description.get("issuer") != settings.oidc_issuer:
+        message = f"the issuer describes itself as {description.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
         raise ValueError(message)
-    return described
+    return description
 
 
-def get_endpoint(described: Mapping[str, Any], name: str) -> str:
+def get_endpoint(description: Mapping[str, Any], name: str) -> str:
     """Return one of the issuer's URLs. Raises ValueError if it is missing, or others could read what is sent there."""
-    url = described.get(name)
+    url = description.get(name)
     if not isinstance(url, str) or not is_private_connection(url):
         message = f"the issuer's {name} must be an https:// address, not {url!r}"
         raise ValueError(message)
@@ -120,14 +120,14 @@ async def fetch_json(
     """Return the JSON object that a URL answers, also if it refuses a form. Raises OSError, ValueError with the URL."""
     try:
         async with (
-            asyncio.timeout(_SECONDS),
-            http_client.create_async_client(url, timeout=_SECONDS, verify=context) as client,
+            asyncio.timeout(_TIMEOUT_SECONDS),
+            http_client.create_async_client(url, timeout=_TIMEOUT_SECONDS, verify=context) as client,
             client.stream("POST" if form else "GET", url, data=form, headers=headers) as response,
         ):
-            if not (response.is_success or (form and response.status_code in _REFUSED)):
+            if not (response.is_success or (form and response.status_code in _REFUSAL_STATUSES)):
                 message = f"{url}: HTTP Error {response.status_code}"
                 raise OSError(message)
-            found = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
+            document = json.loads(await http_client.read_body(response, _MAX_BODY_BYTES))
     except TimeoutError:
         message = f"{url}: the issuer's answer does not come to an end"
         raise TimeoutError(message) from None
@@ -137,7 +137,7 @@ async def fetch_json(
     except (ValueError, httpx2.InvalidURL) as error:
         message = f"{url}: {error}"
         raise ValueError(message) from None
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         message = f"{url}: the issuer answered no JSON object"
         raise ValueError(message)  # noqa: TRY004 -- the value comes from the network, so no TypeError
-    return found
+    return document
