@@ -48,9 +48,9 @@ class FairLock:
 
 
 def pack_batches(
-    items: Sequence[Item], tokens: Sequence[int], most: int, most_tokens: int = TURN_TOKENS
+    items: Sequence[Item], tokens: Sequence[int], most_items: int, most_tokens: int = TURN_TOKENS
 ) -> Iterator[list[Item]]:
-    """Yield the items in batches of at most `most` items and about `most_tokens` tokens.
+    """Yield the items in batches of at most `most_items` items and about `most_tokens` tokens.
 
     Pass the items sorted by length: a batch is padded to its last item. A batch also ends where its padding would cost
     more than another run of the model.
@@ -60,7 +60,7 @@ def pack_batches(
     for item, length in zip(items, tokens, strict=True):
         padded = (len(batch) + 1) * length
         padding = padded - own_tokens - length
-        if batch and (len(batch) == most or padded > most_tokens or padding > _MOST_PADDING_TOKENS):
+        if batch and (len(batch) == most_items or padded > most_tokens or padding > _MOST_PADDING_TOKENS):
             yield batch
             batch = []
             own_tokens = 0

@@ -70,16 +70,16 @@ def run_steps(steps: Generator[None, None, _T]) -> _T:
     while True:
         try:
             next(steps)
-        except StopIteration as ended:
-            return cast("_T", ended.value)
+        except StopIteration as stop:
+            return cast("_T", stop.value)
 
 
 def advance(steps: Steps) -> Sequence[Encoding] | Exception | None:
     """Work until the next pause. Return the encodings, the model's error, or None at a pause."""
     try:
         return next(steps)
-    except StopIteration as ended:
-        return cast("Sequence[Encoding]", ended.value)
+    except StopIteration as stop:
+        return cast("Sequence[Encoding]", stop.value)
     except Unavailable:  # says nothing about these texts, so they must not be skipped
         raise
     except Exception as error:  # noqa: BLE001 -- no error of a model may stop the other texts

@@ -102,11 +102,11 @@ def _add_embeddings(graph: _Graph) -> str:
     zero = graph.number(0)
     one = graph.number(1)
     two = graph.number(2)
-    tokens = graph.node("Slice", graph.node("Shape", "input_ids"), one, two)
-    places = graph.node("Slice", graph.weight("embeddings.position_embeddings.weight"), zero, tokens, zero)
+    token_count = graph.node("Slice", graph.node("Shape", "input_ids"), one, two)
+    positions = graph.node("Slice", graph.weight("embeddings.position_embeddings.weight"), zero, token_count, zero)
     segment = graph.node("Gather", graph.weight("embeddings.token_type_embeddings.weight"), zero)
     words = graph.node("Gather", graph.weight("embeddings.word_embeddings.weight"), "input_ids")
-    return graph.add_layer_norm("embeddings", graph.node("Add", words, graph.node("Add", places, segment)))
+    return graph.add_layer_norm("embeddings", graph.node("Add", words, graph.node("Add", positions, segment)))
 
 
 def _add_layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:

@@ -51,8 +51,8 @@ class ForeignCodeError(MnemologError):
 
 def split(model: str) -> tuple[str, str | None]:
     """Return a model's name and its revision, or None if the name has none. A folder's path may itself contain `@`."""
-    name, at, revision = model.rpartition("@")
-    return (name, revision) if at and name and not Path(model).is_dir() else (model, None)
+    name, separator, revision = model.rpartition("@")
+    return (name, revision) if separator and name and not Path(model).is_dir() else (model, None)
 
 
 def has_files(model: str) -> bool:
@@ -65,8 +65,8 @@ def find_builtin(model: str) -> BuiltinModel | None:
     name, revision = split(model)
     if name == DEFAULT_MODEL:
         return ENGLISH
-    named = MULTILINGUAL.repository in {name, f"sentence-transformers/{name}"} and not Path(name).is_dir()
-    return MULTILINGUAL if named and revision in {None, MULTILINGUAL.revisions[0]} else None
+    is_multilingual = MULTILINGUAL.repository in {name, f"sentence-transformers/{name}"} and not Path(name).is_dir()
+    return MULTILINGUAL if is_multilingual and revision in {None, MULTILINGUAL.revisions[0]} else None
 
 
 def moves(model: str) -> bool:
@@ -105,35 +105,35 @@ def revision_of(model: str) -> str | None:
 
     Raises WrongFilesError if the name includes a revision, and the files have another.
     """
-    name, wanted = split(model)
+    name, requested = split(model)
     if name == DEFAULT_MODEL:
-        if wanted not in {None, _REVISION}:
+        if requested not in {None, _REVISION}:
             message = f"there is no {model}: it is {DEFAULT_MODEL}@{_REVISION}"
             raise WrongFilesError(message)
         return _REVISION
     folder = Path(name)
     if not folder.is_dir():
-        return wanted
-    found = digest(folder)
-    if wanted is not None and not (_DIGEST.fullmatch(wanted) and found.startswith(wanted)):
-        message = f"the files in {folder} are not those of {model}: their digest is {found}"
+        return requested
+    actual = digest(folder)
+    if requested is not None and not (_DIGEST.fullmatch(requested) and actual.startswith(requested)):
+        message = f"the files in {folder} are not those of {model}: their digest is {actual}"
         raise WrongFilesError(message)
-    return found[:_DIGITS]
+    return actual[:_DIGITS]
 
 
-def identify_model(named: str) -> str:
+def identify_model(model: str) -> str:
     """Return the part of a model's name that identifies it: the digest for a folder, else the whole name."""
-    revision = named.rpartition("@")[2]
-    return revision if re.fullmatch(rf"[0-9a-f]{{{_DIGITS}}}", revision) else named
+    revision = model.rpartition("@")[2]
+    return revision if re.fullmatch(rf"[0-9a-f]{{{_DIGITS}}}", revision) else model
 
 
 def digest(folder: Path) -> str:
     """Return a digest of a model folder's weights and settings. Its revision is the first twelve digits."""
-    found = sorted({path for pattern in _CONTENT for path in folder.rglob(pattern)})
-    whole = hashlib.sha256()
-    for path in found:
-        whole.update(f"{path.relative_to(folder).as_posix()} {_hash_file(path)}\n".encode())
-    return whole.hexdigest()
+    paths = sorted({path for pattern in _CONTENT for path in folder.rglob(pattern)})
+    hasher = hashlib.sha256()
+    for path in paths:
+        hasher.update(f"{path.relative_to(folder).as_posix()} {_hash_file(path)}\n".encode())
+    return hasher.hexdigest()
 
 
 def find_files(model: BuiltinModel) -> Path:
@@ -170,10 +170,10 @@ def _list_candidates(model: BuiltinModel) -> Iterator[Path]:
 
 def _check_digests(model: BuiltinModel, folder: Path) -> None:
     for name, expected in model.digests.items():
-        found = _hash_file(folder / name) if (folder / name).is_file() else "missing"
-        if found != expected:
+        actual = _hash_file(folder / name) if (folder / name).is_file() else "missing"
+        if actual != expected:
             message = (
-                f"{folder / name} is not the file of {model.repository}: SHA-256 {found}, not {expected};"
+                f"{folder / name} is not the file of {model.repository}: SHA-256 {actual}, not {expected};"
                 " `mnemolog models get` downloads it again"
             )
             raise WrongFilesError(message)

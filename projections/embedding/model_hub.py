@@ -24,7 +24,7 @@ REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
 """The commit that is meant; and the branch, as a company's mirror may have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
-_PAUSES = (2, 5)
+_RETRY_PAUSES_SECONDS = (2, 5)
 """How many seconds pass before it is tried again, when the hub did not answer."""
 
 
@@ -71,7 +71,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
     """Download a model's files into the hub's cache; with `force`, also those that it has. Raises Unavailable."""
     from huggingface_hub import model_info
 
-    for pause in (*_PAUSES, None):
+    for pause in (*_RETRY_PAUSES_SECONDS, None):
         reasons = []
         for revision in model.revisions:
             try:

@@ -71,14 +71,14 @@ class ModelExport:
     def read(cls, folder: Path) -> Self:
         """Read the manifest of a folder. Raises UnusableModelError."""
         try:
-            said = cls(**json.loads((folder / MANIFEST).read_bytes()))
+            manifest = cls(**json.loads((folder / MANIFEST).read_bytes()))
         except (OSError, ValueError, TypeError) as error:
             message = f"{folder} has no complete prepared model: {error}"
             raise UnusableModelError(message) from error
-        if said.format != FORMAT:
-            message = f"{folder} was exported in format {said.format}, this version reads {FORMAT}"
+        if manifest.format != FORMAT:
+            message = f"{folder} was exported in format {manifest.format}, this version reads {FORMAT}"
             raise UnusableModelError(message)
-        return said
+        return manifest
 
     def text(self) -> str:
         """Return the manifest as JSON text."""
@@ -94,8 +94,8 @@ class OnnxEmbedder:
         Neighbouring windows share `overlap` tokens. A call uses up to `threads` threads, by default as many as there
         are cores.
         """
-        said = ModelExport.read(folder)
-        self._export = said
+        manifest = ModelExport.read(folder)
+        self._export = manifest
         self._folder = folder
         self._threads = threads or min(cores(), _MOST_THREADS)
         try:
@@ -108,10 +108,10 @@ class OnnxEmbedder:
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="mnemolog-embedding")
         self._tokenizer.no_padding()
         self._tokenizer.no_truncation()
-        if said.window is not None:
-            window = min(said.window, LONGEST_WINDOW)  # exports of earlier versions name longer ones
+        if manifest.window is not None:
+            window = min(manifest.window, LONGEST_WINDOW)  # exports of earlier versions name longer ones
             self._tokenizer.enable_truncation(window, stride=min(overlap, window // 4))
-        self._prove(folder)
+        self._verify_proof(folder)
 
     @cached_property
     def _by_one(self) -> Any:
@@ -121,21 +121,22 @@ class OnnxEmbedder:
                 return _load_session(self._folder, 1)
         return self._by_all
 
-    def _prove(self, folder: Path) -> None:
+    def _verify_proof(self, folder: Path) -> None:
         """Raise UnusableModelError unless some texts get the expected vectors."""
         texts = list(self._export.proof)
         proof = np.asarray(list(self._export.proof.values()))
         try:
-            together = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
-            found = np.asarray(
-                [[one.vector for one in together], [vector for text in texts for vector in self.embed([text])]]
+            batched = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
+            vectors = np.asarray(
+                [[encoding.vector for encoding in batched], [vector for text in texts for vector in self.embed([text])]]
             )
-            apart = float(np.linalg.norm(found - proof, axis=2).max())
+            distance = float(np.linalg.norm(vectors - proof, axis=2).max())
         except Exception as error:
             message = f"the export in {folder} cannot embed: {error}"
             raise UnusableModelError(message) from error
-        if not apart <= CLOSE:
-            message = f"the export in {folder} gives other vectors than its model: they are {apart:.1e} apart"
+        # The comparison is negated so that NaN fails, too.
+        if not distance <= CLOSE:
+            message = f"the export in {folder} gives other vectors than its model: they are {distance:.1e} apart"
             raise UnusableModelError(message)
 
     @property
@@ -176,27 +177,32 @@ class OnnxEmbedder:
             start = end
             end = end + 1 + len(encoding.overflowing)
             vector = rows[start] if end == start + 1 else normalise_vector(rows[start:end].mean(axis=0))
-            own = self._collect_tokens(text, windows[start:end], states[start:end]) if with_tokens else None
-            encodings[text] = Encoding(cast("Sequence[float]", vector), own)
+            text_tokens = self._collect_tokens(text, windows[start:end], states[start:end]) if with_tokens else None
+            encodings[text] = Encoding(cast("Sequence[float]", vector), text_tokens)
         return [encodings[text] for text in texts]
 
     def _collect_tokens(self, text: str, windows: Sequence[Any], states: Sequence[Matrix]) -> Tokens:
         """Return the tokens of a text's windows, without those of the prompt and the model's own."""
-        prompt = len(self._export.prompt)
-        whole = self._export.prompt + text
+        prompt_length = len(self._export.prompt)
+        prompted_text = self._export.prompt + text
         ids: list[int] = []
         words: list[str] = []
         vectors = []
         for window, state in zip(windows, states, strict=True):
-            numbers = window.word_ids
+            word_ids = window.word_ids
             offsets = window.offsets
-            vocabulary = window.ids
-            own = [at for at, number in enumerate(numbers) if number is not None and offsets[at][1] > prompt]
-            starts = {numbers[at]: offsets[at][0] for at in reversed(own)}
-            ends = {numbers[at]: offsets[at][1] for at in own}
-            ids += [vocabulary[at] for at in own]
-            words += [whole[starts[numbers[at]] : ends[numbers[at]]] for at in own]
-            vectors.append((state[-len(window) :] if self._export.left else state)[own])
+            token_ids = window.ids
+            positions = [
+                position
+                for position, word_id in enumerate(word_ids)
+                if word_id is not None and offsets[position][1] > prompt_length
+            ]
+            # In reverse order, the first token of a word is the last to set its start.
+            starts = {word_ids[position]: offsets[position][0] for position in reversed(positions)}
+            ends = {word_ids[position]: offsets[position][1] for position in positions}
+            ids += [token_ids[position] for position in positions]
+            words += [prompted_text[starts[word_ids[position]] : ends[word_ids[position]]] for position in positions]
+            vectors.append((state[-len(window) :] if self._export.left else state)[positions])
         return Tokens(ids, words, np.concatenate(vectors))
 
     def _forward(
@@ -212,18 +218,18 @@ class OnnxEmbedder:
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._export.dimension), dtype=np.float32)
         states: dict[int, Matrix] = {}
-        most, most_tokens = self._balance_lots(len(windows), sum(lengths), lot)
-        lots = deque(pack_batches(order, [lengths[index] for index in order], most, most_tokens))
+        most_windows, most_tokens = self._balance_lots(len(windows), sum(lengths), lot)
+        lots = deque(pack_batches(order, [lengths[index] for index in order], most_windows, most_tokens))
 
         def work() -> bool:
             """Process a lot, the longest first, so that the threads finish at about the same time."""
             try:
-                picked = lots.pop()
+                indexes = lots.pop()
             except IndexError:
                 return False
-            rows[picked], *others = session.run(None, self._pad_inputs([windows[index] for index in picked]))
+            rows[indexes], *token_outputs = session.run(None, self._pad_inputs([windows[index] for index in indexes]))
             if with_tokens:
-                states.update(zip(picked, others[0], strict=True))
+                states.update(zip(indexes, token_outputs[0], strict=True))
             return True
 
         def help_out() -> None:
@@ -258,12 +264,12 @@ class OnnxEmbedder:
             "attention_mask": [window.attention_mask for window in windows],
             "token_type_ids": [window.type_ids for window in windows],
         }
-        made = {}
+        inputs = {}
         for name in self._export.inputs:
-            made[name] = np.full((len(windows), longest), self._export.padding.get(name, 0), dtype=np.int64)
-            for row, values in zip(made[name], fields[name], strict=True):
+            inputs[name] = np.full((len(windows), longest), self._export.padding.get(name, 0), dtype=np.int64)
+            for row, values in zip(inputs[name], fields[name], strict=True):
                 row[slice(longest - len(values), None) if self._export.left else slice(len(values))] = values
-        return made
+        return inputs
 
 
 def _load_session(folder: Path, threads: int) -> Any:

@@ -69,8 +69,8 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
             return OnnxEmbedder(folder)
         except UnusableModelError:
             shutil.rmtree(folder, ignore_errors=True)
-        for left in models.glob(f".{folder.name}.*"):
-            shutil.rmtree(left, ignore_errors=True)
+        for old_draft in models.glob(f".{folder.name}.*"):
+            shutil.rmtree(old_draft, ignore_errors=True)
         draft = models / f".{folder.name}.{secrets.token_hex(4)}"
         draft.mkdir()
         try:
@@ -93,8 +93,8 @@ def prepare(model: str, models: Path) -> OnnxEmbedder:
 def refusal(model: str, models: Path) -> str | None:
     """Return why a model could not be exported with the installed libraries; None if it is not known to fail."""
     try:
-        said = json.loads(_locate_refusal(folder_for(model, models)).read_bytes())
-        return str(said["reason"]) if said["made_with"] == _read_versions() else None
+        record = json.loads(_locate_refusal(folder_for(model, models)).read_bytes())
+        return str(record["reason"]) if record["made_with"] == _read_versions() else None
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
@@ -113,13 +113,13 @@ def _write_draft(model: str, draft: Path) -> None:
 
 def _read_versions() -> dict[str, str]:
     """Return the version of each library that an export depends on, "" for those that are not installed."""
-    found = {}
+    versions = {}
     for library in _LIBRARIES:
         try:
-            found[library] = metadata.version(library)
+            versions[library] = metadata.version(library)
         except metadata.PackageNotFoundError:
-            found[library] = ""
-    return found
+            versions[library] = ""
+    return versions
 
 
 def _locate_refusal(folder: Path) -> Path:

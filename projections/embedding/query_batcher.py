@@ -36,71 +36,72 @@ class QueryBatcher:
         """`embedder` is called on threads of its own."""
         self._embedder = embedder
         self._waiting: deque[_PendingQuery] = deque()
-        self._busy = 0
+        self._running_batches = 0
         self._working: set[asyncio.Task[None]] = set()
         # Own threads, so that queries waiting for the model do not block other reads.
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="mnemolog-query")
 
     async def encode(self, text: str) -> Encoding:
         """Return the encoding of a query. Raises what the model raises."""
-        mine = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
-        self._waiting.append(mine)
-        if self._busy < _THREADS:
-            self._busy += 1
+        query = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
+        self._waiting.append(query)
+        if self._running_batches < _THREADS:
+            self._running_batches += 1
             task = asyncio.create_task(self._work())
+            # The event loop keeps only weak references to its tasks.
             self._working.add(task)
             task.add_done_callback(self._working.discard)
-        encoding = await mine.encoding
+        encoding = await query.encoding
         traits = find_traits(self._embedder.model)
-        return encoding._replace(readable=traits.measure_readable(mine.text), limits=traits.limits)
+        return encoding._replace(readable=traits.measure_readable(query.text), limits=traits.limits)
 
     async def _work(self) -> None:
         """Embed batches until no query waits."""
         try:
-            while taken := self._take_batch():
-                await self._embed_batch(taken)
+            while batch := self._take_batch():
+                await self._embed_batch(batch)
         finally:
-            self._busy -= 1  # no await since the queue was found empty
+            self._running_batches -= 1  # no await since the queue was found empty
 
-    async def _embed_batch(self, taken: Sequence[_PendingQuery]) -> None:
+    async def _embed_batch(self, batch: Sequence[_PendingQuery]) -> None:
         """Embed a batch. If that fails, try its queries one by one."""
-        texts = [QueryText(query.text) for query in taken]
+        texts = [QueryText(query.text) for query in batch]
         try:
             encodings = await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, texts)
         except Exception as error:  # noqa: BLE001 -- raised to the caller
-            if len(taken) == 1:
-                _settle(taken[0], error)
+            if len(batch) == 1:
+                _settle(batch[0], error)
                 return
-            for one in taken:
-                await self._embed_batch([one])
+            for query in batch:
+                await self._embed_batch([query])
         else:
-            for one, encoding in zip(taken, encodings, strict=True):
-                _settle(one, encoding)
+            for query, encoding in zip(batch, encodings, strict=True):
+                _settle(query, encoding)
 
     def _take_batch(self) -> list[_PendingQuery]:
         """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
-        taken: list[_PendingQuery] = []
-        while self._waiting and len(taken) < _BATCH_QUERIES:
+        batch: list[_PendingQuery] = []
+        while self._waiting and len(batch) < _BATCH_QUERIES:
             first = self._waiting[0]
             if first.encoding.done():  # the caller was cancelled
                 self._waiting.popleft()
                 continue
-            if taken and len(first.text) > _LONG_CHARACTERS:
+            if batch and len(first.text) > _LONG_CHARACTERS:
                 break
-            taken.append(self._waiting.popleft())
+            batch.append(self._waiting.popleft())
             if len(first.text) > _LONG_CHARACTERS:
                 break
-        return taken
+        return batch
 
 
-def _settle(one: _PendingQuery, result: Encoding | Exception) -> None:
+def _settle(query: _PendingQuery, result: Encoding | Exception) -> None:
     """Pass the result to the caller, unless it was cancelled."""
-    if one.encoding.done():
+    if query.encoding.done():
         return
     if isinstance(result, Exception):
-        one.encoding.set_exception(result)
+        query.encoding.set_exception(result)
     else:
-        one.encoding.set_result(result)
+        query.encoding.set_result(result)
 
 
 class LazyEncoding:

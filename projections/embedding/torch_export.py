@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _log = logging.getLogger(__name__)
 _LIBRARIES = ("torch", "transformers", "sentence-transformers", "onnx", "onnxruntime")
 _FIELDS = ("input_ids", "attention_mask", "token_type_ids")
-_LOUD = ("torch.onnx", "onnxscript", "onnx_ir")
+_EXPORTER_LOGGERS = ("torch.onnx", "onnxscript", "onnx_ir")
 _OPSET = 18
 _SLUG = 60
 _SENTENCES = (
@@ -60,16 +60,16 @@ class UnexportableError(MnemologError):
 def write(model: str, folder: Path) -> None:
     """Export a model into a folder, and verify the result. Raises UnexportableError."""
     original = SentenceTransformerEmbedder(model)
-    loaded = original._model  # noqa: SLF001 -- the model to export
-    inputs = _list_inputs(loaded)
+    torch_model = original._model  # noqa: SLF001 -- the model to export
+    inputs = _list_inputs(torch_model)
     texts = samples(original._window or 512)  # noqa: SLF001 -- some texts must be longer than the window
     expected = np.asarray(original.embed(texts))
-    tokenizer = loaded.tokenizer
-    said = ModelExport(
+    tokenizer = torch_model.tokenizer
+    manifest = ModelExport(
         model=original.model,
         dimension=original.dimension,
         window=original._window,  # noqa: SLF001 -- both must split texts in the same way
-        prompt=loaded.prompts.get(loaded.default_prompt_name or "", ""),
+        prompt=torch_model.prompts.get(torch_model.default_prompt_name or "", ""),
         inputs=inputs,
         padding={"input_ids": int(tokenizer.pad_token_id or 0), "token_type_ids": int(tokenizer.pad_token_type_id)},
         left=tokenizer.padding_side == "left",
@@ -77,23 +77,23 @@ def write(model: str, folder: Path) -> None:
         made_with={library: metadata.version(library) for library in _LIBRARIES},
     )
     (folder / TOKENIZER).write_text(tokenizer.backend_tokenizer.to_str(), "utf-8")
-    (folder / MANIFEST).write_text(said.text(), "utf-8")
+    (folder / MANIFEST).write_text(manifest.text(), "utf-8")
     try:
-        _export_graph(folder, loaded, inputs, texts, expected, dynamo=False)
+        _export_graph(folder, torch_model, inputs, texts, expected, dynamo=False)
     except UnexportableError as error:
         _log.info("%s: %s; trying torch's other exporter", model, error)
-        _export_graph(folder, loaded, inputs, texts, expected, dynamo=True)
+        _export_graph(folder, torch_model, inputs, texts, expected, dynamo=True)
 
 
 def _export_graph(
-    folder: Path, loaded: Any, inputs: Sequence[str], texts: Sequence[str], expected: Any, *, dynamo: bool
+    folder: Path, torch_model: Any, inputs: Sequence[str], texts: Sequence[str], expected: Any, *, dynamo: bool
 ) -> None:
     """Write the graph with one of torch's two exporters, and verify it. Raises UnexportableError.
 
     The older exporter needs a sixth of the time; the newer one supports more models.
     """
     try:
-        _trace(loaded, inputs, folder / GRAPH, dynamo=dynamo)
+        _trace(torch_model, inputs, folder / GRAPH, dynamo=dynamo)
     except Exception as error:
         message = f"it cannot be exported: {str(error).strip().partition(chr(10))[0] or type(error).__name__}"
         raise UnexportableError(message) from error
@@ -103,32 +103,32 @@ def _export_graph(
         raise UnexportableError(str(error).replace(str(folder), "the draft")) from error
 
 
-def _list_inputs(loaded: Any) -> list[str]:
+def _list_inputs(torch_model: Any) -> list[str]:
     """Return the inputs of the model. Raises UnexportableError for features that would not be exported correctly."""
-    first = loaded[0]
-    if type(first).__name__ != "Transformer" or getattr(loaded.tokenizer, "backend_tokenizer", None) is None:
+    first = torch_model[0]
+    if type(first).__name__ != "Transformer" or getattr(torch_model.tokenizer, "backend_tokenizer", None) is None:
         message = (
             f"its first module is {type(first).__name__}, but only transformers with fast tokenizers can be exported"
         )
         raise UnexportableError(message)
-    if str(loaded.device) != "cpu":
-        message = f"it runs on {loaded.device}, and ONNX Runtime on the CPU would not be faster"
+    if str(torch_model.device) != "cpu":
+        message = f"it runs on {torch_model.device}, and ONNX Runtime on the CPU would not be faster"
         raise UnexportableError(message)
     if "message" in getattr(first, "modality_config", {}):
         message = "it wraps texts into a chat template"
         raise UnexportableError(message)
-    if any(getattr(module, "include_prompt", True) is False for module in loaded):
+    if any(getattr(module, "include_prompt", True) is False for module in torch_model):
         message = "it leaves its prompt out when it pools"
         raise UnexportableError(message)
-    takes = list(loaded.tokenizer.model_input_names)
-    unknown = set(takes) - set(_FIELDS)
+    input_names = list(torch_model.tokenizer.model_input_names)
+    unknown = set(input_names) - set(_FIELDS)
     if unknown:
         message = f"its tokenizer returns {', '.join(sorted(unknown))}, which is not supported"
         raise UnexportableError(message)
-    return [name for name in _FIELDS if name in takes]
+    return [name for name in _FIELDS if name in input_names]
 
 
-def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> None:
+def _trace(torch_model: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> None:
     """Write the model's graph: token ids in, normalised vectors out, for any number and length of texts."""
     torch = import_module("torch")
 
@@ -138,21 +138,21 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
         def __init__(self) -> None:
             """Take the model's modules in."""
             super().__init__()
-            self.loaded = loaded
+            self.loaded = torch_model
 
         def forward(self, *values: Any) -> Any:
             """Return the normalised vectors."""
-            found = self.loaded(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
+            vectors = self.loaded(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
             if self.loaded.truncate_dim is not None:
-                found = found[..., : self.loaded.truncate_dim]
-            return torch.nn.functional.normalize(found, p=2, dim=1)
+                vectors = vectors[..., : self.loaded.truncate_dim]
+            return torch.nn.functional.normalize(vectors, p=2, dim=1)
 
-    example = loaded.tokenizer(["hello, world", "a longer text", "dark mode and metric units"], padding=True)
+    example = torch_model.tokenizer(["hello, world", "a longer text", "dark mode and metric units"], padding=True)
     arguments = tuple(torch.tensor(example[name], dtype=torch.int64) for name in inputs)
     names = {"input_names": list(inputs), "output_names": ["vectors"], "opset_version": _OPSET}
     if dynamo:
-        free = torch.export.Dim.DYNAMIC
-        shapes = {"dynamic_shapes": (tuple({0: free, 1: free} for _ in inputs),), "external_data": True}
+        dynamic = torch.export.Dim.DYNAMIC
+        shapes = {"dynamic_shapes": (tuple({0: dynamic, 1: dynamic} for _ in inputs),), "external_data": True}
     else:
         axes = {name: {0: "texts", 1: "tokens"} for name in inputs}
         shapes = {"dynamic_axes": axes | {"vectors": {0: "texts"}}}
@@ -167,7 +167,7 @@ def _trace(loaded: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> N
 
 def samples(window: int) -> list[str]:
     """Return texts of many kinds, with lengths up to several windows."""
-    draws = np.random.default_rng(0)
+    generator = np.random.default_rng(0)
     words = [
         "the",
         "user",
@@ -185,20 +185,21 @@ def samples(window: int) -> list[str]:
         "42",
     ]
     lengths = [2, 5, 9, 17, 30, 60, 120, window // 2, window, 3 * window]
-    return [*_SENTENCES, *(" ".join(draws.choice(words, size=length)) for length in lengths)]
+    return [*_SENTENCES, *(" ".join(generator.choice(words, size=length)) for length in lengths)]
 
 
-def _verify(made: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None:
+def _verify(exported: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None:
     """Compare with the original's vectors, for all texts together and for each alone. Raises UnexportableError."""
-    together = np.asarray(made.embed(texts))
-    alone = np.concatenate([made.embed([text]) for text in texts])
-    for found in (together, alone):
-        apart = np.linalg.norm(found - expected, axis=1)
-        worst = int(np.nan_to_num(apart, nan=np.inf).argmax())
-        if not apart[worst] <= CLOSE:
+    together = np.asarray(exported.embed(texts))
+    alone = np.concatenate([exported.embed([text]) for text in texts])
+    for vectors in (together, alone):
+        distances = np.linalg.norm(vectors - expected, axis=1)
+        worst = int(np.nan_to_num(distances, nan=np.inf).argmax())
+        # The comparison is negated so that NaN fails, too.
+        if not distances[worst] <= CLOSE:
             message = (
                 f"its export gives other vectors: for a text of {len(texts[worst])} characters the cosine with the"
-                f" original is {float(found[worst] @ expected[worst]):.7f}, {apart[worst]:.1e} apart"
+                f" original is {float(vectors[worst] @ expected[worst]):.7f}, {distances[worst]:.1e} apart"
             )
             raise UnexportableError(message)
 
@@ -206,13 +207,13 @@ def _verify(made: OnnxEmbedder, texts: Sequence[str], expected: Any) -> None:
 @contextmanager
 def _suppress_warnings() -> Iterator[None]:
     """Suppress the exporters' own warnings and log messages."""
-    loud = {logging.getLogger(name): logging.getLogger(name).level for name in _LOUD}
-    for logger in loud:
+    levels = {logging.getLogger(name): logging.getLogger(name).level for name in _EXPORTER_LOGGERS}
+    for logger in levels:
         logger.setLevel(logging.ERROR)
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             yield
     finally:
-        for logger, level in loud.items():
+        for logger, level in levels.items():
             logger.setLevel(level)

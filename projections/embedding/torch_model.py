@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger(__name__)
 _CHARACTERS_A_TOKEN = 4
-_NO_LIMIT = 1_000_000
-_ENOUGH = 512
+_UNLIMITED_TOKENS = 1_000_000
+_DEFAULT_WINDOW_TOKENS = 512
 """The window used for a model that accepts any number of tokens."""
 
 
@@ -79,21 +79,21 @@ class SentenceTransformerEmbedder:
         self._model.eval()
         if self._model.device.type == "cpu":
             self._model.float()  # on a CPU, half precision is slower, and its vectors do not have length 1
-        self._name = f"{name}@{revision_of(model) if folder else self._commit()}"
+        self._name = f"{name}@{revision_of(model) if folder else self._read_commit()}"
         self._dimension = int(self._model.get_embedding_dimension())
         self._batch = batch
         window = self._model.max_seq_length
         # Models without a limit report None, infinity or 10**30.
         self._window = window if isinstance(window, int) else None
         if self._window is not None and self._window > LONGEST_WINDOW:
-            self._window = _ENOUGH if self._window > _NO_LIMIT else LONGEST_WINDOW
+            self._window = _DEFAULT_WINDOW_TOKENS if self._window > _UNLIMITED_TOKENS else LONGEST_WINDOW
         self._overlap = 0 if self._window is None else min(overlap, self._window // 4)
         if self._window is not None and not self._model.tokenizer.is_fast:
             message = f"{model} has no fast tokenizer, so long texts cannot be split into windows of tokens"
             raise ValueError(message)
         self._turns = FairLock()
 
-    def _commit(self) -> str:
+    def _read_commit(self) -> str:
         """Return the commit of the hub that was loaded."""
         config = getattr(self._model[0], "config", None)
         return str(getattr(config, "_commit_hash", None) or "main")
@@ -122,9 +122,9 @@ class SentenceTransformerEmbedder:
             windows = self._split_windows(distinct)
         vectors: dict[str, Matrix] = {}
         short = sorted((text for text in distinct if text not in windows), key=len)
-        for picked in pack_batches(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
+        for batch in pack_batches(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
             with self._turns:
-                vectors.update(zip(picked, self._encode(picked), strict=True))
+                vectors.update(zip(batch, self._encode(batch), strict=True))
         rows = iter(self._forward([window for parts in windows.values() for window in parts]))
         for text, parts in windows.items():
             vectors[text] = normalise_vector(np.mean([next(rows) for _ in parts], axis=0))
@@ -152,7 +152,7 @@ class SentenceTransformerEmbedder:
         parts: dict[str, list[dict[str, list[int]]]] = {}
         for row, owner in enumerate(owners):
             parts.setdefault(texts[owner], []).append({field: values[row] for field, values in tokens.items()})
-        return {text: found for text, found in parts.items() if len(found) > 1}
+        return {text: windows for text, windows in parts.items() if len(windows) > 1}
 
     def _forward(self, windows: list[dict[str, list[int]]]) -> Matrix:
         """Return the normalised vector of each window, in order."""
@@ -160,12 +160,12 @@ class SentenceTransformerEmbedder:
         lengths = [len(window["input_ids"]) for window in windows]
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._dimension), dtype=np.float32)
-        for picked in pack_batches(order, [lengths[index] for index in order], self._batch):
+        for indexes in pack_batches(order, [lengths[index] for index in order], self._batch):
             with self._turns, torch.inference_mode():
-                padded = self._model.tokenizer.pad([windows[index] for index in picked], return_tensors="pt")
+                padded = self._model.tokenizer.pad([windows[index] for index in indexes], return_tensors="pt")
                 features = {field: values.to(self._model.device) for field, values in padded.items()}
                 embedded = self._model(features)["sentence_embedding"]
-                rows[picked] = torch.nn.functional.normalize(embedded, p=2, dim=1).float().cpu().numpy()
+                rows[indexes] = torch.nn.functional.normalize(embedded, p=2, dim=1).float().cpu().numpy()
         return rows
 
 
@@ -181,8 +181,8 @@ class HashingEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return a normalised float32 vector (a numpy row) for each text, in order."""
-        known: dict[str, Matrix] = {text: self._compute_vector(text) for text in dict.fromkeys(texts)}
-        return cast("Sequence[Sequence[float]]", [known[text] for text in texts])
+        vectors: dict[str, Matrix] = {text: self._compute_vector(text) for text in dict.fromkeys(texts)}
+        return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
 
     def _compute_vector(self, text: str) -> Matrix:
         row = np.zeros(self.dimension, dtype=np.float32)
