@@ -34,7 +34,7 @@ class EdgeDump:
             try:
                 self._shard = engine.EdgeShard.load(str(folder / SHARD))
             except BaseException as error:
-                if "WouldBlock" in str(error):  # as in `edge_folder.load`
+                if "WouldBlock" in str(error):  # as in `folder.load`
                     message = f"another process has the vector index in {folder} open"
                     raise Unavailable(message) from error
                 # On damaged files the engine may panic, which is a BaseException, not an Exception.
@@ -51,23 +51,23 @@ class EdgeDump:
 
     async def points(self) -> AsyncIterator[StoredPoint]:
         """Yield all points except checkpoints."""
-        following = None
+        next_offset = None
         while True:
-            request = engine.ScrollRequest(offset=following, limit=_PAGE_POINTS, with_payload=True, with_vector=True)
-            records, following = self._shard.scroll(request)
+            request = engine.ScrollRequest(offset=next_offset, limit=_PAGE_POINTS, with_payload=True, with_vector=True)
+            records, next_offset = self._shard.scroll(request)
             for record in records:
-                said = record.payload or {}
-                if PARTITION not in said:
-                    version = said.get(VERSION, -1)
-                    tenant = str(said.get(TENANT, ""))
-                    whose = str(said.get(OWNER, ""))
-                    yield StoredPoint(str(record.id), int(version), tenant, whose, list(record.vector or []))  # type: ignore[arg-type]
-            if following is None:
+                payload = record.payload or {}
+                if PARTITION not in payload:
+                    version = payload.get(VERSION, -1)
+                    tenant = str(payload.get(TENANT, ""))
+                    owner_digest = str(payload.get(OWNER, ""))
+                    yield StoredPoint(str(record.id), int(version), tenant, owner_digest, list(record.vector or []))  # type: ignore[arg-type]
+            if next_offset is None:
                 return
 
     async def count_stored(self, identifiers: Sequence[str]) -> int:
         """Count the points with these ids."""
-        return len(self._shard.retrieve([uuid.UUID(one) for one in identifiers], [VERSION], False))  # noqa: FBT003
+        return len(self._shard.retrieve([uuid.UUID(identifier) for identifier in identifiers], [VERSION], False))  # noqa: FBT003
 
     def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
         """Return the value by which this index identifies a scope."""

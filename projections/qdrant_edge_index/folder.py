@@ -103,8 +103,8 @@ def require_disk_space(folder: Path) -> None:
 def identity_in(folder: Path) -> Identity | None:
     """Return the model and dimension of a folder's vectors, or None if the folder is incomplete."""
     try:
-        said = json.loads((folder / _IDENTITY).read_bytes())
-        return Identity(str(said["model"]), int(said["dimension"]))
+        fields = json.loads((folder / _IDENTITY).read_bytes())
+        return Identity(str(fields["model"]), int(fields["dimension"]))
     except (OSError, ValueError, TypeError, KeyError):
         return None
 
@@ -118,7 +118,7 @@ def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] |
         return None
     try:
         shard = _load_shard(folder / SHARD)
-        holds = _read_inventory(shard)
+        inventory = _read_inventory(shard)
     except BaseException as error:
         if "WouldBlock" in str(error):  # an older version, which does not use our lock, has it open
             message = f"the vector index in {folder} is open in another process; only one can use it"
@@ -129,7 +129,7 @@ def load(folder: Path, *, trusted: bool) -> tuple[engine.EdgeShard, Inventory] |
         _log.warning("the vector index in %s cannot be read and starts empty: %s", folder, error)
         return None
     if trusted:
-        return shard, holds
+        return shard, inventory
     shard.close()
     _log.warning("the vector index in %s is incomplete (no %s) and starts empty", folder, _IDENTITY)
     return None
@@ -164,9 +164,10 @@ def _read_inventory(shard: engine.EdgeShard) -> Inventory:
     request = engine.ScrollRequest(
         limit=PARTITIONS, filter=_make_checkpoint_filter(), with_payload=True, with_vector=True
     )
-    marks = [record.payload or {} for record in shard.scroll(request)[0]]
-    none: dict[str, Any] = {POINTS: 0, BATCH: 0, DOOMED: []}
-    newest = max(marks, key=lambda mark: int(mark[BATCH]), default=none)
+    checkpoints = [record.payload or {} for record in shard.scroll(request)[0]]
+    empty: dict[str, Any] = {POINTS: 0, BATCH: 0, DOOMED: []}
+    newest = max(checkpoints, key=lambda checkpoint: int(checkpoint[BATCH]), default=empty)
+    # A crash may have come between writing this checkpoint and deleting the points that it names.
     if newest[DOOMED]:
         shard.update(engine.UpdateOperation.delete_points(list(newest[DOOMED])))
     points = points_in(shard)
@@ -208,7 +209,7 @@ def create(folder: Path, identity: Identity) -> engine.EdgeShard:
 
 _PAD = "x" * (_WAL_FILE_BYTES // 2)
 _ROUNDS = 2
-_ENOUGH = 1_024
+_MOST_PADDING_WRITES = 1_024
 """Writes after which the log must have started another file, even if an earlier release made large ones."""
 
 
@@ -246,11 +247,11 @@ def push_out(
     """
     pad = engine.Point(key, [0.0] * dimension, {**mark, "pad": _PAD})
     for _ in range(_ROUNDS):
-        before = _list_closed_files(folder)
-        for _ in range(_ENOUGH):
+        earlier_files = _list_closed_files(folder)
+        for _ in range(_MOST_PADDING_WRITES):
             with lock:
                 shard.update(engine.UpdateOperation.upsert_points([pad]))
-            if _list_closed_files(folder) - before:
+            if _list_closed_files(folder) - earlier_files:
                 break
         else:
             message = (

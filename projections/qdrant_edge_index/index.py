@@ -73,7 +73,7 @@ from mnemolog.projections.vectors.points import (
 class ReadWriteLock:
     """A lock for many readers or one writer, so that searches run in parallel and see whole batches.
 
-    `with sharing:` is for a writer, `with sharing.reading():` for a reader. A waiting writer goes before new readers.
+    A writer uses `with lock:`, a reader `with lock.lock_for_reading():`. A waiting writer goes before new readers.
     """
 
     def __init__(self) -> None:
@@ -128,7 +128,7 @@ _GONE_IDS = 100_000
 _SCRUB_SECONDS = 10.0
 _WIDENING = 4
 # The write-ahead log shrinks only at a flush, which takes about 30 ms for as many points as this.
-_FLUSH_EVERY = 2_000
+_FLUSH_POINTS = 2_000
 
 
 class EdgeVectors:
@@ -140,20 +140,20 @@ class EdgeVectors:
     def __init__(
         self,
         shard: engine.EdgeShard,
-        holds: Inventory,
+        inventory: Inventory,
         dimension: int,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Use an open shard. Callers use `open` instead."""
         self._shard = shard
-        self._holds = holds
+        self._inventory = inventory
         self._dimension = dimension
         self._gone = _RemovedIds(clock)
-        self._unflushed = 0
+        self._unflushed_points = 0
         self._closed = False
         self._hold = ExitStack()
         self._folder: Path | None = None
-        self._soil: DirtyMark | None = None
+        self._dirty_mark: DirtyMark | None = None
         self._scrubbed = -_SCRUB_SECONDS
         self._clock = clock
         # Two locks, so that searches go on while a writer looks up old vectors or waits for a flush.
@@ -170,21 +170,21 @@ class EdgeVectors:
         3. An empty index has no checkpoint, so its owner fills it from the log.
         """
         folder = Path(path)
-        wanted = Identity(model, dimension)
+        requested = Identity(model, dimension)
         with ExitStack() as hold:
             hold.enter_context(lock_folder(folder))
             require_disk_space(folder)
-            known = identity_in(folder)
-            if known is not None and known != wanted:
+            stored = identity_in(folder)
+            if stored is not None and stored != requested:
                 message = (
-                    f"{folder} holds vectors of {known.model} (dimension {known.dimension}), "
-                    f"not of {wanted.model} (dimension {wanted.dimension}): use another folder, or migrate"
+                    f"{folder} holds vectors of {stored.model} (dimension {stored.dimension}), "
+                    f"not of {requested.model} (dimension {requested.dimension}): use another folder, or migrate"
                 )
                 raise ModelMismatchError(message)
-            shard, holds = load(folder, trusted=known is not None) or (create(folder, wanted), Inventory(0, 0))
-            made = cls(shard, holds, dimension)
-            made._folder, made._soil, made._hold = folder / SHARD, DirtyMark(folder), hold.pop_all()
-        return made
+            shard, inventory = load(folder, trusted=stored is not None) or (create(folder, requested), Inventory(0, 0))
+            index = cls(shard, inventory, dimension)
+            index._folder, index._dirty_mark, index._hold = folder / SHARD, DirtyMark(folder), hold.pop_all()
+        return index
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index, or None if there is none."""
@@ -213,19 +213,19 @@ class EdgeVectors:
                 for key, (point, vector) in latest.items()
                 if key not in self._gone and stored.get(key, -1) < point.version
             }
-            upserts = [engine.Point(key, vector, said) for key, (said, vector) in fresh.items()]
+            upserts = [engine.Point(key, vector, fields) for key, (fields, vector) in fresh.items()]
             doomed = [key for key in dict.fromkeys(removed) if key in stored]
             added = sum(key not in stored for key in fresh)
-            holds = Inventory(self._holds.points + added - len(doomed), self._holds.batches + 1)
+            inventory = Inventory(self._inventory.points + added - len(doomed), self._inventory.batches + 1)
             mark = {
                 PARTITION: partition,
                 OFFSET: (self._read_checkpoint(partition) or 0) if checkpoint is None else checkpoint,
-                POINTS: holds.points,
-                BATCH: holds.batches,
+                POINTS: inventory.points,
+                BATCH: inventory.batches,
                 DOOMED: [str(key) for key in doomed],
             }
-            if doomed and self._soil:
-                self._soil.leave()
+            if doomed and self._dirty_mark:
+                self._dirty_mark.leave()
             blank = [0.0] * self._dimension
             blanks = [engine.Point(key, blank, {}) for key in doomed]
             with self._state:
@@ -234,18 +234,19 @@ class EdgeVectors:
                     if doomed:
                         self._shard.update(engine.UpdateOperation.delete_points(list(doomed)))
                 except BaseException:
-                    holds = holds._replace(points=points_in(self._shard))
+                    inventory = inventory._replace(points=points_in(self._shard))
                     raise
                 finally:
-                    self._holds = holds
-            self._unflushed += len(fresh) + len(doomed) + 1
-            if self._unflushed >= _FLUSH_EVERY:
+                    self._inventory = inventory
+            self._unflushed_points += len(fresh) + len(doomed) + 1
+            if self._unflushed_points >= _FLUSH_POINTS:
                 self._shard.flush()
-                self._unflushed = 0
+                self._unflushed_points = 0
 
     async def purge(self, gone: Sequence[str]) -> None:
         """Remove points of a folder's only partition ahead of its checkpoint, and scrub at once."""
         await self.apply(0, (), gone, None)
+        # Backdating the last scrub lifts the limit of one in ten seconds.
         self._scrubbed = self._clock() - 2 * _SCRUB_SECONDS
         await self.scrub()
 
@@ -254,16 +255,21 @@ class EdgeVectors:
 
         At most once in ten seconds, as it flushes the index twice.
         """
-        soil = self._soil
+        dirty_mark = self._dirty_mark
         folder = self._folder
-        if soil is None or folder is None or not soil.there or self._clock() - self._scrubbed < _SCRUB_SECONDS:
+        if (
+            dirty_mark is None
+            or folder is None
+            or not dirty_mark.there
+            or self._clock() - self._scrubbed < _SCRUB_SECONDS
+        ):
             return False
         require_disk_space(folder)
         self._scrubbed = self._clock()
         mark = {PARTITION: PARTITIONS, OFFSET: 0, POINTS: 0, BATCH: 0, DOOMED: []}
         with self._writing:
             push_out(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
-            soil.clear()
+            dirty_mark.clear()
         return True
 
     def _upsert(self, points: list[engine.Point]) -> None:
@@ -290,40 +296,40 @@ class EdgeVectors:
         query = check_vector(vector, self._dimension)
         if top < 1:
             return []
-        whose = owner(scope)
-        some = None if among is None else set(among)
+        owner_digest = owner(scope)
+        ids = None if among is None else set(among)
         if self._state.busy:
-            return await asyncio.to_thread(self._search, whose, query, top, some)
+            return await asyncio.to_thread(self._search, owner_digest, query, top, ids)
         # The engine keeps Python's global lock while it searches, so another thread would only add its own time.
-        return self._search(whose, query, top, some)
+        return self._search(owner_digest, query, top, ids)
 
-    def _search(self, whose: str, query: NDArray[np.float32], top: int, some: set[str] | None) -> list[VectorHit]:
-        mine = _make_filter(whose, some)
+    def _search(self, owner_digest: str, query: NDArray[np.float32], top: int, ids: set[str] | None) -> list[VectorHit]:
+        scope_filter = _make_filter(owner_digest, ids)
         with self._state.lock_for_reading():
             self._require_open()
-            hits = self._find_nearest(query, mine, top + 1)
+            hits = self._find_nearest(query, scope_filter, top + 1)
             if cut_through_equals(hits, top):
                 threshold = lower_threshold(hits[top])
                 limit = len(hits)
                 while len(hits) == limit:  # The engine's time grows with the limit, even if few reach the threshold.
                     limit *= _WIDENING
-                    hits = self._find_nearest(query, mine, limit, threshold)
+                    hits = self._find_nearest(query, scope_filter, limit, threshold)
         return rank_hits(hits, top)
 
     def _find_nearest(
-        self, query: NDArray[np.float32], mine: engine.Filter, limit: int, above: float | None = None
+        self, query: NDArray[np.float32], scope_filter: engine.Filter, limit: int, threshold: float | None = None
     ) -> list[VectorHit]:
         request = engine.SearchRequest(
             query=engine.Query.Nearest(query.tolist()),
             limit=limit,
-            filter=mine,
+            filter=scope_filter,
             params=engine.SearchParams(exact=True),
             with_payload=[VERSION],
-            score_threshold=above,
+            score_threshold=threshold,
         )
         return [
-            VectorHit(str(found.id), (found.payload or {})[VERSION], similarity_of(found.score))
-            for found in self._shard.search(request)
+            VectorHit(str(point.id), (point.payload or {})[VERSION], similarity_of(point.score))
+            for point in self._shard.search(request)
         ]
 
     def _require_open(self) -> None:
@@ -338,8 +344,10 @@ class EdgeVectors:
         query = engine.Query.Nearest(check_vector(vector, self._dimension).tolist())
         if top < 1:
             return {}
-        mine = _make_filter(owner(scope, "message"), among)
-        request = engine.SearchRequest(query=query, limit=top, filter=mine, params=engine.SearchParams(exact=True))
+        scope_filter = _make_filter(owner(scope, "message"), among)
+        request = engine.SearchRequest(
+            query=query, limit=top, filter=scope_filter, params=engine.SearchParams(exact=True)
+        )
         with self._state.lock_for_reading():
             self._require_open()
             return {str(hit.id): hit.score for hit in self._shard.search(request)}
@@ -354,7 +362,7 @@ class EdgeVectors:
         """Return the token vectors of those of these messages that have a point."""
         with self._state.lock_for_reading():
             self._require_open()
-            records = self._shard.retrieve([uuid.UUID(one) for one in identifiers], [TOKENS], True)  # noqa: FBT003
+            records = self._shard.retrieve([uuid.UUID(identifier) for identifier in identifiers], [TOKENS], True)  # noqa: FBT003
         return {
             str(record.id): _apply_cipher(tokens, cast("list[float]", record.vector))
             for record in records
@@ -365,13 +373,13 @@ class EdgeVectors:
         """Return those of these ids that have a point."""
         with self._state.lock_for_reading():
             self._require_open()
-            found = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
-        return [identifier for identifier in identifiers if uuid.UUID(identifier) in found]
+            versions = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
+        return [identifier for identifier in identifiers if uuid.UUID(identifier) in versions]
 
     async def count(self) -> int:
         """Return the number of points, without checkpoints."""
         with self._state.lock_for_reading():
-            return self._holds.points
+            return self._inventory.points
 
     async def close(self) -> None:
         """Flush everything to disk and release the folder. Calling it again does nothing."""
@@ -398,6 +406,7 @@ class _RemovedIds:
     def add(self, keys: Iterable[uuid.UUID]) -> None:
         now = self._clock()
         for key in keys:
+            # Removing the key first moves it to the end, so the dictionary stays in the order of time.
             self._since.pop(key, None)
             self._since[key] = now
         while self._since:
@@ -415,9 +424,9 @@ def _apply_cipher(tokens: bytes, vector: Sequence[float]) -> bytes:
     return (int.from_bytes(tokens) ^ int.from_bytes(stream)).to_bytes(len(tokens))
 
 
-def _make_filter(whose: str, some: Iterable[str] | None = None) -> engine.Filter:
+def _make_filter(owner_digest: str, ids: Iterable[str] | None = None) -> engine.Filter:
     # The owner's digest includes the tenant, and each further condition would make a search a fifth slower.
-    conditions: list[Any] = [engine.FieldCondition(OWNER, match=engine.MatchValue(whose))]
-    if some is not None:
-        conditions.append(engine.HasIdCondition(set(some)))
+    conditions: list[Any] = [engine.FieldCondition(OWNER, match=engine.MatchValue(owner_digest))]
+    if ids is not None:
+        conditions.append(engine.HasIdCondition(set(ids)))
     return engine.Filter(must=conditions)

@@ -30,12 +30,12 @@ _PATIENCE_SECONDS = 3 * 86_400
 """Seconds until a waiting index is deleted: there may be a weekend between the migration and the restart."""
 
 
-def locate_other_index(folder: Path, wanted: Identity) -> Path:
+def locate_other_index(folder: Path, identity: Identity) -> Path:
     """Return the folder where the index of another model is, or where it is to be created."""
-    digest = hashlib.sha256(f"{wanted.model}\n{wanted.dimension}".encode()).hexdigest()[:12]
+    digest = hashlib.sha256(f"{identity.model}\n{identity.dimension}".encode()).hexdigest()[:12]
     # An existing index is found by its identity, even if its model had another path then.
-    known = (made for made in list_pending_indexes(folder) if identity_in(made) == wanted)
-    return next(known, folder.with_name(f"{folder.name}-{digest}"))
+    matches = (pending for pending in list_pending_indexes(folder) if identity_in(pending) == identity)
+    return next(matches, folder.with_name(f"{folder.name}-{digest}"))
 
 
 def list_pending_indexes(folder: Path) -> Sequence[Path]:
@@ -43,39 +43,39 @@ def list_pending_indexes(folder: Path) -> Sequence[Path]:
     return sorted(folder.parent.glob(f"{folder.name}-{'[0-9a-f]' * 12}"))
 
 
-def mark_ready(made: Path) -> None:
+def mark_ready(pending: Path) -> None:
     """Mark an index as ready to be taken over."""
-    (made / _READY).touch()
+    (pending / _READY).touch()
 
 
-def hand_over(made: Path) -> None:
+def hand_over(pending: Path) -> None:
     """Give a closed index to the owner of the data folder, if root has made it."""
     if not WINDOWS and os.geteuid() == 0:
-        above = made.parent.stat()
-        for path in (*made.rglob("*"), made):  # the folder last: until then, nobody else can change what is in it
-            os.chown(path, above.st_uid, above.st_gid, follow_symlinks=False)
+        parent_stat = pending.parent.stat()
+        for path in (*pending.rglob("*"), pending):  # the folder last: until then, nobody else can change what is in it
+            os.chown(path, parent_stat.st_uid, parent_stat.st_gid, follow_symlinks=False)
 
 
-def is_ready(folder: Path, wanted: Identity) -> bool:
+def is_ready(folder: Path, identity: Identity) -> bool:
     """Return whether a complete index of this model is waiting beside the folder."""
-    made = locate_other_index(folder, wanted)
-    return (made / _READY).exists() and identity_in(made) == wanted
+    pending = locate_other_index(folder, identity)
+    return (pending / _READY).exists() and identity_in(pending) == identity
 
 
-def take_over(folder: Path, wanted: Identity) -> bool:
+def take_over(folder: Path, identity: Identity) -> bool:
     """Replace the index in a folder by the one of this model that waits beside it; return whether that was done.
 
     If the folder already belongs to this model, nothing is done: the waiting index is older. Raises Unavailable if
     another process has either of them open.
     """
-    if identity_in(folder) == wanted or not is_ready(folder, wanted):
+    if identity_in(folder) == identity or not is_ready(folder, identity):
         return False
-    made = locate_other_index(folder, wanted)
-    with _lock_to_move(folder, made):
+    pending = locate_other_index(folder, identity)
+    with _lock_to_move(folder, pending):
         shutil.rmtree(folder, ignore_errors=True)
-        made.rename(folder)
+        pending.rename(folder)
         (folder / _READY).unlink(missing_ok=True)
-    _log.info("the vector index now uses the model %s", wanted.model)
+    _log.info("the vector index now uses the model %s", identity.model)
     return True
 
 
@@ -92,28 +92,31 @@ def _lock_to_move(*folders: Path) -> Iterator[None]:
 
 def models_in(folder: Path) -> Iterator[str]:
     """Yield the models of the indexes that the next server may use: those ready beside a folder, then its own."""
-    for made in (*(made for made in list_pending_indexes(folder) if os.access(made / _READY, os.R_OK)), folder):
-        if found := identity_in(made):
-            yield found.model
+    for pending in (
+        *(pending for pending in list_pending_indexes(folder) if os.access(pending / _READY, os.R_OK)),
+        folder,
+    ):
+        if identity := identity_in(pending):
+            yield identity.model
 
 
-def drop(made: Path) -> None:
+def drop(pending: Path) -> None:
     """Delete an index that was made beside another. Raises Unavailable if it is open or cannot be deleted."""
     try:
-        with _lock_to_move(made):
-            shutil.rmtree(made)
+        with _lock_to_move(pending):
+            shutil.rmtree(pending)
     except OSError as error:
-        message = f"the vector index in {made} cannot be removed: {error.strerror}"
+        message = f"the vector index in {pending} cannot be removed: {error.strerror}"
         raise Unavailable(message) from error
 
 
 def drop_forgotten(folder: Path) -> None:
     """Delete indexes that have waited for days and that nobody has open."""
-    for made in list_pending_indexes(folder):
-        ready = made / _READY
+    for pending in list_pending_indexes(folder):
+        ready = pending / _READY
         try:
-            if time.time() - (ready if ready.exists() else made).stat().st_mtime > _PATIENCE_SECONDS:
-                drop(made)
-                _log.info("deleted the vector index in %s, which no server has taken over", made)
+            if time.time() - (ready if ready.exists() else pending).stat().st_mtime > _PATIENCE_SECONDS:
+                drop(pending)
+                _log.info("deleted the vector index in %s, which no server has taken over", pending)
         except (OSError, Unavailable) as error:
             _log.warning("an unused vector index could not be deleted: %s", error)

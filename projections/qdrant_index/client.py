@@ -2,7 +2,7 @@
 
 1. A deployment has one collection for each model and revision. The alias `…-memories` points to the one in use.
 2. While the alias points to another model's collection, only a migration (`migration.py`) may create a new one.
-3. Errors of the server or the network become Unavailable; a missing collection raises Missing.
+3. Errors of the server or the network become Unavailable; a missing collection raises CollectionMissing.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from mnemolog.projections.vectors.points import OWNER, TENANT, ModelMismatchErro
 
 GONE = "gone"
 REQUEST = "request"
-_OLDEST = (1, 17)
+_OLDEST_VERSION = (1, 17)
 """The first version with both conditional upserts and update-only writes."""
-_SLUG = 80
+_SLUG_CHARACTERS = 80
 _VACUUM = models.OptimizersConfigDiff(deleted_threshold=0.01, vacuum_min_vector_number=100)
 """Rewrite a segment once a hundredth of it is deleted; Qdrant's default is a fifth."""
 
@@ -51,7 +51,7 @@ class Collection:
     def name(self) -> str:
         """The collection's name: readable, and different for every model, revision and dimension."""
         digest = hashlib.sha256(f"{self.model}\n{self.dimension}".encode()).hexdigest()[:12]
-        return f"{self.app}-{re.sub('[^A-Za-z0-9._-]+', '-', self.model)[:_SLUG]}-{digest}"
+        return f"{self.app}-{re.sub('[^A-Za-z0-9._-]+', '-', self.model)[:_SLUG_CHARACTERS]}-{digest}"
 
     @property
     def alias(self) -> str:
@@ -68,17 +68,17 @@ def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: A
 
 @contextmanager
 def translate_errors() -> Iterator[None]:
-    """Turn errors of a request into Unavailable or Missing."""
+    """Turn errors of a request into Unavailable or CollectionMissing."""
     try:
         yield
     except UnexpectedResponse as error:
-        said = error.content.decode("utf-8", "replace")[:300]
+        detail = error.content.decode("utf-8", "replace")[:300]
         if error.status_code == HTTPStatus.NOT_FOUND:
-            raise CollectionMissing(_describe_missing(said)) from error
+            raise CollectionMissing(_describe_missing(detail)) from error
         if error.status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-            message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with the right to write: {said}"
+            message = f"Qdrant refuses this key; MNEMOLOG_QDRANT_KEY must be a key with the right to write: {detail}"
             raise Unavailable(message) from error
-        message = f"Qdrant answers {error.status_code}: {said}"
+        message = f"Qdrant answers {error.status_code}: {detail}"
         raise Unavailable(message) from error
     except ResponseHandlingException as error:
         message = f"Qdrant does not answer: {str(error.source) or type(error.source).__name__}"
@@ -92,8 +92,8 @@ def translate_errors() -> Iterator[None]:
         raise CollectionMissing(_describe_missing(str(error))) from error
 
 
-def _describe_missing(said: str) -> str:
-    return f"Qdrant has no collection for this embedding model; a vectors worker creates and fills it: {said}"
+def _describe_missing(detail: str) -> str:
+    return f"Qdrant has no collection for this embedding model; a vectors worker creates and fills it: {detail}"
 
 
 def require_completed(result: models.UpdateResult) -> None:
@@ -103,125 +103,132 @@ def require_completed(result: models.UpdateResult) -> None:
         raise Unavailable(message)
 
 
-async def ensure(client: AsyncQdrantClient, wanted: Collection) -> None:
+async def ensure(client: AsyncQdrantClient, collection: Collection) -> None:
     """Create the collection, its payload indexes and the alias, as far as they are missing.
 
     Raises ModelMismatchError if the collection in use belongs to another model, and there is no migration to this one.
     """
     with translate_errors():
         _check_version((await client.info()).version)
-        named = await resolve_alias(client, wanted)
-        if named not in {None, wanted.name} and not await client.collection_exists(wanted.name):
+        active_name = await resolve_alias(client, collection)
+        if active_name not in {None, collection.name} and not await client.collection_exists(collection.name):
             message = (
-                f"Qdrant's {wanted.alias} points to {named}, which has another embedding model than {wanted.model}: "
-                "give every worker and gateway the same MNEMOLOG_MODEL, or run `mnemolog vectors migrate`"
+                f"Qdrant's {collection.alias} points to {active_name}, which has another embedding model than "
+                f"{collection.model}: give every worker and gateway the same MNEMOLOG_MODEL, "
+                "or run `mnemolog vectors migrate`"
             )
             raise ModelMismatchError(message)
-        await _create(client, wanted)
-        if named is None:
-            await client.update_collection_aliases([_make_alias_operation(wanted)])
+        await _create(client, collection)
+        if active_name is None:
+            await client.update_collection_aliases([_make_alias_operation(collection)])
 
 
 async def collections(client: AsyncQdrantClient, app: str) -> list[Collection]:
     """Return all collections of a deployment: the one in use, and those left by migrations."""
-    found = []
+    own_collections = []
     with translate_errors():
-        for one in (await client.get_collections()).collections:
-            if one.name.startswith(f"{app}-"):
-                said = (await client.get_collection(one.name)).config.metadata or {}
-                made = Collection(app, str(said.get("model")), int(said.get("dimension", 0)))
-                if made.name == one.name:  # else it belongs to a deployment whose name begins with this one's
-                    found.append(made)
-    return found
+        for description in (await client.get_collections()).collections:
+            if description.name.startswith(f"{app}-"):
+                metadata = (await client.get_collection(description.name)).config.metadata or {}
+                collection = Collection(app, str(metadata.get("model")), int(metadata.get("dimension", 0)))
+                if (
+                    collection.name == description.name
+                ):  # else it belongs to a deployment whose name begins with this one's
+                    own_collections.append(collection)
+    return own_collections
 
 
-async def resolve_collection(client: AsyncQdrantClient, wanted: Collection) -> Collection:
+async def resolve_collection(client: AsyncQdrantClient, collection: Collection) -> Collection:
     """Return a model's collection under its original name: the model's folder may have another path now."""
-    key = identify_model(wanted.model)
-    if key == wanted.model:
-        return wanted
-    known = await collections(client, wanted.app)
-    same = [one for one in known if (identify_model(one.model), one.dimension) == (key, wanted.dimension)]
-    return wanted if wanted in same or not same else same[0]
+    key = identify_model(collection.model)
+    if key == collection.model:
+        return collection
+    existing = await collections(client, collection.app)
+    matches = [
+        candidate
+        for candidate in existing
+        if (identify_model(candidate.model), candidate.dimension) == (key, collection.dimension)
+    ]
+    return collection if collection in matches or not matches else matches[0]
 
 
-async def prepare(client: AsyncQdrantClient, wanted: Collection) -> None:
+async def prepare(client: AsyncQdrantClient, collection: Collection) -> None:
     """Create the collection beside the one in use."""
     with translate_errors():
         _check_version((await client.info()).version)
-        await _create(client, wanted)
+        await _create(client, collection)
 
 
-async def resolve_alias(client: AsyncQdrantClient, wanted: Collection) -> str | None:
+async def resolve_alias(client: AsyncQdrantClient, collection: Collection) -> str | None:
     """Return the name of the collection that the alias points to, or None."""
     with translate_errors():
         aliases = (await client.get_aliases()).aliases
-    return {alias.alias_name: alias.collection_name for alias in aliases}.get(wanted.alias)
+    return {alias.alias_name: alias.collection_name for alias in aliases}.get(collection.alias)
 
 
 async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
     """Return the model of the deployment's collection in use, if there is one. Raises Unavailable."""
-    named = await resolve_alias(client, Collection(app, "", 0))
-    if named is None:
+    active_name = await resolve_alias(client, Collection(app, "", 0))
+    if active_name is None:
         return ()
     with translate_errors():
-        said = (await client.get_collection(named)).config.metadata or {}
-    return (str(said.get("model")),)
+        metadata = (await client.get_collection(active_name)).config.metadata or {}
+    return (str(metadata.get("model")),)
 
 
-async def count_from_now(client: AsyncQdrantClient, wanted: Collection) -> None:
+async def count_from_now(client: AsyncQdrantClient, collection: Collection) -> None:
     """Point the alias to this collection, in one step."""
-    delete = models.DeleteAlias(alias_name=wanted.alias)
+    delete = models.DeleteAlias(alias_name=collection.alias)
     with translate_errors():
         await client.update_collection_aliases(
-            [models.DeleteAliasOperation(delete_alias=delete), _make_alias_operation(wanted)]
+            [models.DeleteAliasOperation(delete_alias=delete), _make_alias_operation(collection)]
         )
 
 
-async def drop_others(client: AsyncQdrantClient, wanted: Collection) -> list[str]:
+async def drop_others(client: AsyncQdrantClient, collection: Collection) -> list[str]:
     """Delete all collections of a deployment except one; return their names."""
-    others = [one.name for one in await collections(client, wanted.app) if one != wanted]
+    names = [candidate.name for candidate in await collections(client, collection.app) if candidate != collection]
     with translate_errors():
-        for name in others:
+        for name in names:
             await client.delete_collection(name)
-    return others
+    return names
 
 
-def _make_alias_operation(wanted: Collection) -> models.CreateAliasOperation:
+def _make_alias_operation(collection: Collection) -> models.CreateAliasOperation:
     return models.CreateAliasOperation(
-        create_alias=models.CreateAlias(collection_name=wanted.name, alias_name=wanted.alias)
+        create_alias=models.CreateAlias(collection_name=collection.name, alias_name=collection.alias)
     )
 
 
-async def _create(client: AsyncQdrantClient, wanted: Collection) -> None:
+async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
     """Create the collection. Another worker may do the same at the same time, so every step can be repeated."""
     try:
-        if not await client.collection_exists(wanted.name):
+        if not await client.collection_exists(collection.name):
             await client.create_collection(
-                wanted.name,
-                vectors_config=models.VectorParams(size=wanted.dimension, distance=models.Distance.COSINE),
-                shard_number=wanted.shards or None,
-                replication_factor=wanted.replicas or None,
+                collection.name,
+                vectors_config=models.VectorParams(size=collection.dimension, distance=models.Distance.COSINE),
+                shard_number=collection.shards or None,
+                replication_factor=collection.replicas or None,
                 optimizers_config=_VACUUM,
-                metadata={"model": wanted.model, "dimension": wanted.dimension},
+                metadata={"model": collection.model, "dimension": collection.dimension},
             )
     except UnexpectedResponse as error:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
     keyword = models.KeywordIndexType.KEYWORD
-    whole = models.IntegerIndexType.INTEGER
+    integer = models.IntegerIndexType.INTEGER
     for name, schema in (
         (TENANT, models.KeywordIndexParams(type=keyword, is_tenant=True)),
         (OWNER, models.KeywordIndexParams(type=keyword)),
-        (REQUEST, models.IntegerIndexParams(type=whole, range=False, lookup=True)),
-        (GONE, models.IntegerIndexParams(type=whole, range=True, lookup=False)),
+        (REQUEST, models.IntegerIndexParams(type=integer, range=False, lookup=True)),
+        (GONE, models.IntegerIndexParams(type=integer, range=True, lookup=False)),
     ):
-        require_completed(await client.create_payload_index(wanted.name, name, schema, wait=True))
+        require_completed(await client.create_payload_index(collection.name, name, schema, wait=True))
 
 
 def _check_version(version: str) -> None:
-    found = re.match(r"(\d+)\.(\d+)", version)
-    if found is None or tuple(map(int, found.groups())) < _OLDEST:
-        wanted = ".".join(map(str, _OLDEST))
-        message = f"Qdrant {version} is too old: mnemolog needs conditional writes, which {wanted} introduced"
+    match = re.match(r"(\d+)\.(\d+)", version)
+    if match is None or tuple(map(int, match.groups())) < _OLDEST_VERSION:
+        oldest = ".".join(map(str, _OLDEST_VERSION))
+        message = f"Qdrant {version} is too old: mnemolog needs conditional writes, which {oldest} introduced"
         raise Unavailable(message)

@@ -41,21 +41,21 @@ class QdrantDump:
                 yield point
 
     async def _scroll_points(self, name: str) -> AsyncIterator[StoredPoint]:
-        following = None
+        next_offset = None
         while True:
             with translate_errors():
-                records, following = await self._client.scroll(
-                    name, limit=_PAGE_POINTS, offset=following, with_payload=True, with_vectors=True
+                records, next_offset = await self._client.scroll(
+                    name, limit=_PAGE_POINTS, offset=next_offset, with_payload=True, with_vectors=True
                 )
             for record in records:
-                said = record.payload or {}
-                if PARTITION in said or GONE in said:
+                payload = record.payload or {}
+                if PARTITION in payload or GONE in payload:
                     continue
                 vector = cast("list[float]", record.vector or [])
-                tenant = str(said.get(TENANT, ""))
-                whose = str(said.get(OWNER, ""))
-                yield StoredPoint(str(record.id), int(said.get(VERSION, -1)), tenant, whose, vector)
-            if following is None:
+                tenant = str(payload.get(TENANT, ""))
+                owner_digest = str(payload.get(OWNER, ""))
+                yield StoredPoint(str(record.id), int(payload.get(VERSION, -1)), tenant, owner_digest, vector)
+            if next_offset is None:
                 return
 
     async def count_stored(self, identifiers: Sequence[str]) -> int:
@@ -69,7 +69,11 @@ class QdrantDump:
         return count
 
     async def _list_collections(self) -> Sequence[str]:
-        return [one.name for one in await collections(self._client, self._app)] if self._beside else [self._name]
+        return (
+            [collection.name for collection in await collections(self._client, self._app)]
+            if self._beside
+            else [self._name]
+        )
 
     def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
         """Return the value by which this index identifies a scope."""

@@ -60,8 +60,8 @@ EXACT_UP_TO = 100_000
 """Scopes up to this size are searched exactly, which takes some ten milliseconds."""
 BEAM = 256
 """Candidates in a search of the server's index. With its default, queries far from all data find two thirds."""
-_COUNTED_SECONDS = 60.0
-_SCOPES = 10_000
+_SIZE_CACHE_SECONDS = 60.0
+_CACHED_SCOPES = 10_000
 _REQUEST_BYTES = 8 << 20
 """A quarter of what a Qdrant server accepts by default."""
 _NUMBER_BYTES = 24
@@ -90,8 +90,8 @@ class QdrantVectors:
         self._ensured = False
         self._seen: dict[int, int | None] = {}
         self._exact_up_to = exact_up_to
-        self._counted: dict[str, tuple[float, int]] = {}
-        self._swept = 0.0
+        self._scope_sizes: dict[str, tuple[float, int]] = {}
+        self._swept_at = 0.0
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index; None without a checkpoint or collection. Raises Unavailable."""
@@ -102,13 +102,13 @@ class QdrantVectors:
                 )
         except CollectionMissing:
             self._ensured = False
-            known, self._collection = self._collection, await resolve_collection(self._client, self._collection)
-            if self._collection != known:
+            previous, self._collection = self._collection, await resolve_collection(self._client, self._collection)
+            if self._collection != previous:
                 return await self.checkpoint(partition)
             records = []
-        seen = int(records[0].payload[OFFSET]) if records and records[0].payload else None
-        self._seen[partition] = seen
-        return seen
+        offset = int(records[0].payload[OFFSET]) if records and records[0].payload else None
+        self._seen[partition] = offset
+        return offset
 
     async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
         """Remove the points in `gone`, insert or replace newer ones, then move the checkpoint. Raises Unavailable.
@@ -117,22 +117,23 @@ class QdrantVectors:
         checkpoint.
         """
         latest = newest(points, self._collection.dimension)
-        by_version = sorted(latest.values(), key=lambda each: each[0].version)
+        # A write has one condition for all its points, so points of the same version are sent together.
+        by_version = sorted(latest.values(), key=lambda pair: pair[0].version)
         point_bytes = self._collection.dimension * _NUMBER_BYTES + _PAYLOAD_BYTES
-        most = max(_REQUEST_BYTES // point_bytes, 1)
+        request_points = max(_REQUEST_BYTES // point_bytes, 1)
         if partition not in self._seen:
             await self.checkpoint(partition)
         try:
             if not self._ensured:
                 await ensure(self._client, self._collection)
                 self._ensured = True
-            for start in range(0, len(gone), most):
-                await self._write([self._make_removal(gone[start : start + most])])
-            for start in range(0, len(by_version), most):
-                groups = groupby(by_version[start : start + most], lambda each: each[0].version)
+            for start in range(0, len(gone), request_points):
+                await self._write([self._make_removal(gone[start : start + request_points])])
+            for start in range(0, len(by_version), request_points):
+                groups = groupby(by_version[start : start + request_points], lambda pair: pair[0].version)
                 await self._write([_upsert(version, list(group)) for version, group in groups])
             if checkpoint is not None:
-                await self._write([self._mark(partition, checkpoint)])
+                await self._write([self._make_checkpoint_write(partition, checkpoint)])
             await self._sweep()
         except CollectionMissing:
             self._ensured = False
@@ -147,13 +148,13 @@ class QdrantVectors:
         query = check_vector(vector, self._collection.dimension).tolist()
         if top < 1:
             return []
-        mine = _make_filter(scope, among)
+        scope_filter = _make_filter(scope, among)
         if among is None and await self._is_crowded(scope):
-            return rank_hits(await self._find_nearest(query, mine, top, exact=False), top)
-        hits = await self._find_nearest(query, mine, top + 1)
+            return rank_hits(await self._find_nearest(query, scope_filter, top, exact=False), top)
+        hits = await self._find_nearest(query, scope_filter, top + 1)
         if cut_through_equals(hits, top):
-            members = max(await self._count_points(mine), top)
-            hits = await self._find_nearest(query, mine, members, lower_threshold(hits[top]))
+            members = max(await self._count_points(scope_filter), top)
+            hits = await self._find_nearest(query, scope_filter, members, lower_threshold(hits[top]))
         return rank_hits(hits, top)
 
     async def compare_messages(
@@ -181,10 +182,10 @@ class QdrantVectors:
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these ids that have a point, not only the marker of a removed one. Raises Unavailable."""
-        found = {
+        stored_ids = {
             str(record.id) for record in await self._retrieve(identifiers, OWNER) if OWNER in (record.payload or {})
         }
-        return [identifier for identifier in identifiers if identifier in found]
+        return [identifier for identifier in identifiers if identifier in stored_ids]
 
     async def count(self) -> int:
         """Return the number of points, without markers and checkpoints. Raises Unavailable."""
@@ -207,10 +208,10 @@ class QdrantVectors:
         except CollectionMissing:
             return []
 
-    async def _count_points(self, wanted: models.Filter, *, exact: bool = True) -> int:
+    async def _count_points(self, point_filter: models.Filter, *, exact: bool = True) -> int:
         try:
             with translate_errors():
-                return (await self._client.count(self._collection.name, count_filter=wanted, exact=exact)).count
+                return (await self._client.count(self._collection.name, count_filter=point_filter, exact=exact)).count
         except CollectionMissing:
             return 0
 
@@ -224,47 +225,53 @@ class QdrantVectors:
             return False
         now = self._clock()
         digest = owner(scope, kind)
-        known = self._counted.get(digest)
-        if known is None or not 0 <= now - known[0] < _COUNTED_SECONDS:
-            mine = models.FieldCondition(key=OWNER, match=models.MatchValue(value=digest))
-            count = await self._count_points(models.Filter(must=[mine]), exact=False)
-            if len(self._counted) >= _SCOPES:
-                self._counted.clear()
-            known = self._counted[digest] = (now, count)
-        return known[1] > self._exact_up_to
+        cached = self._scope_sizes.get(digest)
+        if cached is None or not 0 <= now - cached[0] < _SIZE_CACHE_SECONDS:
+            condition = models.FieldCondition(key=OWNER, match=models.MatchValue(value=digest))
+            count = await self._count_points(models.Filter(must=[condition]), exact=False)
+            if len(self._scope_sizes) >= _CACHED_SCOPES:
+                self._scope_sizes.clear()
+            cached = self._scope_sizes[digest] = (now, count)
+        return cached[1] > self._exact_up_to
 
     async def _find_nearest(
-        self, query: list[float], mine: models.Filter, limit: int, above: float | None = None, *, exact: bool = True
+        self,
+        query: list[float],
+        scope_filter: models.Filter,
+        limit: int,
+        threshold: float | None = None,
+        *,
+        exact: bool = True,
     ) -> list[VectorHit]:
         return [
             VectorHit(str(uuid.UUID(str(point.id))), int((point.payload or {})[VERSION]), similarity_of(point.score))
-            for point in await self._query_points(query, mine, limit, above, exact=exact, fields=[VERSION])
+            for point in await self._query_points(query, scope_filter, limit, threshold, exact=exact, fields=[VERSION])
         ]
 
     async def _query_points(
         self,
         query: list[float],
-        mine: models.Filter,
+        scope_filter: models.Filter,
         limit: int,
-        above: float | None = None,
+        threshold: float | None = None,
         *,
         exact: bool,
         fields: list[str] | bool,
     ) -> list[models.ScoredPoint]:
         try:
             with translate_errors():
-                found = await self._client.query_points(
+                response = await self._client.query_points(
                     self._collection.name,
                     query=query,
-                    query_filter=mine,
+                    query_filter=scope_filter,
                     search_params=models.SearchParams(exact=exact, hnsw_ef=None if exact else max(BEAM, limit)),
                     limit=limit,
                     with_payload=fields,
-                    score_threshold=above,
+                    score_threshold=threshold,
                 )
         except CollectionMissing:
             return []  # like an empty collection; the caller notices by its checkpoint
-        return found.points
+        return response.points
 
     async def _write(self, writes: list[models.UpsertOperation]) -> None:
         with translate_errors():
@@ -272,29 +279,33 @@ class QdrantVectors:
         for result in results:
             require_completed(result)
 
-    def _make_removal(self, gone: Sequence[str]) -> models.UpsertOperation:
+    def _make_removal(self, removed_ids: Sequence[str]) -> models.UpsertOperation:
         """Return the write that replaces removed points by markers, whether they exist or not."""
         markers = [
             models.PointStruct(id=identifier, vector=self._make_zero_vector(), payload={GONE: int(self._clock())})
-            for identifier in dict.fromkeys(gone)
+            for identifier in dict.fromkeys(removed_ids)
         ]
         return models.UpsertOperation(upsert=models.PointsList(points=markers))
 
-    def _mark(self, partition: int, checkpoint: int) -> models.UpsertOperation:
+    def _make_checkpoint_write(self, partition: int, checkpoint: int) -> models.UpsertOperation:
         """Return the write that moves the checkpoint, if it has not changed since it was read.
 
         The first checkpoint is inserted, every later one only updated.
         """
-        said = {PARTITION: partition, OFFSET: checkpoint}
-        point = models.PointStruct(id=str(make_checkpoint_id(partition)), vector=self._make_zero_vector(), payload=said)
-        seen = self._seen[partition]
-        if seen is None:
+        fields = {PARTITION: partition, OFFSET: checkpoint}
+        point = models.PointStruct(
+            id=str(make_checkpoint_id(partition)), vector=self._make_zero_vector(), payload=fields
+        )
+        expected_offset = self._seen[partition]
+        if expected_offset is None:
             return models.UpsertOperation(
                 upsert=models.PointsList(
                     points=[point], update_filter=_match_older_version(-1), update_mode=models.UpdateMode.INSERT_ONLY
                 )
             )
-        unmoved = models.Filter(must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=seen))])
+        unmoved = models.Filter(
+            must=[models.FieldCondition(key=OFFSET, match=models.MatchValue(value=expected_offset))]
+        )
         return models.UpsertOperation(
             upsert=models.PointsList(points=[point], update_filter=unmoved, update_mode=models.UpdateMode.UPDATE_ONLY)
         )
@@ -302,7 +313,7 @@ class QdrantVectors:
     async def _sweep(self) -> None:
         """Delete old markers now and then. Upserts replayed after a restart are followed by their removal."""
         now = self._clock()
-        if now - self._swept < _SWEEP_SECONDS:
+        if now - self._swept_at < _SWEEP_SECONDS:
             return
         old = models.FieldCondition(key=GONE, range=models.Range(lt=now - _GONE_SECONDS))
         with translate_errors():
@@ -311,7 +322,7 @@ class QdrantVectors:
                     self._collection.name, models.FilterSelector(filter=models.Filter(must=[old])), wait=True
                 )
             )
-        self._swept = now
+        self._swept_at = now
 
     def _make_zero_vector(self) -> list[float]:
         return [0.0] * self._collection.dimension

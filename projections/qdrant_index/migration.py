@@ -67,11 +67,11 @@ class Migration:
         new = Index(QdrantVectors(self._client, self._new.collection), self._new.embedder)
         old = self._old and Index(QdrantVectors(self._client, self._old.collection), self._old.embedder)
         await self._reindexing.fill(new)
-        compared = await self._reindexing.compare(new, old)
-        if not compared.good and not accept:
-            return MigrationResult(compared, moved=False)
+        comparison = await self._reindexing.compare(new, old)
+        if not comparison.good and not accept:
+            return MigrationResult(comparison, moved=False)
         await self._reindexing.fill(new)
         former = await resolve_alias(self._client, self._new.collection)
         if former not in {None, self._new.collection.name}:
             await count_from_now(self._client, self._new.collection)
-        return MigrationResult(compared, moved=True)
+        return MigrationResult(comparison, moved=True)

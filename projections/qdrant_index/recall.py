@@ -33,30 +33,32 @@ async def measure_recalls(
     client: AsyncQdrantClient, collection: Collection, *, scopes: int = 5, samples: int = 50, seed: int = 0
 ) -> Sequence[Recall]:
     """Measure the `scopes` largest scopes, largest first. Raises Unavailable."""
-    draws = random.Random(seed)  # noqa: S311 -- it draws samples
+    generator = random.Random(seed)  # noqa: S311 -- it draws samples
     with translate_errors():
         owners = (await client.facet(collection.name, OWNER, limit=scopes, exact=True)).hits
-        found = []
+        recalls = []
         for owner in owners:
-            mine = models.Filter(must=[models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner.value))])
+            scope_filter = models.Filter(
+                must=[models.FieldCondition(key=OWNER, match=models.MatchValue(value=owner.value))]
+            )
             records, _ = await client.scroll(
-                collection.name, mine, limit=2 * samples, with_vectors=True, with_payload=False
+                collection.name, scope_filter, limit=2 * samples, with_vectors=True, with_payload=False
             )
             stored = [np.asarray(record.vector, dtype=np.float32) for record in records]
-            near = draws.sample(stored, min(samples, len(stored)))
-            between = [one + other for one, other in zip(near, reversed(near), strict=True)]
-            found.append(
+            near = generator.sample(stored, min(samples, len(stored)))
+            between = [first + second for first, second in zip(near, reversed(near), strict=True)]
+            recalls.append(
                 Recall(
                     owner.count,
-                    await _share(client, collection, mine, near),
-                    await _share(client, collection, mine, between),
+                    await _measure_recall(client, collection, scope_filter, near),
+                    await _measure_recall(client, collection, scope_filter, between),
                 )
             )
-    return found
+    return recalls
 
 
-async def _share(
-    client: AsyncQdrantClient, collection: Collection, mine: models.Filter, queries: Sequence[np.ndarray]
+async def _measure_recall(
+    client: AsyncQdrantClient, collection: Collection, scope_filter: models.Filter, queries: Sequence[np.ndarray]
 ) -> float:
     shares = []
     for query in queries:
@@ -65,7 +67,7 @@ async def _share(
             answer = await client.query_points(
                 collection.name,
                 query=query.tolist(),
-                query_filter=mine,
+                query_filter=scope_filter,
                 search_params=models.SearchParams(exact=exact, hnsw_ef=None if exact else BEAM),
                 limit=_TOP,
             )

@@ -39,10 +39,15 @@ class RequestQueue:
 
     async def read(self, partitions: Sequence[int]) -> list[EmbeddingRequest]:
         """Return some of the requests of these partitions."""
-        mine = models.Filter(must=[models.FieldCondition(key=REQUEST, match=models.MatchAny(any=list(partitions)))])
+        partition_filter = models.Filter(
+            must=[models.FieldCondition(key=REQUEST, match=models.MatchAny(any=list(partitions)))]
+        )
         with translate_errors():
             records, _ = await self._client.scroll(
-                self._collection.name, mine, limit=_PAGE_REQUESTS, with_payload=list(EmbeddingRequest._fields)
+                self._collection.name,
+                partition_filter,
+                limit=_PAGE_REQUESTS,
+                with_payload=list(EmbeddingRequest._fields),
             )
         return [EmbeddingRequest(**record.payload) for record in records if record.payload]
 

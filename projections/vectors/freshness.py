@@ -17,7 +17,7 @@ from mnemolog.projections.views import keys
 WaitIndexed = Callable[[int, int, float], Awaitable[bool]]
 """(partition, offset, seconds): waits until a partition's index has reached a fact offset; False after that time."""
 
-_FEW, _MANY = 16, 256
+_USUAL_LOOKUPS, _MOST_LOOKUPS = 16, 256
 """Memories to look up, usually and at most. With more new ones, a search waits for the index."""
 _POLL_SECONDS = 0.1
 
@@ -57,17 +57,17 @@ class Freshness:
         If there are many, some that were indexed with priority or changed later may be counted, too.
         """
         index = keys.index("changed", *scope)
-        reached = await self._vectors.checkpoint(partition) or 0
-        for most in (_FEW, _MANY):
-            entries = await self._store.page(partition, index, limit=most + 1, newest_first=True)
-            if sum(offset >= reached for offset, _, _ in entries) <= most:
-                fresh = [row for offset, _, row in entries if reached <= offset < before]
+        checkpoint = await self._vectors.checkpoint(partition) or 0
+        for limit in (_USUAL_LOOKUPS, _MOST_LOOKUPS):
+            entries = await self._store.page(partition, index, limit=limit + 1, newest_first=True)
+            if sum(offset >= checkpoint for offset, _, _ in entries) <= limit:
+                fresh = [row for offset, _, row in entries if checkpoint <= offset < before]
                 if missing := await self._find_missing(scope, vector, fresh):
                     # A memory may have been changed or deleted since it was read, in the index, too.
                     rows = await self._store.rows(partition, [key for _, key, row in entries if row["id"] in missing])
                     return sum(row is not None and row["text_version"] == missing[row["id"]] for row in rows)
                 return 0
-        return await self._count_behind(partition, index, reached)
+        return await self._count_behind(partition, index, checkpoint)
 
     async def _find_missing(self, scope: Scope, vector: Sequence[float], rows: Sequence[Row]) -> dict[str, int]:
         """Return, by id, the text versions of these memories that the index lacks."""
@@ -76,15 +76,15 @@ class Freshness:
         hits = await self._vectors.search(scope, vector, len(rows), [row["id"] for row in rows])
         return dict({(row["id"], row["text_version"]) for row in rows} - {(hit.id, hit.version) for hit in hits})
 
-    async def _count_behind(self, partition: int, index: str, reached: int) -> int:
+    async def _count_behind(self, partition: int, index: str, checkpoint: int) -> int:
         """Count the memories whose text was set at or after an offset, by binary search."""
-        least = _MANY
-        most = await self._store.count(partition, index)
-        while least < most:
-            middle = (least + most) // 2
+        low = _MOST_LOOKUPS
+        high = await self._store.count(partition, index)
+        while low < high:
+            middle = (low + high) // 2
             entry = await self._store.page(partition, index, skip=middle, limit=1, newest_first=True)
-            if entry and entry[0][0] >= reached:
-                least = middle + 1
+            if entry and entry[0][0] >= checkpoint:
+                low = middle + 1
             else:
-                most = middle
-        return least
+                high = middle
+        return low

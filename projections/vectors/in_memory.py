@@ -135,15 +135,15 @@ class InMemoryVectors:
         query = _normalise_vector(check_vector(vector, self._dimension))
         with self._lock:
             members = self._scopes.get((scope, kind), set())
-            some = members if among is None else members.intersection(among)
-            found = [(identifier, self._points[identifier]) for identifier in some]
-        if not found:
+            ids = members if among is None else members.intersection(among)
+            points = [(identifier, self._points[identifier]) for identifier in ids]
+        if not points:
             return []
         # No matrix product: BLAS may round equal rows differently, depending on their position.
-        cosines = (np.stack([stored.vector for _, stored in found]) * query).sum(axis=1, dtype=np.float64)
+        cosines = (np.stack([stored.vector for _, stored in points]) * query).sum(axis=1, dtype=np.float64)
         return [
             VectorHit(identifier, stored.version, float(cosine))
-            for (identifier, stored), cosine in zip(found, cosines, strict=True)
+            for (identifier, stored), cosine in zip(points, cosines, strict=True)
         ]
 
     async def count_messages(self, scope: Scope) -> int:
@@ -154,7 +154,7 @@ class InMemoryVectors:
     async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
         """Return the token vectors of those of these messages that have a point."""
         with self._lock:
-            points = {one: self._points[one] for one in identifiers if one in self._points}
+            points = {identifier: self._points[identifier] for identifier in identifiers if identifier in self._points}
         return {identifier: point.tokens for identifier, point in points.items() if point.owner[1] == "message"}
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:

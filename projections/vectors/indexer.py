@@ -47,7 +47,7 @@ from mnemolog.projections.views import keys as names
 
 _log = logging.getLogger(__name__)
 BATCH = 256
-_CHECKPOINT_EVERY = 1_000
+_CHECKPOINT_FACTS = 1_000
 _BATCH_CHARACTERS = EMBEDDED
 """Characters of all texts in a batch, unless a single text is longer. Embedding them takes less than a second."""
 _FRAME_BYTES = 300
@@ -56,13 +56,13 @@ _LOT_CHARACTERS = EMBEDDED
 """Characters embedded at once. After each such lot, the work can be stopped."""
 _LOOKAHEAD_FACTS = 1_000
 """Facts read at once when looking ahead."""
-_SHORT = 1_000
+_PRIORITY_CHARACTERS = 1_000
 _PRIORITY_TEXTS = 8
 """How many texts of an owner get priority in one look ahead, and their maximum length."""
-_AHEAD = 10_000
+_MOST_POINTS_AHEAD = 10_000
 """Vectors kept in memory until their own batch comes: about 30 MB."""
-_LOOKING = 0.2
-"""Seconds after which a batch is due again."""
+_LOOKAHEAD_SECONDS = 0.2
+"""How long one look ahead may go on reading, before the next batch has its turn."""
 _LOOKAHEAD_PAUSE_SECONDS = 0.2
 """Seconds between looks ahead while a batch is being embedded."""
 
@@ -111,60 +111,65 @@ class Indexer:
         self._vectors = vectors
         self._embedder = embedder
         self._partition = partition
-        self._room = room
+        self._budget = room
         self._indexed = indexed
         self.offset = -1
         self.failed = 0
         self.behind = 0
         """How many facts followed the last batch."""
-        self._stored = -1
-        self._looked = 0
+        self._stored_offset = -1
+        self._lookahead_offset = 0
         self._ahead: dict[str, Point] = {}
         """Points indexed ahead of the checkpoint, by the memory's id."""
         self._next_look = 0.0
-        self._gone: set[str] = set()
+        self._removed_ids: set[str] = set()
         """Memories removed while the current batch is being embedded."""
 
     async def step(self) -> int:
         """Index the next batch, then look ahead; return the number of records in the batch."""
-        await self._locate()
+        await self._seek_checkpoint()
         projected = await self._store.read_checkpoint(self._partition)
         end = projected.offset if projected else 0
         self.behind = max(end - self.offset, 0)
         if not self.behind:
             return 0
-        read = await self._log.facts(self._partition, self.offset, BATCH)
-        records = take_within([record for record in read if record.offset < end], _BATCH_CHARACTERS, _work)
+        page = await self._log.facts(self._partition, self.offset, BATCH)
+        records = take_within(
+            [record for record in page if record.offset < end], _BATCH_CHARACTERS, _estimate_characters
+        )
         if not records:
-            if read or await self._has_only_markers(self.offset, end):
+            if page or await self._has_only_markers(self.offset, end):
                 self.offset = end
                 self.behind = 0
             return 0
-        begun = time.monotonic()
-        texts, gone = changes(records)
-        wanted = await self._attach_scopes(texts) if texts else []
-        still = await self._store.read_checkpoint(self._partition)
-        if still is None or still.offset <= records[-1].offset:
+        started_at = time.monotonic()
+        texts, removed_ids = changes(records)
+        scoped = await self._attach_scopes(texts) if texts else []
+        rechecked = await self._store.read_checkpoint(self._partition)
+        if rechecked is None or rechecked.offset <= records[-1].offset:
             return 0  # the store was lost between the reads, so a missing row means nothing
-        self._looked, self._gone = max(self._looked, records[-1].offset + 1), set()
-        self._next_look = begun + _LOOKAHEAD_PAUSE_SECONDS
+        self._lookahead_offset, self._removed_ids = max(self._lookahead_offset, records[-1].offset + 1), set()
+        self._next_look = started_at + _LOOKAHEAD_PAUSE_SECONDS
         try:
-            points = await self._embed_texts([one for one in wanted if not self._is_ahead(one)], self._overtake)
+            points = await self._embed_texts(
+                [text for text in scoped if not self._is_ahead(text)], self._look_ahead_if_due
+            )
         except Unavailable:
+            # This batch cannot go on without the model, but removals need none.
             await self._apply_removals(end)
             raise
         if points is None:
             return 0
-        points = [point for point in points if not self._is_over(point)]
-        points += [self._ahead[one.id] for one in wanted if self._is_ahead(one)]
+        points = [point for point in points if not self._is_outdated(point)]
+        points += [self._ahead[text.id] for text in scoped if self._is_ahead(text)]
         self.offset = records[-1].offset + 1
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if gone or any(map(_is_about_memory, records)) or self.offset - self._stored > _CHECKPOINT_EVERY:
-            await self._vectors.apply(self._partition, points, sorted(gone), self.offset)
-            self._stored = self.offset
-        for identifier in gone | {one.id for one in wanted if self._is_ahead(one)}:
+        if removed_ids or any(map(_is_about_memory, records)) or self.offset - self._stored_offset > _CHECKPOINT_FACTS:
+            await self._vectors.apply(self._partition, points, sorted(removed_ids), self.offset)
+            self._stored_offset = self.offset
+        for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
             self._ahead.pop(identifier, None)
-        self._indexed(records, time.monotonic() - begun)
+        self._indexed(records, time.monotonic() - started_at)
         self.behind = end - self.offset
         if self.behind:
             await self._look_ahead(end)
@@ -174,13 +179,13 @@ class Indexer:
         """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
         return await self._log.end(self._partition) >= end and not await self._log.facts(self._partition, start, 1)
 
-    async def _locate(self) -> None:
+    async def _seek_checkpoint(self) -> None:
         """Continue at the index's checkpoint.
 
         It is read before each batch: writing to an index that was lost would hide the loss.
         """
         stored = await self._vectors.checkpoint(self._partition) or 0
-        if stored == self._stored:
+        if stored == self._stored_offset:
             return
         if stored > await self._log.end(self._partition):
             _log.error(
@@ -190,19 +195,19 @@ class Indexer:
             )
             stored = 0
             await self._vectors.apply(self._partition, (), (), stored)
-        self.offset = self._stored = self._looked = stored
+        self.offset = self._stored_offset = self._lookahead_offset = stored
         self._ahead.clear()
 
     async def _apply_removals(self, end: int) -> None:
         """Apply the removals before `end`, so that no erasure waits for an endpoint that is away."""
         offset = self.offset
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
-            _, gone = changes(records)
-            if gone and (stored := await self._vectors.find_stored(sorted(gone))):
-                await self._vectors.apply(self._partition, (), stored, self._stored)
+            _, removed_ids = changes(records)
+            if removed_ids and (stored := await self._vectors.find_stored(sorted(removed_ids))):
+                await self._vectors.apply(self._partition, (), stored, self._stored_offset)
             offset = records[-1].offset + 1
 
-    async def _overtake(self) -> None:
+    async def _look_ahead_if_due(self) -> None:
         """Look ahead now and then while a batch is being embedded."""
         if time.monotonic() < self._next_look:
             return
@@ -211,36 +216,40 @@ class Indexer:
             await self._look_ahead(projected.offset)
         self._next_look = time.monotonic() + _LOOKAHEAD_PAUSE_SECONDS
 
-    def _is_over(self, point: Point) -> bool:
+    def _is_outdated(self, point: Point) -> bool:
         """Tell whether the memory was removed or got a newer text while this one was being embedded."""
         newer = self._ahead.get(point.id)
-        return point.id in self._gone or (newer is not None and newer.version > point.version)
+        return point.id in self._removed_ids or (newer is not None and newer.version > point.version)
 
     async def _look_ahead(self, end: int) -> None:
         """Index a few short texts of each owner from after the batch, and apply removals."""
-        self._looked = max(self._looked, self.offset)
-        begun = time.monotonic()
-        while self._looked < end and len(self._ahead) < _AHEAD and time.monotonic() - begun < _LOOKING:
-            read = await self._log.facts(self._partition, self._looked, _LOOKAHEAD_FACTS)
-            records = [record for record in read if record.offset < end]
+        self._lookahead_offset = max(self._lookahead_offset, self.offset)
+        started_at = time.monotonic()
+        while (
+            self._lookahead_offset < end
+            and len(self._ahead) < _MOST_POINTS_AHEAD
+            and time.monotonic() - started_at < _LOOKAHEAD_SECONDS
+        ):
+            page = await self._log.facts(self._partition, self._lookahead_offset, _LOOKAHEAD_FACTS)
+            records = [record for record in page if record.offset < end]
             if not records:
                 # Not asked again: on Kafka, the next batch would wait for the long poll that an empty read leaves.
-                if read or await self._has_only_markers(self._looked, end):
-                    self._looked = end
+                if page or await self._has_only_markers(self._lookahead_offset, end):
+                    self._lookahead_offset = end
                 return
-            texts, gone = changes(records)
-            if gone:  # Removals come first, as embedding may wait for an endpoint.
-                await self._vectors.apply(self._partition, (), sorted(gone), self._stored)
-                self._gone |= gone
-            short = {one: said for one, said in texts.items() if len(said[-1]) <= _SHORT}
-            wanted = [one for one in await self._attach_scopes(short) if not self._is_ahead(one)] if short else []
-            points = await self._embed_texts(_take_few_per_owner(wanted))
+            texts, removed_ids = changes(records)
+            if removed_ids:  # Removals come first, as embedding may wait for an endpoint.
+                await self._vectors.apply(self._partition, (), sorted(removed_ids), self._stored_offset)
+                self._removed_ids |= removed_ids
+            short = {identifier: entry for identifier, entry in texts.items() if len(entry[-1]) <= _PRIORITY_CHARACTERS}
+            scoped = [text for text in await self._attach_scopes(short) if not self._is_ahead(text)] if short else []
+            points = await self._embed_texts(_take_few_per_owner(scoped))
             if points is None:
                 return
             if points:
-                await self._vectors.apply(self._partition, points, (), self._stored)
+                await self._vectors.apply(self._partition, points, (), self._stored_offset)
                 self._ahead |= {point.id: point for point in points}
-            self._looked = records[-1].offset + 1
+            self._lookahead_offset = records[-1].offset + 1
 
     def _is_ahead(self, text: _Text) -> bool:
         """Return whether this version of the text is already embedded."""
@@ -251,44 +260,44 @@ class Indexer:
         """Return the texts with their scopes, without memories that are gone or have a newer text."""
         keys = [names.memory(tenant, identifier) for identifier, (tenant, _, _) in texts.items()]
         rows = await self._store.rows(self._partition, keys)
-        found = []
+        scoped = []
         for (identifier, (tenant, version, text)), row in zip(texts.items(), rows, strict=True):
             if row is None or "agent" not in row or row.get("text_version", version) > version:
                 continue
             scope = Scope(tenant, row["agent"], row["invoker"])
-            found.append(_Text(identifier, version, scope, embedded_part(text)))
-        return found
+            scoped.append(_Text(identifier, version, scope, embedded_part(text)))
+        return scoped
 
-    async def _embed_texts(self, wanted: Sequence[_Text], between: Between | None = None) -> list[Point] | None:
+    async def _embed_texts(self, texts: Sequence[_Text], between: Between | None = None) -> list[Point] | None:
         """Embed the longest texts first, as texts of similar length go through the model together.
 
         `between` is called at each pause. Returns None if the work was stopped.
         """
-        rest = sorted(wanted, key=lambda one: -len(one.text))
+        rest = sorted(texts, key=lambda text: -len(text.text))
         points: list[Point] = []
         while rest:
-            most = self._room.texts()
-            if most < 1:
+            allowance = self._budget.texts()
+            if allowance < 1:
                 return None
-            lot = take_within(rest[:most], _LOT_CHARACTERS, lambda one: len(one.text))
+            lot = take_within(rest[:allowance], _LOT_CHARACTERS, lambda text: len(text.text))
             rest = rest[len(lot) :]
-            found = await self._embed_lot(lot, between)
-            if found is None:
+            lot_points = await self._embed_lot(lot, between)
+            if lot_points is None:
                 return None
-            points += found
+            points += lot_points
             if rest and between is not None:
                 await between()
         return points
 
     async def _embed_lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         """Embed texts together; if that fails, one by one. Stop if all their memories are removed meanwhile."""
-        steps = encode_in_steps(self._embedder, [one.text for one in lot])
+        steps = encode_in_steps(self._embedder, [text.text for text in lot])
         while (encodings := await self._run_step(steps)) is None:
-            if self._room.texts() < 1:
+            if self._budget.texts() < 1:
                 return None
             if between is not None:
                 await between()
-            if self._gone.issuperset(one.id for one in lot):
+            if self._removed_ids.issuperset(text.id for text in lot):
                 return []
         if isinstance(encodings, Exception):
             if len(lot) > 1:
@@ -296,48 +305,50 @@ class Indexer:
             self.failed += 1
             report_unembedded("memory", lot[0].id, encodings)
             return []
-        return [Point(one.id, one.version, one.scope, vector) for one, (vector, *_) in zip(lot, encodings, strict=True)]
+        return [
+            Point(text.id, text.version, text.scope, vector) for text, (vector, *_) in zip(lot, encodings, strict=True)
+        ]
 
     async def _embed_singly(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
         points: list[Point] = []
-        for one in lot:
-            found = await self._embed_lot([one], between)
-            if found is None:
+        for text in lot:
+            text_points = await self._embed_lot([text], between)
+            if text_points is None:
                 return None
-            points += found
+            points += text_points
         return points
 
     async def _run_step(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
         """Embed until the next pause, in a worker thread if there is one."""
-        if self._room.threads is None:
+        if self._budget.threads is None:
             return advance(steps)
-        return await asyncio.get_running_loop().run_in_executor(self._room.threads, advance, steps)
+        return await asyncio.get_running_loop().run_in_executor(self._budget.threads, advance, steps)
 
 
 def _is_about_memory(record: FactRecord) -> bool:
     return "/memory/" in record.key
 
 
-def _work(record: FactRecord) -> int:
+def _estimate_characters(record: FactRecord) -> int:
     """Return about how many characters of a fact are to be embedded, estimated from its size."""
     return max(0, min(len(record.value or b""), EMBEDDED) - _FRAME_BYTES) if _is_about_memory(record) else 0
 
 
 def _take_few_per_owner(texts: Iterable[_Text]) -> list[_Text]:
     """Return the first few texts of each owner."""
-    counted = Counter[Scope]()
-    found = []
-    for one in texts:
-        counted[one.scope] += 1
-        if counted[one.scope] <= _PRIORITY_TEXTS:
-            found.append(one)
-    return found
+    counts = Counter[Scope]()
+    selected = []
+    for text in texts:
+        counts[text.scope] += 1
+        if counts[text.scope] <= _PRIORITY_TEXTS:
+            selected.append(text)
+    return selected
 
 
 def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, str]], set[str]]:
     """Return the texts to embed, as id → (tenant, version, text), and the ids of removed memories and messages."""
     texts: dict[str, tuple[str, int, str]] = {}
-    gone: set[str] = set()
+    removed_ids: set[str] = set()
     for record in records:
         if record.key == CONTROL_KEY or record.value is None:
             continue
@@ -350,12 +361,12 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
             texts[identifier] = (fact.tenant, fact.version, text)
         elif isinstance(fact.payload, MemoryDeleted | MemoryErased):
             texts.pop(identifier, None)
-            gone.add(identifier)
+            removed_ids.add(identifier)
         elif isinstance(fact.payload, MessageErased):
-            gone.update(
-                message_of(taken.subject) for taken in fact.payload.took if taken.subject.startswith("message/")
+            removed_ids.update(
+                message_of(erased.subject) for erased in fact.payload.took if erased.subject.startswith("message/")
             )
-    return texts, gone
+    return texts, removed_ids
 
 
 def _extract_text(fact: Fact) -> str | None:

@@ -214,7 +214,10 @@ class MessageIndexer:
             return
         backlog.newest_time = max(backlog.newest_time, page[0][0])
         stored = await self._vectors.find_stored(partition, scope.tenant, list(entries))
-        texts = [(one, "" if one in stored else cut_for_model(row)) for one, (_, _, row) in entries.items()]
+        texts = [
+            (identifier, "" if identifier in stored else cut_for_model(row))
+            for identifier, (_, _, row) in entries.items()
+        ]
         lot = take_within(texts, _LOT_CHARACTERS, lambda pair: len(pair[1]))
         if unembedded := {identifier: text for identifier, text in lot if text}:
             encodings = await self._encode(unembedded, backlog.known)

@@ -57,12 +57,12 @@ def decode_tokens(fields: Mapping[str, Any] | None) -> bytes | None:
 
 def newest(points: Sequence[Point], dimension: int) -> dict[uuid.UUID, tuple[Point, list[float]]]:
     """Return the newest version of each point, with its vector. Raises ValueError if any vector is invalid."""
-    found: dict[uuid.UUID, tuple[Point, list[float]]] = {}
+    latest: dict[uuid.UUID, tuple[Point, list[float]]] = {}
     for point, vector in [(point, check_vector(point.vector, dimension)) for point in points]:
         key = uuid.UUID(point.id)
-        if key not in found or found[key][0].version < point.version:
-            found[key] = (point, vector.tolist())
-    return found
+        if key not in latest or latest[key][0].version < point.version:
+            latest[key] = (point, vector.tolist())
+    return latest
 
 
 def cut_through_equals(hits: Sequence[VectorHit], top: int) -> bool:
@@ -75,6 +75,7 @@ def lower_threshold(hit: VectorHit) -> float | None:
 
     None stands for no threshold, because all cosines below 0 count as equal.
     """
+    # The next lower float32 keeps equal hits in, even if the engine excludes the threshold itself.
     return float(np.nextafter(np.float32(hit.similarity), np.float32(-1.0))) if hit.similarity > 0 else None
 
 

@@ -92,35 +92,37 @@ class Reindexer:
                 if not await indexer.step() or indexer.offset >= ends[partition]:
                     filling.discard(partition)
             self._filled = [max(indexer.offset, 0) for indexer in indexers]
-            done = sum(min(one.offset, end) for one, end in zip(indexers, ends, strict=True))
-            self._on_progress("fill", done if filling else sum(ends), sum(ends))
+            filled = sum(min(indexer.offset, end) for indexer, end in zip(indexers, ends, strict=True))
+            self._on_progress("fill", filled if filling else sum(ends), sum(ends))
 
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
         """Search for the samples in both indexes."""
         samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
-        found = 0
-        found_before = 0
+        new_finds = 0
+        old_finds = 0
         common = 0.0
-        for done, sample in enumerate(samples):
-            ours = await _search_sample(new, sample)
-            found += await self._finds(ours, sample)
+        for number, sample in enumerate(samples):
+            new_hits = await _search_sample(new, sample)
+            new_finds += await self._is_found(new_hits, sample)
             if old is not None:
-                theirs = await _search_sample(old, sample)
-                found_before += await self._finds(theirs, sample)
-                common += len({hit.id for hit in ours} & {hit.id for hit in theirs}) / max(len(theirs), 1)
-            self._on_progress("compare", done + 1, len(samples))
-        return IndexComparison(len(samples), found_before if old else None, found, common / max(len(samples), 1))
+                old_hits = await _search_sample(old, sample)
+                old_finds += await self._is_found(old_hits, sample)
+                common += len({hit.id for hit in new_hits} & {hit.id for hit in old_hits}) / max(len(old_hits), 1)
+            self._on_progress("compare", number + 1, len(samples))
+        return IndexComparison(len(samples), old_finds if old else None, new_finds, common / max(len(samples), 1))
 
     async def _read_view_offset(self, partition: int) -> int:
-        reached = await self._store.read_checkpoint(partition)
-        return reached.offset if reached else 0
+        checkpoint = await self._store.read_checkpoint(partition)
+        return checkpoint.offset if checkpoint else 0
 
-    async def _finds(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
+    async def _is_found(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
         """Return whether a memory, or another with the same text, is found by its own text."""
-        alike = [hit.id for hit in hits if hit.similarity > _SAME_SIMILARITY]
-        if sample.id in alike:
+        similar_ids = [hit.id for hit in hits if hit.similarity > _SAME_SIMILARITY]
+        if sample.id in similar_ids:
             return True
-        rows = await self._store.rows(sample.partition, [keys.memory(sample.scope.tenant, one) for one in alike])
+        rows = await self._store.rows(
+            sample.partition, [keys.memory(sample.scope.tenant, identifier) for identifier in similar_ids]
+        )
         return any(row is not None and row.get("content") == sample.text for row in rows)
 
     async def _choose_samples(self, partition: int) -> Sequence[_Sample]:
@@ -128,21 +130,21 @@ class Reindexer:
         end = self._filled[partition]
         drawn = set[tuple[str, str, int]]()
         starts = {0, *(self._random.randrange(end) for _ in range(_SAMPLES - 1) if end)}
-        for start, below in pairwise([*sorted(starts), end]):
-            if first := await self._find_first_text(partition, start, below):
+        for start, stop in pairwise([*sorted(starts), end]):
+            if first := await self._find_first_text(partition, start, stop):
                 drawn.add(first)
-        found = sorted(drawn)
-        rows = await self._store.rows(partition, [key for key, _, _ in found])
+        candidates = sorted(drawn)
+        rows = await self._store.rows(partition, [key for key, _, _ in candidates])
         return [
             _Sample(partition, row["id"], Scope(tenant, row["agent"], row["invoker"]), row["content"])
-            for (_, tenant, version), row in zip(found, rows, strict=True)
+            for (_, tenant, version), row in zip(candidates, rows, strict=True)
             if row is not None and "agent" in row and row.get("text_version") == version
         ]
 
-    async def _find_first_text(self, partition: int, start: int, below: int) -> tuple[str, str, int] | None:
+    async def _find_first_text(self, partition: int, start: int, stop: int) -> tuple[str, str, int] | None:
         """Return the key, tenant and version of the first memory in a range, which may have only messages for long."""
-        while start < below and (records := await self._log.facts(partition, start, min(below - start, _PAGE_FACTS))):
-            texts, _ = changes([record for record in records if record.offset < below])
+        while start < stop and (records := await self._log.facts(partition, start, min(stop - start, _PAGE_FACTS))):
+            texts, _ = changes([record for record in records if record.offset < stop])
             for identifier, (tenant, version, _) in texts.items():
                 return keys.memory(tenant, identifier), tenant, version
             start = records[-1].offset + 1
