@@ -14,7 +14,7 @@ import httpx
 
 SERVICE = "https://api.osv.dev"
 _PIN = re.compile(r"^([\w.-]+)==([^\s;]+)", re.MULTILINE)
-_SECONDS = 10.0
+_TIMEOUT_SECONDS = 10.0
 
 
 def pins(constraints: str) -> Sequence[tuple[str, str]]:
@@ -22,37 +22,39 @@ def pins(constraints: str) -> Sequence[tuple[str, str]]:
     return sorted(set(_PIN.findall(constraints)))
 
 
-def find_advisories(wanted: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
+def find_advisories(packages: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
     """Return the ids of advisories by `name version`, for those that have any.
 
     Raises httpx.HTTPError, and ValueError if something else answers, such as the login page of a train's network.
     """
-    queries = [{"package": {"name": name, "ecosystem": "PyPI"}, "version": version} for name, version in wanted]
-    answer = httpx.post(f"{service}/v1/querybatch", json={"queries": queries}, timeout=_SECONDS)
-    said = answer.raise_for_status().json()
-    if not isinstance(said, dict) or "results" not in said:
+    queries = [{"package": {"name": name, "ecosystem": "PyPI"}, "version": version} for name, version in packages]
+    answer = httpx.post(f"{service}/v1/querybatch", json={"queries": queries}, timeout=_TIMEOUT_SECONDS)
+    body = answer.raise_for_status().json()
+    if not isinstance(body, dict) or "results" not in body:
         message = "the answer has no results"
         raise ValueError(message)
-    results = said["results"]
+    results = body["results"]
     return {
-        f"{name} {version}": [one["id"] for one in result["vulns"]]
-        for (name, version), result in zip(wanted, results, strict=True)
+        f"{name} {version}": [advisory["id"] for advisory in result["vulns"]]
+        for (name, version), result in zip(packages, results, strict=True)
         if result.get("vulns")
     }
 
 
 def main(root: Path, service: str = SERVICE) -> int:
     """Print the advisories, and return 1 if there are any."""
-    wanted = pins((root / "constraints.txt").read_text("utf-8"))
+    packages = pins((root / "constraints.txt").read_text("utf-8"))
     try:
-        found = find_advisories(wanted, service)
+        advisories = find_advisories(packages, service)
     except (httpx.HTTPError, ValueError) as error:
         sys.stderr.write(f"Advisories are not checked: {service} cannot be asked ({type(error).__name__}).\n")
         return 0
-    for name, identifiers in found.items():
-        sys.stdout.write(f"{name}: {', '.join(f'https://osv.dev/vulnerability/{one}' for one in identifiers)}\n")
-    sys.stdout.write(f"{len(found)} of {len(wanted)} pinned packages have known vulnerabilities.\n")
-    return 1 if found else 0
+    for name, identifiers in advisories.items():
+        sys.stdout.write(
+            f"{name}: {', '.join(f'https://osv.dev/vulnerability/{identifier}' for identifier in identifiers)}\n"
+        )
+    sys.stdout.write(f"{len(advisories)} of {len(packages)} pinned packages have known vulnerabilities.\n")
+    return 1 if advisories else 0
 
 
 if __name__ == "__main__":

@@ -36,16 +36,16 @@ from mnemolog.domain.values.schema import ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Co
 from mnemolog.domain.values.times import DAY, to_text
 from mnemolog.domain.values.topics import TOPICS
 
-_AT = 1_795_000_000_123_456
+_EXAMPLE_TIME = 1_795_000_000_123_456
 _SEEDS = {"authority": bytes(range(32)), "key": bytes(range(32, 64))}
 
 
 def signature_vectors() -> dict[str, Any]:
     """Return a key, its grant, two signed commands, and a request for the next grant."""
     authority, key = SigningKey(_SEEDS["authority"]), SigningKey(_SEEDS["key"])
-    grant = grant_text(authority, "acme", "agent/é", "k-1", key.public, to_text(_AT + DAY))
-    known = read_grant(grant)
-    time = to_text(_AT)
+    grant = grant_text(authority, "acme", "agent/é", "k-1", key.public, to_text(_EXAMPLE_TIME + DAY))
+    parsed_grant = read_grant(grant)
+    time = to_text(_EXAMPLE_TIME)
     renewal = renewal_message("acme", "k-1", time)
     memory = {"agent": "a", "invoker": "ünï"}
     return {
@@ -54,7 +54,7 @@ def signature_vectors() -> dict[str, Any]:
         },
         "grant": {
             "text": grant,
-            "message": grant_message(known).hex() if known else "",
+            "message": grant_message(parsed_grant).hex() if parsed_grant else "",
         },
         "commands": [
             _command(key, grant, "memory.add-memory.v1", memory, [{"content": "likes tea ☕"}]),
@@ -75,7 +75,7 @@ def _command(
 ) -> dict[str, Any]:
     identifier = "3aebeb15-d66e-597a-891d-000000000000"
     headers, value = command_headers(identifier, kind, "acme", "agent/é"), command_value(bytes(32), target, parts)
-    signed = signed_headers(key, grant, headers, value, to_text(_AT))
+    signed = signed_headers(key, grant, headers, value, to_text(_EXAMPLE_TIME))
     digest = hashlib.sha256(value).digest()
     return {
         "headers": {**headers, **signed},
@@ -101,11 +101,11 @@ _OWN_HEADERS = {
 
 def files() -> Mapping[str, str]:
     """Return all files of the contract: their paths below `docs`, and their texts."""
-    found: dict[str, Any] = {"asyncapi.json": asyncapi(), "routing-vectors.json": vectors()}
-    found |= {"signature-vectors.json": signature_vectors()}
-    found |= {f"schemas/commands/{kind}.json": command_schema(model) for kind, model in COMMANDS.items()}
-    found |= {f"schemas/facts/{kind}.json": fact_schema(model) for kind, model in FACTS.items()}
-    return {path: json.dumps(document, ensure_ascii=False, indent=2) + "\n" for path, document in found.items()}
+    documents: dict[str, Any] = {"asyncapi.json": asyncapi(), "routing-vectors.json": vectors()}
+    documents |= {"signature-vectors.json": signature_vectors()}
+    documents |= {f"schemas/commands/{kind}.json": command_schema(model) for kind, model in COMMANDS.items()}
+    documents |= {f"schemas/facts/{kind}.json": fact_schema(model) for kind, model in FACTS.items()}
+    return {path: json.dumps(document, ensure_ascii=False, indent=2) + "\n" for path, document in documents.items()}
 
 
 # ---- schemas ---------------------------------------------------------------------------------------------------------
@@ -113,32 +113,32 @@ def files() -> Mapping[str, str]:
 
 def command_schema(model: type[Command]) -> Schema:
     """Return the schema of a command's value: secret, target and parts."""
-    whole = model.model_json_schema()
+    schema = model.model_json_schema()
     secret = {**_HEX, "description": "32 random bytes in hex, used for this command alone"}
     # In a record, all members are present, even `parts` of a command without any.
-    properties = {"secret": secret, **whole["properties"]}
-    return _document(model.TYPE, whole, properties)
+    properties = {"secret": secret, **schema["properties"]}
+    return _document(model.TYPE, schema, properties)
 
 
 def fact_schema(model: type[Payload]) -> Schema:
     """Return the schema of a fact's value: salt, digest of the command's part, body."""
-    whole = model.model_json_schema()
-    definitions = whole.get("$defs", {})
-    body = {name: part for name, part in whole.items() if name not in {"$defs", "title"}}
+    schema = model.model_json_schema()
+    definitions = schema.get("$defs", {})
+    body = {name: part for name, part in schema.items() if name not in {"$defs", "title"}}
     digest = {**_HEX, "type": ["string", "null"], "description": "null where it came from no part of a command"}
     return _document(
         model.TYPE,
-        {"$defs": definitions, "description": whole.get("description", "")},
+        {"$defs": definitions, "description": schema.get("description", "")},
         {"salt": _HEX, "digest": digest, "body": body},
     )
 
 
-def _document(title: str, whole: Schema, properties: Schema) -> Schema:
-    found: Schema = {"$schema": _DIALECT, "title": title, "description": whole["description"], "type": "object"}
-    found |= {"properties": properties, "required": list(properties), "additionalProperties": False}
-    if whole.get("$defs"):
-        found["$defs"] = whole["$defs"]
-    return found
+def _document(title: str, source: Schema, properties: Schema) -> Schema:
+    document: Schema = {"$schema": _DIALECT, "title": title, "description": source["description"], "type": "object"}
+    document |= {"properties": properties, "required": list(properties), "additionalProperties": False}
+    if source.get("$defs"):
+        document["$defs"] = source["$defs"]
+    return document
 
 
 # ---- AsyncAPI --------------------------------------------------------------------------------------------------------
@@ -175,22 +175,22 @@ def _shorten_topic(topic: str) -> str:
 
 
 def _messages() -> Schema:
-    found = {kind: _message(kind, f"schemas/commands/{kind}.json", _command_headers(kind)) for kind in COMMANDS}
-    found |= {kind: _message(kind, f"schemas/facts/{kind}.json", _fact_headers(kind)) for kind in FACTS}
-    found["outcome"] = {"payload": {"$ref": "#/components/schemas/Outcome"}, "summary": "what became of a command"}
-    found["dead-letter"] = {
+    messages = {kind: _message(kind, f"schemas/commands/{kind}.json", _command_headers(kind)) for kind in COMMANDS}
+    messages |= {kind: _message(kind, f"schemas/facts/{kind}.json", _fact_headers(kind)) for kind in FACTS}
+    messages["outcome"] = {"payload": {"$ref": "#/components/schemas/Outcome"}, "summary": "what became of a command"}
+    messages["dead-letter"] = {
         "payload": {"$ref": "#/components/schemas/DeadLetter"},
         "summary": "an unreadable or refused record: where it lies and why, never its value",
     }
     event = CommandEvent.model_json_schema()
     event["properties"]["data"] = event.pop("$defs")["Data"]
     event["required"].append("tenant")
-    found["event"] = {"payload": event, "summary": "a command as a CloudEvent, under any key"}
-    found["usage"] = {
+    messages["event"] = {"payload": event, "summary": "a command as a CloudEvent, under any key"}
+    messages["usage"] = {
         "payload": {"$ref": "#/components/schemas/Usage"},
         "summary": "reads of one kind within an hour; it rolls, and the newest under its key counts",
     }
-    return found
+    return messages
 
 
 def _message(kind: str, schema: str, headers: Schema) -> Schema:
@@ -241,7 +241,7 @@ def _fact_headers(kind: str) -> Schema:
 
 
 def _channel(topic: str) -> Schema:
-    (declared,) = (one for one in TOPICS if one.name == topic)
+    (declared,) = (candidate for candidate in TOPICS if candidate.name == topic)
     carried: Mapping[str, Sequence[str]] = {
         "memory.commands": list(COMMANDS),
         "memory.inbox": ["event"],
@@ -250,35 +250,35 @@ def _channel(topic: str) -> Schema:
         "memory.usage": ["usage"],
         "memory.dead-letters": ["dead-letter"],
     }
-    found: Schema = {
+    channel: Schema = {
         "address": topic,
         "description": f"Key: {declared.key}. Partition: {declared.partition}. Kept: {declared.kept}.",
         "messages": {name: {"$ref": f"#/components/messages/{name}"} for name in carried.get(topic, ())},
         "bindings": {"kafka": {"topic": topic, "topicConfiguration": _configuration(declared.settings)}},
     }
-    return found
+    return channel
 
 
 def _configuration(settings: Mapping[str, str]) -> Schema:
     """Return the settings that the Kafka binding supports."""
-    found: Schema = {"cleanup.policy": [settings["cleanup.policy"]]}
+    configuration: Schema = {"cleanup.policy": [settings["cleanup.policy"]]}
     for name in ("retention.ms", "delete.retention.ms", "max.message.bytes"):
         if name in settings:
-            found[name] = int(settings[name])
-    return found
+            configuration[name] = int(settings[name])
+    return configuration
 
 
 def _operations() -> Schema:
-    def one(action: str, channel: str, summary: str) -> Schema:
+    def describe(action: str, channel: str, summary: str) -> Schema:
         return {"action": action, "channel": {"$ref": f"#/channels/{channel}"}, "summary": summary}
 
     return {
-        "publishCommands": one("send", "commands", "An agent publishes a command to partition slot % N."),
-        "publishEvents": one("send", "inbox", "An agent publishes a command to any partition."),
-        "hearOutcomes": one("receive", "outcomes", "An agent hears what became of its commands, read committed."),
-        "readFacts": one("receive", "facts", "A projection or an auditor reads what happened, read committed."),
-        "readUsage": one("receive", "usage", "An auditor reads who read what."),
-        "readDeadLetters": one("receive", "dead-letters", "An operator reads what could not be read."),
+        "publishCommands": describe("send", "commands", "An agent publishes a command to partition slot % N."),
+        "publishEvents": describe("send", "inbox", "An agent publishes a command to any partition."),
+        "hearOutcomes": describe("receive", "outcomes", "An agent hears what became of its commands, read committed."),
+        "readFacts": describe("receive", "facts", "A projection or an auditor reads what happened, read committed."),
+        "readUsage": describe("receive", "usage", "An auditor reads who read what."),
+        "readDeadLetters": describe("receive", "dead-letters", "An operator reads what could not be read."),
     }
 
 
@@ -358,8 +358,8 @@ def _usage() -> Schema:
 
 def vectors() -> Schema:
     """Return examples of slots and partitions."""
-    at, secret = 1_795_000_000_123_456, bytes(range(32))
-    identifier = make_id(at, 758, secret, 0)
+    time, secret = 1_795_000_000_123_456, bytes(range(32))
+    identifier = make_id(time, 758, secret, 0)
     hashed = [
         ("memory.add-memory.v1, message.add-message.v1: tenant, agent, invoker", ("acme", "support-bot", "user-é")),
         ("space.create-space.v1 with a deduplication key: tenant, user, key", ("acme", "ann", "K1")),
@@ -374,7 +374,7 @@ def vectors() -> Schema:
     ]
     return {
         "hashed": [
-            {"for": what, "parts": list(parts), **_describe_placement(slot_of(*parts))} for what, parts in hashed
+            {"for": purpose, "parts": list(parts), **_describe_placement(slot_of(*parts))} for purpose, parts in hashed
         ],
         "from an id": [
             {

@@ -69,18 +69,18 @@ _CATEGORIES = (
 def page() -> str:
     """Return the page."""
     lines = ["| Category | Data | Kept | Read over HTTP with the right |", "|---|---|---|---|"]
-    left = {name for name, fact in FACTS.items() if not issubclass(fact, Erased)}
+    unassigned = {name for name, fact in FACTS.items() if not issubclass(fact, Erased)}
     for category in _CATEGORIES:
-        mine = {name for name in left if name.startswith(category.facts)}
-        left -= mine
-        fields = dict.fromkeys(field for name in sorted(mine) for field in FACTS[name].model_fields)
+        fact_names = {name for name in unassigned if name.startswith(category.facts)}
+        unassigned -= fact_names
+        fields = dict.fromkeys(field for name in sorted(fact_names) for field in FACTS[name].model_fields)
         data = ", ".join(f"`{field}`" for field in fields)
         lines.append(f"| {category.name} | {data} | {category.kept} | {_readers(category.tags)} |")
     usage = "who read what, when and how often; with `MNEMOLOG_USAGE=queries` what was searched"
     usage += "; when each credential was last used"
     lines.append(f"| Usage log | {usage} | `usageLogDays` of the tenant; for ever where it sets none | `auditor` |")
-    if left:
-        message = f"no category of the records of processing has {', '.join(sorted(left))}"
+    if unassigned:
+        message = f"no category of the records of processing has {', '.join(sorted(unassigned))}"
         raise ValueError(message)
     return _INTRODUCTION + "\n".join(lines) + "\n" + _WHERE
 

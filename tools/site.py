@@ -33,20 +33,20 @@ _AS_THEY_ARE = (".css", ".json", ".png")
 """Files below `docs` that are copied unchanged."""
 
 
-def gather(root: Path, to: Path) -> None:
+def gather(root: Path, destination: Path) -> None:
     """Write all pages into a folder, which is emptied first. Raises MnemologError for a broken link."""
-    shutil.rmtree(to, ignore_errors=True)
+    shutil.rmtree(destination, ignore_errors=True)
     pages = _pages(root)
     for source, page in pages.items():
         text = (root / source).read_text("utf-8")
-        _write(to / page, _adapt_links(root, to, source, text, pages))
+        _write(destination / page, _adapt_links(root, destination, source, text, pages))
     for path in sorted(path for kind in _AS_THEY_ARE for path in (root / "docs").rglob(f"*{kind}")):
-        target = to / path.relative_to(root / "docs")
+        target = destination / path.relative_to(root / "docs")
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)
-    _write(to / "schemas.md", _schemas(root))
-    _write(to / "metrics.md", _metrics())
-    _write(to / "routes.md", _routes())
+    _write(destination / "schemas.md", _schemas(root))
+    _write(destination / "metrics.md", _metrics())
+    _write(destination / "routes.md", _routes())
 
 
 def _pages(root: Path) -> Mapping[str, str]:
@@ -55,9 +55,9 @@ def _pages(root: Path) -> Mapping[str, str]:
     return {document: document.removeprefix("docs/") for document in documents} | _MOVED
 
 
-def _adapt_links(root: Path, to: Path, source: str, text: str, pages: Mapping[str, str]) -> str:
+def _adapt_links(root: Path, destination: Path, source: str, text: str, pages: Mapping[str, str]) -> str:
     """Return a document with its links adapted to the site."""
-    here = posixpath.dirname(pages[source])
+    page_folder = posixpath.dirname(pages[source])
 
     def adapt_link(match: re.Match[str]) -> str:
         target = posixpath.normpath(posixpath.join(posixpath.dirname(source), match[1]))
@@ -69,28 +69,28 @@ def _adapt_links(root: Path, to: Path, source: str, text: str, pages: Mapping[st
         if page is None and target.startswith("docs/") and target.endswith(_AS_THEY_ARE):
             page = target.removeprefix("docs/")
         if page is None:
-            page = _copy_as_text(root, to, source, target)
-        return f"]({posixpath.relpath(page, here or '.')}{match[2] or ''})"
+            page = _copy_as_text(root, destination, source, target)
+        return f"]({posixpath.relpath(page, page_folder or '.')}{match[2] or ''})"
 
     return _LINK.sub(adapt_link, text)
 
 
-def _copy_as_text(root: Path, to: Path, source: str, target: str) -> str:
+def _copy_as_text(root: Path, destination: Path, source: str, target: str) -> str:
     """Copy a file of the repository as text, which browsers can show; return its path."""
     if not (root / target).is_file():
         message = f"{source} links to {target}, which is not there"
         raise MnemologError(message)
     page = f"source/{target}.txt"
-    (to / page).parent.mkdir(parents=True, exist_ok=True)
-    shutil.copyfile(root / target, to / page)
+    (destination / page).parent.mkdir(parents=True, exist_ok=True)
+    shutil.copyfile(root / target, destination / page)
     return page
 
 
 def _schemas(root: Path) -> str:
     """Return a page that lists the schemas of commands and facts."""
     files = [path.relative_to(root / "docs").as_posix() for path in sorted((root / _SCHEMAS).rglob("*.json"))]
-    said = "JSON Schemas of all commands and facts, for [publishing](publishing.md) in any language."
-    return "\n".join(["# Schemas\n", f"{said}\n", *(f"- [`{file}`]({file})" for file in files), ""])
+    introduction = "JSON Schemas of all commands and facts, for [publishing](publishing.md) in any language."
+    return "\n".join(["# Schemas\n", f"{introduction}\n", *(f"- [`{file}`]({file})" for file in files), ""])
 
 
 def _metrics() -> str:
@@ -101,18 +101,18 @@ def _metrics() -> str:
     from mnemolog.monitoring.partitions import PartitionMetrics
 
     def rows(registry: CollectorRegistry) -> list[str]:
-        found = []
+        lines = []
         for collector in registry._collector_to_names:  # noqa: SLF001 -- the client offers no other list
             labels = ", ".join(f"`{label}`" for label in getattr(collector, "_labelnames", ()))
             for family in collector.collect():
                 name = f"{family.name}_total" if family.type == "counter" else family.name
-                found.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
-        return found
+                lines.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
+        return lines
 
     table = [*rows(PartitionMetrics().registry), *rows(Metrics().registry)]
     head = ["| Metric | Kind | Labels | What it says |", "|---|---|---|---|"]
-    said = "All metrics at `/metrics`. [Operations](operations.md#metrics) explains the most important ones."
-    return "\n".join(["# Metrics\n", f"{said}\n", *head, *sorted(table), ""])
+    introduction = "All metrics at `/metrics`. [Operations](operations.md#metrics) explains the most important ones."
+    return "\n".join(["# Metrics\n", f"{introduction}\n", *head, *sorted(table), ""])
 
 
 def _routes() -> str:
@@ -121,15 +121,15 @@ def _routes() -> str:
 
     head = ["| Method | Path | What it does | Who |", "|---|---|---|---|"]
     rows = []
-    for one in operations():
-        rights = " or ".join(f"`{right}`" for right in one.rights) or "any credential"
-        who = "everybody" if one.entrance == "open" else rights
-        rows.append(f"| {one.method} | `{one.path}` | {one.summary} | {who} |")
-    said = (
+    for operation in operations():
+        rights = " or ".join(f"`{right}`" for right in operation.rights) or "any credential"
+        audience = "everybody" if operation.entrance == "open" else rights
+        rows.append(f"| {operation.method} | `{operation.path}` | {operation.summary} | {audience} |")
+    introduction = (
         "A running server describes them in full at `/docs`, and as OpenAPI at `/openapi.json`."
         " The last column names the [rights](security.md#credentials-and-rights) that a credential needs one of."
     )
-    return "\n".join(["# Routes\n", f"{said}\n", *head, *rows, ""])
+    return "\n".join(["# Routes\n", f"{introduction}\n", *head, *rows, ""])
 
 
 def _write(path: Path, text: str) -> None:

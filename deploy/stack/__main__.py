@@ -51,7 +51,7 @@ def stack(folder: Path, port: int) -> Iterator[ServerProcess]:
         }
         run("topics", "create")
         for number in range(_WORKERS):
-            stopping.callback(_stop_process, _worker(folder, number))
+            stopping.callback(_stop_process, _start_worker(folder, number))
         server = ServerProcess(folder / "gateway", port=port)
         stopping.callback(server.stop)
         yield server.wait_ready()
@@ -66,7 +66,7 @@ def _choose_kafka_port() -> int:
     return _KAFKA_PORT
 
 
-def _worker(folder: Path, number: int) -> subprocess.Popen[bytes]:
+def _start_worker(folder: Path, number: int) -> subprocess.Popen[bytes]:
     with (folder / f"worker-{number}.log").open("ab") as log:
         command = [*_MNEMOLOG, "worker", "all", "--data", str(folder / f"worker-{number}")]
         return subprocess.Popen(command, stdout=log, stderr=log)
@@ -82,8 +82,8 @@ def _exit_on_signal(_: int, frame: FrameType | None) -> None:
 
     A process that is just being started is not known yet, so nobody could stop it: then try again shortly.
     """
-    for told in _SIGNALS:
-        signal.signal(told, signal.SIG_IGN)
+    for signal_number in _SIGNALS:
+        signal.signal(signal_number, signal.SIG_IGN)
     while frame is not None:
         if frame.f_code is subprocess.Popen.__init__.__code__:
             signal.signal(signal.SIGALRM, _exit_on_signal)
@@ -99,11 +99,14 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("folder", nargs="?", default=".stack/data", help="for data and logs; or `demo`")
     parser.add_argument("port", nargs="?", type=int, default=8080, help="of the gateway")
     options = parser.parse_args(arguments)
-    for told in _SIGNALS:
-        signal.signal(told, _exit_on_signal)
+    for signal_number in _SIGNALS:
+        signal.signal(signal_number, _exit_on_signal)
     try:
         if arguments == ["demo"]:
-            with tempfile.TemporaryDirectory(prefix="mnemolog-stack-") as made, stack(Path(made), 0) as server:
+            with (
+                tempfile.TemporaryDirectory(prefix="mnemolog-stack-") as temporary,
+                stack(Path(temporary), 0) as server,
+            ):
                 return run_demo(server)
         folder = Path(options.folder).resolve()
         folder.mkdir(parents=True, exist_ok=True)

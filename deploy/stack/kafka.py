@@ -27,7 +27,7 @@ from deploy.stack.fetching import lock_download
 
 _HERE = Path(__file__).parent
 LIBRARIES = _HERE.parents[1] / ".stack" / "kafka-libs"
-_JARS = 46
+_JAR_COUNT = 46
 JAVA_OPTIONS = ["-Xmx384m", "-XX:+UseSerialGC"]
 _WAIT_SECONDS = 90.0
 _HOST = "127.0.0.1"
@@ -47,7 +47,7 @@ _SETTINGS = {
     "num.io.threads": "4",
     "log.cleaner.dedupe.buffer.size": "16777216",
 }
-_COPIED = {
+_REPLICATION_SETTINGS = {
     "default.replication.factor": "3",
     "min.insync.replicas": "2",
     "offsets.topic.replication.factor": "3",
@@ -120,15 +120,15 @@ class Login:
 
 def libraries(folder: Path = LIBRARIES) -> Path:
     """Return the folder with the jars, after downloading them if necessary. Raises CannotStart."""
-    if not _complete(folder):
+    if not _has_all_jars(folder):
         with lock_download(folder):
-            if not _complete(folder):
+            if not _has_all_jars(folder):
                 _fetch(folder)
     return folder
 
 
-def _complete(folder: Path) -> bool:
-    return len(list(folder.glob("*.jar"))) >= _JARS
+def _has_all_jars(folder: Path) -> bool:
+    return len(list(folder.glob("*.jar"))) >= _JAR_COUNT
 
 
 def _fetch(folder: Path) -> None:
@@ -137,11 +137,11 @@ def _fetch(folder: Path) -> None:
         message = f"Kafka's jars are not in {folder}, and mvn, which would fetch them, is not on the path"
         raise CannotStart(message)
     command = [maven, "-q", "-B", "-f", str(_HERE / "pom.xml"), "dependency:copy-dependencies"]
-    done = subprocess.run(
+    process = subprocess.run(
         [*command, f"-DoutputDirectory={folder.resolve()}"], capture_output=True, text=True, check=False
     )
-    if done.returncode:
-        message = f"mvn could not fetch Kafka's jars: {(done.stdout + done.stderr).strip()[:500]}"
+    if process.returncode:
+        message = f"mvn could not fetch Kafka's jars: {(process.stdout + process.stderr).strip()[:500]}"
         raise CannotStart(message)
 
 
@@ -240,10 +240,10 @@ class Broker:
     def wait_ready(self) -> None:
         """Wait until the broker answers. Raises CannotStart."""
         deadline = time.monotonic() + _WAIT_SECONDS
-        while not self._answers():
+        while not self._is_answering():
             if self._process is None or self._process.poll() is not None or time.monotonic() > deadline:
                 self.kill()
-                message = f"Kafka did not start; its last words:\n{self._last_words()}"
+                message = f"Kafka did not start; its last words:\n{self._read_log_tail()}"
                 raise CannotStart(message)
             time.sleep(0.1)
 
@@ -286,33 +286,34 @@ class Broker:
         arguments = ["format", f"--cluster-id={self._node.cluster}", "-c", str(self.folder / "server.properties")]
         arguments += self._login.scram if self._login else []
         command = self._command("kafka.tools.StorageTool", *arguments)
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode:
-            message = f"Kafka's folder could not be formatted: {(done.stdout + done.stderr).strip()[-500:]}"
+        process = subprocess.run(command, capture_output=True, text=True, check=False)
+        if process.returncode:
+            message = f"Kafka's folder could not be formatted: {(process.stdout + process.stderr).strip()[-500:]}"
             raise CannotStart(message)
 
     def _command(self, main: str, *arguments: str) -> Sequence[str]:
         nice = ["nice", "-n", "10"] if shutil.which("nice") and os.name == "posix" else []
         return [*nice, *self._java, main, *arguments]
 
-    def _answers(self) -> bool:
+    def _is_answering(self) -> bool:
         """Ask for the supported requests (ApiVersions), as all clients do first; return whether the broker answers."""
+        # The header has the API key 18, version 0, a correlation id, and -1 for no client id.
         request = struct.pack(">hhih", 18, 0, 1, -1)
         try:
-            with self._connected() as connection:
+            with self._connect() as connection:
                 connection.sendall(struct.pack(">i", len(request)) + request)
                 return len(connection.recv(8)) > 0
         except OSError:
             return False
 
-    def _connected(self) -> socket.socket:
+    def _connect(self) -> socket.socket:
         plain = socket.create_connection((_HOST, self.port), timeout=2)
         if self._login is None:
             return plain
         context = ssl.create_default_context(cafile=self._login.ca)
         return context.wrap_socket(plain, server_hostname=_HOST)
 
-    def _last_words(self) -> str:
+    def _read_log_tail(self) -> str:
         return (self.folder / "kafka.log").read_text("utf-8", "replace")[-2_000:]
 
 
@@ -320,7 +321,7 @@ def start_cluster(folder: Path, count: int = 3, settings: Mapping[str, str] | No
     """Return the brokers of one cluster, started, each with a folder in this one. Raises CannotStart."""
     controllers = [free_port() for _ in range(count)]
     cluster = _make_cluster_id()
-    settings = {**_COPIED, **(settings or {})}
+    settings = {**_REPLICATION_SETTINGS, **(settings or {})}
     brokers = [
         Broker(folder / str(number), settings=settings, node=Node(number, controllers, cluster))
         for number in range(1, count + 1)

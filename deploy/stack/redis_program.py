@@ -42,20 +42,20 @@ def _supports_tls(program: Path) -> bool:
     It is started without a port, which it refuses after reading its options.
     """
     command = [program, "--port", "0", "--tls-port", "0", "--save", ""]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)
-    return "not listen anywhere" in done.stdout
+    process = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)
+    return "not listen anywhere" in process.stdout
 
 
-def _fetch(why: str) -> None:
+def _fetch(reason: str) -> None:
     """Unpack the packages, and write a script that starts the server with their libraries."""
     apt = shutil.which("apt-get")
     unpack = shutil.which("dpkg-deb")
     if apt is None or unpack is None:
-        message = f"{why}, and no apt-get to download it: install Redis, and the tests that need it will run"
+        message = f"{reason}, and no apt-get to download it: install Redis, and the tests that need it will run"
         raise CannotStart(message)
-    with tempfile.TemporaryDirectory(dir=FOLDER.parent, prefix="redis-") as made:
-        folder, tree = Path(made), Path(made, "tree")
-        _download(apt, folder, why)
+    with tempfile.TemporaryDirectory(dir=FOLDER.parent, prefix="redis-") as temporary:
+        folder, tree = Path(temporary), Path(temporary, "tree")
+        _download(apt, folder, reason)
         for archive in folder.glob("*.deb"):
             subprocess.run([unpack, "-x", archive, tree], check=True)
         libraries = next((tree / "usr" / "lib").glob("*-linux-gnu*")).relative_to(tree)
@@ -64,10 +64,11 @@ def _fetch(why: str) -> None:
             f'#!/bin/sh\nhere=$(dirname "$0")\nLD_LIBRARY_PATH="$here/{libraries}" exec "$here/usr/bin/{_NAME}" "$@"\n'
         )
         script.chmod(0o755)
+        # The folder appears in one step, because other processes check for it without the lock.
         tree.rename(FOLDER)
 
 
-def _download(apt: str, folder: Path, why: str) -> None:
+def _download(apt: str, folder: Path, reason: str) -> None:
     """Download the packages, if necessary with separate package lists, because new machines have none."""
     lists = [
         "-o",
@@ -83,8 +84,8 @@ def _download(apt: str, folder: Path, why: str) -> None:
             (folder / "cache" / "archives" / "partial").mkdir(parents=True)
             subprocess.run([apt, *options, "update"], cwd=folder, capture_output=True, check=False, timeout=120)
         command = [apt, *options, "download", *_PACKAGES]
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False, timeout=120)
-        if not done.returncode:
+        process = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False, timeout=120)
+        if not process.returncode:
             return
-    message = f"{why}, and apt-get could not download it: {done.stderr.strip()[-300:]}"
+    message = f"{reason}, and apt-get could not download it: {process.stderr.strip()[-300:]}"
     raise CannotStart(message)
