@@ -27,7 +27,7 @@ from mnemolog.domain.values.streams import fact_key
 from mnemolog.domain.values.times import from_text, to_text
 
 _SECRET_BYTES = 32
-_OUTCOME_BEGINS = 128
+_OUTCOME_PREFIX_BYTES = 128
 _TRACE = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}")
 _CLOUD_EVENT = {"ce_specversion": "1.0", "ce_source": "mnemolog", "content-type": "application/json"}
 
@@ -138,18 +138,20 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
     The name of an unknown field is the caller's text. It is included only if `named` (in answers to the caller, never
     in a log), and only if it looks like a name.
     """
-    first = error.errors(include_url=False, include_input=False, include_context=False)[0]
-    steps = first["loc"]
-    if first["type"] == "extra_forbidden" and named and _NAME.fullmatch(str(steps[-1])):
-        where = ".".join(str(step) for step in steps if step != "parts")
-        return f"{where}: {first['msg']}"
-    if first["type"] == "extra_forbidden":
+    first_error = error.errors(include_url=False, include_input=False, include_context=False)[0]
+    steps = first_error["loc"]
+    if first_error["type"] == "extra_forbidden" and named and _NAME.fullmatch(str(steps[-1])):
+        path = ".".join(str(step) for step in steps if step != "parts")
+        return f"{path}: {first_error['msg']}"
+    if first_error["type"] == "extra_forbidden":
         steps = steps[:-1]
     elif steps[-1:] == ("[key]",) and not named:  # The step before it is the caller's key.
         steps = steps[:-2]
-    where = ".".join(str(step) for step in steps if step != "parts")
-    problem = "is of no known kind" if first["type"] == "union_tag_invalid" else first["msg"]  # It quotes the tag.
-    return f"{where}: {problem}" if where else problem
+    path = ".".join(str(step) for step in steps if step != "parts")
+    problem = (
+        "is of no known kind" if first_error["type"] == "union_tag_invalid" else first_error["msg"]
+    )  # It quotes the tag.
+    return f"{path}: {problem}" if path else problem
 
 
 # ---- facts -----------------------------------------------------------------------------------------------------------
@@ -177,7 +179,7 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
         {"salt": salt.hex(), "digest": digest.hex() or None, "body": dump_given(draft.payload)}
     )
     rules = context.rules.hash
-    sealed = (
+    sealed_values = (
         draft.payload.TYPE,
         to_text(time),
         draft.subject,
@@ -192,11 +194,11 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
         context.actor,
         rules,
     )
-    link = hash_chain.link(sealed, hash_chain.commitment(value))
-    chained = hash_chain.extend(before, link)
-    headers = dict(zip(SEALED, sealed, strict=True))
+    link = hash_chain.link(sealed_values, hash_chain.commitment(value))
+    chain = hash_chain.extend(before, link)
+    headers = dict(zip(SEALED, sealed_values, strict=True))
     headers |= _CLOUD_EVENT
-    headers |= {"ce_id": key, "source": str(source), "chain": chained.hex()}
+    headers |= {"ce_id": key, "source": str(source), "chain": chain.hex()}
     if trace:
         headers["traceparent"] = trace
     fact = Fact(
@@ -216,7 +218,7 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
         salt,
         digest,
         link,
-        chained,
+        chain,
         source,
     )
     return fact, FactRecord(key, headers, value, meant=fact)
@@ -260,8 +262,8 @@ def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
             record.offset,
         )
     except (KeyError, ValueError, TypeError) as error:
-        why = explain(error) if isinstance(error, ValidationError) else repr(error)
-        message = f"the fact {record.key} at offset {record.offset} cannot be read: {why}"
+        cause = explain(error) if isinstance(error, ValidationError) else repr(error)
+        message = f"the fact {record.key} at offset {record.offset} cannot be read: {cause}"
         raise Malformed(message) from error
 
 
@@ -275,7 +277,8 @@ def encode_outcome(outcome: Outcome) -> OutcomeRecord:
     match outcome.result:
         case Accepted(facts=facts, repeated=repeated):
             landed = [
-                {"stream": f.stream, "version": f.version, "subject": f.subject, "time": to_text(f.time)} for f in facts
+                {"stream": fact.stream, "version": fact.version, "subject": fact.subject, "time": to_text(fact.time)}
+                for fact in facts
             ]
             value = {"status": "accepted", "position": position, "repeated": repeated, "facts": landed}
         case Rejected(reason=reason, detail=detail, existing=existing):
@@ -294,8 +297,8 @@ def is_rejection(record: OutcomeRecord) -> bool:
 
 def is_repeat(record: OutcomeRecord) -> bool:
     """Tell whether an outcome repeats an earlier acceptance, from the first bytes that `encode_outcome` writes."""
-    begins = record.value[:_OUTCOME_BEGINS]
-    return begins.startswith(b'{"status":"accepted"') and b',"repeated":true,' in begins
+    prefix = record.value[:_OUTCOME_PREFIX_BYTES]
+    return prefix.startswith(b'{"status":"accepted"') and b',"repeated":true,' in prefix
 
 
 def decode_outcome(record: OutcomeRecord) -> Outcome:
@@ -308,5 +311,7 @@ def decode_outcome(record: OutcomeRecord) -> Outcome:
     if value["status"] == "rejected":
         rejected = Rejected(Reason(value["reason"]), value["detail"], value.get("existing"))
         return Outcome(record.key, rejected, position, source)
-    landed = tuple(Landed(f["stream"], f["version"], f["subject"], from_text(f["time"])) for f in value["facts"])
+    landed = tuple(
+        Landed(fact["stream"], fact["version"], fact["subject"], from_text(fact["time"])) for fact in value["facts"]
+    )
     return Outcome(record.key, Accepted(landed, value["repeated"]), position, source)

@@ -23,6 +23,8 @@ def strip_injected(text: str) -> str:
 
 def prepare_text(text: str) -> str:
     """Return a prompt or an answer as a hook stores it: masked, and without the middle of a very long one."""
+    # The round trip through UTF-16 joins surrogate pairs and replaces lone halves, which UTF-8 cannot store.
+    # Masking comes before the cut, which could leave a part of a secret that no pattern recognises.
     text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()
     if len(text) <= _LONGEST_CHARACTERS:
         return text

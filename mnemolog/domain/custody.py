@@ -63,19 +63,19 @@ class Custody(NamedTuple):
     other: str = ""
 
 
-def _declare_content(personal: str, other: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
+def _declare_content(personal: str, other_fields: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
     """Declare a fact that a person's copy shows, and that is erased with its thing."""
-    return Custody(restore, OnExport.COPY, OnErasure.REMOVE, personal, other)
+    return Custody(restore, OnExport.COPY, OnErasure.REMOVE, personal, other_fields)
 
 
-def _declare_bookkeeping(other: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
+def _declare_bookkeeping(other_fields: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
     """Declare a fact without callers' texts that is erased with its thing."""
-    return Custody(restore, OnExport.OMIT, OnErasure.REMOVE, other=other)
+    return Custody(restore, OnExport.OMIT, OnErasure.REMOVE, other=other_fields)
 
 
-def _declare_lasting(other: str, restore: OnRestore) -> Custody:
+def _declare_lasting(other_fields: str, restore: OnRestore) -> Custody:
     """Declare a fact that is never erased."""
-    return Custody(restore, OnExport.OMIT, OnErasure.KEEP, other=other)
+    return Custody(restore, OnExport.OMIT, OnErasure.KEEP, other=other_fields)
 
 
 CUSTODY: dict[type[Payload], Custody] = {

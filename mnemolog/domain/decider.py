@@ -51,7 +51,7 @@ _ERASERS: dict[str, Callable[[StateReader, DecisionContext, EraseRange], Decisio
     "contents": space_erasure.erase,
     "owner": owner.erase,
 }
-_GONE: dict[str, Callable[[StateReader, DecisionContext, str], Decision]] = {
+_PURGERS: dict[str, Callable[[StateReader, DecisionContext, str], Decision]] = {
     "session": session_erasure.purge,
     "space": space_erasure.purge,
 }
@@ -70,7 +70,7 @@ def _decide_erasure(reader: StateReader, context: DecisionContext, command: Eras
         )
     if kind == "message":
         return message_erasure.purge(reader, context, identifier, alone=command.target.alone)
-    return _GONE[kind](reader, context, stream(context.tenant, kind, identifier))
+    return _PURGERS[kind](reader, context, stream(context.tenant, kind, identifier))
 
 
 _DECIDERS: dict[type[Command], Callable[[StateReader, DecisionContext, Any], Decision]] = {
@@ -140,34 +140,34 @@ def decide(
         return Rejected(Reason.NOT_FOUND, "there is nothing with this id")
     if slot != envelope.slot:
         return Rejected(Reason.MISROUTED, f"this command belongs to slot {slot}, not {envelope.slot}")
-    said = (envelope.id, envelope.command.TYPE, envelope.tenant, envelope.actor)
-    if why := find_signature_flaw(said, envelope.proof, at, rules):
-        return Rejected(Reason.UNSIGNED, why)
-    case = DecisionContext(
+    signed_fields = (envelope.id, envelope.command.TYPE, envelope.tenant, envelope.actor)
+    if flaw := find_signature_flaw(signed_fields, envelope.proof, at, rules):
+        return Rejected(Reason.UNSIGNED, flaw)
+    context = DecisionContext(
         envelope.id, envelope.tenant, envelope.actor, slot, envelope.secret, envelope.command, at, rules, envelope.clock
     )
     acceptance = reader.acceptance(slot, envelope.id)
     if acceptance is not None and in_window(reader, slot, acceptance, rules):
         return _repeat(reader, acceptance, envelope)
-    if refused := hold.refusal(reader, case, envelope.command):
-        return refused
-    decision = _DECIDERS[type(envelope.command)](reader, case, envelope.command)
+    if rejection := hold.refusal(reader, context, envelope.command):
+        return rejection
+    decision = _DECIDERS[type(envelope.command)](reader, context, envelope.command)
     if isinstance(decision, Rejected):
         return decision
-    opens = type(envelope.command) in OPENS or isinstance(decision[0].payload, memory.MemoryAdded)
-    if rules.unique_ids and opens and _is_id_taken(reader, case, decision[0]):
+    makes_id = type(envelope.command) in OPENS or isinstance(decision[0].payload, memory.MemoryAdded)
+    if rules.unique_ids and makes_id and _is_id_taken(reader, context, decision[0]):
         detail = "its secret has made this id before; send it again with 32 random bytes of its own"
         return Rejected(Reason.INVALID, detail)
-    return _seal_drafts(reader, case, decision, source, envelope.trace)
+    return _seal_drafts(reader, context, decision, source, envelope.trace)
 
 
-def _is_id_taken(reader: StateReader, context: DecisionContext, made: Draft) -> bool:
+def _is_id_taken(reader: StateReader, context: DecisionContext, draft: Draft) -> bool:
     """Tell whether the id that a command makes is there already; that of an ended stream is."""
     if reader.slot(context.slot).last // 1_000 < context.at // 1_000:
         return False  # no id of this slot is of this millisecond yet
-    identifier = message.message_of(made.subject)
-    opened = identifier == own_id(made.stream) and reader.stream(made.stream) is not None
-    return opened or (identifier != made.subject and reader.group_of(identifier) is not None)
+    identifier = message.message_of(draft.subject)
+    stream_exists = identifier == own_id(draft.stream) and reader.stream(draft.stream) is not None
+    return stream_exists or (identifier != draft.subject and reader.group_of(identifier) is not None)
 
 
 def _repeat(reader: StateReader, acceptance: Acceptance, envelope: Envelope) -> Accepted | Rejected:
@@ -180,7 +180,7 @@ def _repeat(reader: StateReader, acceptance: Acceptance, envelope: Envelope) -> 
     ):
         detail = "this Idempotency-Key was used with another request; use a new key for a new request"
         return Rejected(Reason.KEY_REUSED, detail)
-    landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f in acceptance.facts)
+    landed = tuple(Landed(fact.stream, fact.version, fact.subject, fact.time) for fact in acceptance.facts)
     return Accepted(landed, repeated=True)
 
 
@@ -188,22 +188,22 @@ def _seal_drafts(
     reader: StateReader, context: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
 ) -> Sealed | Rejected:
     heads: dict[str, StreamHead] = {}
-    ordinal, last = reader.slot(context.slot)
+    ordinal, last_time = reader.slot(context.slot)
     sealed: Sealed = []
     for index, draft in enumerate(drafts):
         head = heads.get(draft.stream) or _get_head(reader, draft.stream)
-        last = max(context.at, head.last + 1, last)
+        last_time = max(context.at, head.last + 1, last_time)
         fact, record = seal(
-            draft, context, time=last, version=head.version, ordinal=ordinal + index, index=index, count=len(drafts),
-            before=head.chain, source=source, trace=trace,
+            draft, context, time=last_time, version=head.version, ordinal=ordinal + index, index=index,
+            count=len(drafts), before=head.chain, source=source, trace=trace,
         )  # fmt: skip
         if record.value and len(record.value) > FACT_VALUE_LIMIT:
             return Rejected(Reason.TOO_LARGE, "one item is larger than 1 MiB; split it")
-        heads[draft.stream] = StreamHead(head.version + 1, fact.chain, last)
+        heads[draft.stream] = StreamHead(head.version + 1, fact.chain, last_time)
         sealed.append((fact, record))
     return sealed
 
 
 def _get_head(reader: StateReader, name: str) -> StreamHead:
-    found = reader.stream(name)
-    return found.head if found else StreamHead(0, hash_chain.start(name), 0)
+    stream_state = reader.stream(name)
+    return stream_state.head if stream_state else StreamHead(0, hash_chain.start(name), 0)

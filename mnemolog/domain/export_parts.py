@@ -60,8 +60,8 @@ def read_export(document: Mapping[str, Any] | PersonExport) -> PersonExport:
     try:
         return _complete_export(PersonExport.model_validate(document))
     except ValidationError as error:
-        first = error.errors()[0]
-        message = f"{'.'.join(map(str, first['loc']))[:200] or 'the export'}: {first['msg']}"
+        first_error = error.errors()[0]
+        message = f"{'.'.join(map(str, first_error['loc']))[:200] or 'the export'}: {first_error['msg']}"
         raise Malformed(message) from None
 
 
@@ -83,12 +83,12 @@ def _rebuild_history(row: ExportedMemory) -> list[MemoryChange]:
     values: dict[str, Any] = {"content": row.content, "metadata": row.metadata, "pinned": bool(row.pinned)}
     history: list[MemoryChange] = []
     for old in reversed(row.earlier):
-        replaced = {name: getattr(old, name) for name in values if name in old.model_fields_set}
-        if replaced:
-            history.insert(0, Updated(change="updated", **{name: values[name] for name in replaced}))
-        values |= replaced
-    first = omit_defaults(values | {"expires": row.expires, "conversation": row.conversation})
-    history.insert(0, Added(change="added", **first))
+        earlier_values = {name: getattr(old, name) for name in values if name in old.model_fields_set}
+        if earlier_values:
+            history.insert(0, Updated(change="updated", **{name: values[name] for name in earlier_values}))
+        values |= earlier_values
+    first_fields = omit_defaults(values | {"expires": row.expires, "conversation": row.conversation})
+    history.insert(0, Added(change="added", **first_fields))
     if row.retired:
         history.append(Retired(change="retired", why=row.retired, **nonempty(by=row.successor)))
     return history
@@ -111,20 +111,22 @@ def _guess_readings(export: PersonExport) -> dict[str, Reading]:
     """
     if any(row.read for row in export.messages):
         return {}
-    known: dict[str, tuple[str, int]] = {}
+    known_pieces: dict[str, tuple[str, int]] = {}
     for row in export.memories:
         if origin := row.learned:
-            known |= dict.fromkeys((get_first_message(origin.piece), *origin.cites), (origin.piece, row.stored_at))
+            known_pieces |= dict.fromkeys(
+                (get_first_message(origin.piece), *origin.cites), (origin.piece, row.stored_at)
+            )
     readings = {}
     sizes: dict[str, int] = defaultdict(int)
     latest: dict[tuple[str, str], tuple[str, int]] = {}
-    for said in export.messages:
-        talk = said.agent, said.group
-        piece, learned_at = latest[talk] = known.get(said.id) or latest.get(talk, ("", 0))
-        is_inside = said.role in SPOKEN_ROLES and said.stored_at <= learned_at and sizes[piece] < PIECE_LIMIT
-        if said.id in known or is_inside:
+    for message in export.messages:
+        conversation = message.agent, message.group
+        piece, learned_at = latest[conversation] = known_pieces.get(message.id) or latest.get(conversation, ("", 0))
+        is_inside = message.role in SPOKEN_ROLES and message.stored_at <= learned_at and sizes[piece] < PIECE_LIMIT
+        if message.id in known_pieces or is_inside:
             sizes[piece] += 1
-            readings[said.id] = Reading(piece=piece, seen_by=[piece])
+            readings[message.id] = Reading(piece=piece, seen_by=[piece])
     return readings
 
 
@@ -192,7 +194,7 @@ def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Ite
 
 def _slice_session(row: ExportedSession) -> Iterator[ExportedSession]:
     """An extraction that is due must wait for the last events."""
-    *earlier, last = [*pack(row.events, PART_BYTES, measure)] or [[]]
+    *earlier_batches, last_batch = [*pack(row.events, PART_BYTES, measure)] or [[]]
     extraction = None if row.extraction == "due" else row.extraction
-    yield from (row.model_copy(update={"events": events, "extraction": extraction}) for events in earlier)
-    yield row.model_copy(update={"events": last})
+    yield from (row.model_copy(update={"events": events, "extraction": extraction}) for events in earlier_batches)
+    yield row.model_copy(update={"events": last_batch})

@@ -35,9 +35,9 @@ def evolve(reader: StateReader, fact: Fact) -> Delta:
     """Return what a fact changes in the state: slot, stream, indexes, idempotency window, and data for erasure."""
     delta = Delta({}, {}, {}, {}, {}, {}, {}, {}, {})
     kind = kind_of(fact.stream)
-    found = reader.stream(fact.stream)
-    before = None if found is None or isinstance(found.body, Ended) else found.body
-    body = _EVOLVERS[kind](reader, before, fact, delta)
+    stream_state = reader.stream(fact.stream)
+    old_body = None if stream_state is None or isinstance(stream_state.body, Ended) else stream_state.body
+    body = _EVOLVERS[kind](reader, old_body, fact, delta)
     delta.streams[fact.stream] = Stream(StreamHead(fact.version + 1, fact.chain, fact.time), body)
     if isinstance(fact.payload, MemoryDeleted | owner.OwnerErased) or _is_partial_erasure(kind, fact):
         delta.erasing[fact.stream] = not isinstance(body, Ended)
@@ -45,8 +45,8 @@ def evolve(reader: StateReader, fact: Fact) -> Delta:
     delta.slots[fact.slot] = Slot(fact.ordinal + 1, max(slot.last, fact.time))
     remember(reader, fact, delta)
     if isinstance(fact.payload, Erased):
-        for gone in fact.payload.took:
-            delta.written[fact.stream, gone.version] = None
+        for erased_fact in fact.payload.took:
+            delta.written[fact.stream, erased_fact.version] = None
     elif kind not in SINGLETONS:
         delta.written[fact.stream, fact.version] = Written(
             fact.version, fact.subject, fact.ordinal, fact.link, fact.command, fact.nth, fact.time

@@ -56,11 +56,11 @@ OPENS: dict[type[Command], str] = {
     person.HoldPerson: "person",
 }
 """The commands that make an id, and the kind of stream that it names."""
-_ABOUT: dict[type[Command], str] = {**OPENS, memory.PutMemory: "memory", message.DeleteConversation: "group"}
+_STREAM_KINDS: dict[type[Command], str] = {**OPENS, memory.PutMemory: "memory", message.DeleteConversation: "group"}
 """The commands that name no stream, and the kind of the one that their facts stand in."""
 _WITH_SOURCE = b"source"
 _OPENED_ONCE = {"memory", "space", "session"}
-_LEAVES: dict[type[Command], Sequence[set[str]]] = {
+_RESULTING_FACT_TYPES: dict[type[Command], Sequence[set[str]]] = {
     session_commands.DeleteSession: [{SessionDeleted.TYPE}],
     CompleteExtraction: [{ExtractionCompleted.TYPE}, {ExtractionCompleted.TYPE, SessionDeleted.TYPE}],
     space.DeleteSpace: [{space.SpaceDeleted.TYPE}],
@@ -87,6 +87,7 @@ _LEAVES: dict[type[Command], Sequence[set[str]]] = {
 def same_parts(acceptance: Acceptance, parts: Sequence[bytes]) -> bool:
     """Tell whether these canonical parts match the digests of the acceptance's facts; erased facts are not compared."""
     for fact in acceptance.facts:
+        # An erased fact has lost its digest and its count, so nothing is left to compare.
         if not fact.of:
             continue
         if fact.of < len(parts) or bool(fact.digest) != (fact.nth < len(parts)):
@@ -99,8 +100,14 @@ def same_parts(acceptance: Acceptance, parts: Sequence[bytes]) -> bool:
 def same_deed(acceptance: Acceptance, command: Command) -> bool:
     """Tell whether the accepted facts are of types that this command can lead to; True if some have been erased."""
     # Further facts about memories and messages only follow from the first: lineages, and what was learned.
-    done = {fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) not in {"memory", "group"}}
-    return type(command) not in _LEAVES or "" in done or done in _LEAVES[type(command)]
+    fact_types = {
+        fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) not in {"memory", "group"}
+    }
+    return (
+        type(command) not in _RESULTING_FACT_TYPES
+        or "" in fact_types
+        or fact_types in _RESULTING_FACT_TYPES[type(command)]
+    )
 
 
 def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, command: Command) -> bool:
@@ -120,11 +127,13 @@ def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, comman
 
 def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     # A creation and an update may have equal parts; what is put under a key may have been either.
-    either = isinstance(command, memory.PutMemory)
-    misplaced = (
-        kind_of(first.stream) in _OPENED_ONCE and not either and (first.version == 0) != (type(command) in OPENS)
+    may_create_or_update = isinstance(command, memory.PutMemory)
+    is_misplaced = (
+        kind_of(first.stream) in _OPENED_ONCE
+        and not may_create_or_update
+        and (first.version == 0) != (type(command) in OPENS)
     )
-    if misplaced or tenant_of(first.stream) != tenant:
+    if is_misplaced or tenant_of(first.stream) != tenant:
         return False
     match command:
         case memory.UpdateMemory() | memory.DeleteMemory() | RetireMemory() | RestoreMemory():
@@ -163,41 +172,43 @@ def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, comm
 def _has_same_owner(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
     if isinstance(command, Erase):
         return _is_same_thing(reader, first, tenant, command.target)
-    if kind_of(first.stream) != _ABOUT.get(type(command)):
+    if kind_of(first.stream) != _STREAM_KINDS.get(type(command)):
         return False
-    found = reader.stream(first.stream)
-    if found is None or isinstance(found.body, Ended):
+    stream_state = reader.stream(first.stream)
+    if stream_state is None or isinstance(stream_state.body, Ended):
         return True
-    body = found.body
+    body = stream_state.body
     match command:
-        case memory.PutMemory(target=whose):
-            mark = memory.key_mark(reader, tenant, whose.agent, whose.invoker, whose.key)
+        case memory.PutMemory(target=target):
+            mark = memory.key_mark(reader, tenant, target.agent, target.invoker, target.key)
             return isinstance(body, MemoryState) and (body.key == mark or not body.owner)
-        case memory.AddMemory(target=whose) | owner.EraseOwner(target=whose):
-            mark = memory.owner_mark(reader, tenant, whose.agent, whose.invoker)
+        case memory.AddMemory(target=target) | owner.EraseOwner(target=target):
+            mark = memory.owner_mark(reader, tenant, target.agent, target.invoker)
             return isinstance(body, MemoryState | OwnerState) and body.owner in {mark, b""}
         case (
-            message.AddMessage(target=talk) | message.AddMessages(target=talk) | message.DeleteConversation(target=talk)
+            message.AddMessage(target=conversation)
+            | message.AddMessages(target=conversation)
+            | message.DeleteConversation(target=conversation)
         ):
-            mark = message.name_mark(reader, tenant, talk.agent, talk.invoker, talk.group)
+            mark = message.name_mark(reader, tenant, conversation.agent, conversation.invoker, conversation.group)
             return isinstance(body, GroupState) and body.name == mark
-        case space.CreateSpace(target=by):
-            return isinstance(body, SpaceState) and body.owner in {reader.mark("user", tenant, by.user), b""}
+        case space.CreateSpace(target=creator):
+            return isinstance(body, SpaceState) and body.owner in {reader.mark("user", tenant, creator.user), b""}
         case session_commands.CreateSession(target=parent):
             return isinstance(body, SessionState) and body.space in {parent.space, ""}
         case _:
             return True
 
 
-def _is_same_thing(reader: StateReader, first: Answered, tenant: str, thing: ThingTarget) -> bool:
-    if thing.kind == "message":
-        return first.subject == message.entry(thing.id)
-    name = stream(tenant, thing.kind, thing.id)
-    if thing.kind == "space" and kind_of(first.stream) == "session":
+def _is_same_thing(reader: StateReader, first: Answered, tenant: str, target: ThingTarget) -> bool:
+    if target.kind == "message":
+        return first.subject == message.entry(target.id)
+    name = stream(tenant, target.kind, target.id)
+    if target.kind == "space" and kind_of(first.stream) == "session":
         # Once a space's own facts are taken only its sessions are left to take, and nothing says whose these were.
-        found = reader.stream(name)
-        return found is not None and not (isinstance(found.body, SpaceState) and found.body.owner)
-    return first.stream == name and first.subject == thing.id
+        stream_state = reader.stream(name)
+        return stream_state is not None and not (isinstance(stream_state.body, SpaceState) and stream_state.body.owner)
+    return first.stream == name and first.subject == target.id
 
 
 def _name_session_stream(tenant: str, target: session_commands.SessionTarget) -> str:
@@ -210,44 +221,47 @@ def _name_session_stream(tenant: str, target: session_commands.SessionTarget) ->
 def remember(reader: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
-        about = access.credential_mark(reader, fact.payload)
+        subject_mark = access.credential_mark(reader, fact.payload)
         if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_piece:
-            about = _WITH_SOURCE
+            subject_mark = _WITH_SOURCE
         answered = Answered(
-            fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, about,
+            fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, subject_mark,
             "" if fact.digest else fact.payload.TYPE,
         )  # fmt: skip
-        _put(reader, delta, fact.command, fact.slot, fact.ordinal - fact.nth, answered)
+        _record_answer(reader, delta, fact.command, fact.slot, fact.ordinal - fact.nth, answered)
     if isinstance(fact.payload, Erased):
-        _forget(reader, fact, fact.payload, delta)
+        _forget_digests(reader, fact, fact.payload, delta)
 
 
-def _forget(reader: StateReader, fact: Fact, erased: Erased, delta: Delta) -> None:
-    named = {gone.version: gone for gone in erased.took}
-    for written in reader.written_versions(fact.stream, list(named)):
+def _forget_digests(reader: StateReader, fact: Fact, erased: Erased, delta: Delta) -> None:
+    erased_by_version = {erased_fact.version: erased_fact for erased_fact in erased.took}
+    for written in reader.written_versions(fact.stream, list(erased_by_version)):
         acceptance = reader.acceptance(fact.slot, written.command)
         ordinal = written.ordinal - written.nth
         if acceptance is not None and acceptance.ordinal == ordinal:
-            gone = Answered(written.nth, fact.stream, written.version, written.subject, written.time)
-            _put(reader, delta, written.command, fact.slot, ordinal, gone)
-        del named[written.version]
-    for took in named.values():
+            stub = Answered(written.nth, fact.stream, written.version, written.subject, written.time)
+            _record_answer(reader, delta, written.command, fact.slot, ordinal, stub)
+        del erased_by_version[written.version]
+    # A replay of the compacted log never saw these facts, so `Erased` supplies what the window needs of them.
+    for took in erased_by_version.values():
         if took.command is not None and took.index is not None and took.time is not None:
-            gone = Answered(took.index, fact.stream, took.version, took.subject, from_text(took.time))
-            _put(reader, delta, took.command, fact.slot, took.ordinal - took.index, gone)
+            stub = Answered(took.index, fact.stream, took.version, took.subject, from_text(took.time))
+            _record_answer(reader, delta, took.command, fact.slot, took.ordinal - took.index, stub)
 
 
-def _put(reader: StateReader, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered) -> None:
-    known = delta.acceptances.get((slot, command)) or reader.acceptance(slot, command)
-    if known is not None and known.ordinal < ordinal:
-        known = None  # the id had left the window and was accepted anew
-    if known is None:
+def _record_answer(
+    reader: StateReader, delta: Delta, command: str, slot: int, ordinal: int, answered: Answered
+) -> None:
+    acceptance = delta.acceptances.get((slot, command)) or reader.acceptance(slot, command)
+    if acceptance is not None and acceptance.ordinal < ordinal:
+        acceptance = None  # the id had left the window and was accepted anew
+    if acceptance is None:
         facts: tuple[Answered, ...] = (answered,)
-    elif known.ordinal > ordinal:
+    elif acceptance.ordinal > ordinal:
         return
-    elif known.facts[-1].nth < answered.nth:
-        facts = (*known.facts, answered)
+    elif acceptance.facts[-1].nth < answered.nth:
+        facts = (*acceptance.facts, answered)
     else:
-        facts = tuple(sorted((*(f for f in known.facts if f.nth != answered.nth), answered)))
-    time = max(answered.time, known.time if known else 0)
+        facts = tuple(sorted((*(fact for fact in acceptance.facts if fact.nth != answered.nth), answered)))
+    time = max(answered.time, acceptance.time if acceptance else 0)
     delta.acceptances[slot, command] = Acceptance(ordinal, time, facts)

@@ -52,8 +52,8 @@ def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope
         detail = "the inbox takes only commands of agents about memories, messages, spaces and sessions"
         return Rejected(Reason.INVALID, detail)
     proof = proof_of(record.headers, record.value)
-    if why := find_signature_flaw((event.id, event.type, tenant, event.source), proof, record.time, rules):
-        return Rejected(Reason.UNSIGNED, why)
+    if flaw := find_signature_flaw((event.id, event.type, tenant, event.source), proof, record.time, rules):
+        return Rejected(Reason.UNSIGNED, flaw)
     identifier = command_id(tenant, event.source, event.id)
     slot = slot_of_command(tenant, identifier, command)
     if slot is None:
@@ -75,9 +75,9 @@ def make_dead_letter(partition: int, offset: int, refusal: Rejected) -> DeadLett
 
 def _decode_json(value: bytes, content_type: str) -> Any:
     """Return the JSON of a value, or None. Raises Malformed for a charset that is not supported."""
-    named = _CHARSET.search(content_type)
+    charset_match = _CHARSET.search(content_type)
     try:
-        charset = codecs.lookup(named[1] if named else "utf-8").name
+        charset = codecs.lookup(charset_match[1] if charset_match else "utf-8").name
     except LookupError:
         charset = ""
     if charset not in _CHARSETS:

@@ -23,13 +23,13 @@ def add_earlier_versions(copy: Mapping[str, Any], earlier: Earlier) -> dict[str,
     """Return the copy, with `earlier` in each row that has been changed."""
 
     def row_of(row: Mapping[str, Any], identifier: str, subject: str) -> dict[str, Any]:
-        replaced = earlier.get((identifier, subject))
-        return {**row, "earlier": replaced} if replaced else dict(row)
+        earlier_values = earlier.get((identifier, subject))
+        return {**row, "earlier": earlier_values} if earlier_values else dict(row)
 
     def session_of(row: Mapping[str, Any]) -> dict[str, Any]:
         events = [row_of(event, row["id"], f"event/{event['sequence']}") for event in row["events"]]
-        own = "created" in row  # of somebody else's session, the copy has only the person's events
-        return (row_of(row, row["id"], row["id"]) if own else dict(row)) | {"events": events}
+        is_own_session = "created" in row  # of somebody else's session, the copy has only the person's events
+        return (row_of(row, row["id"], row["id"]) if is_own_session else dict(row)) | {"events": events}
 
     rows = {kind: [row_of(row, row["id"], row["id"]) for row in copy[kind]] for kind in ("memories", "spaces")}
     return {**copy, **rows, "sessions": [session_of(row) for row in copy["sessions"]]}
@@ -68,20 +68,25 @@ def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
         yield ""
     if copy.get("searches"):
         yield from _format_heading("Searches")
-        yield from (f"- {_format_day(one, 'first')}  {text}" for one in copy["searches"] for text in one["texts"])
+        yield from (
+            f"- {_format_day(search, 'first')}  {text}" for search in copy["searches"] for text in search["texts"]
+        )
         yield ""
     if copy["credentials"]:
         yield from _format_heading("Credentials")
-        yield from (f"- {one['kind']} {one['id']}, made on {_format_day(one)}" for one in copy["credentials"])
+        yield from (
+            f"- {credential['kind']} {credential['id']}, made on {_format_day(credential)}"
+            for credential in copy["credentials"]
+        )
 
 
 def _format_by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    for agent, kept in groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent")):
+    for agent, agent_rows in groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent")):
         yield from _format_heading(f"{title}: {agent}")
-        for row in kept:
-            said = f"{row['role'].lower()}: " if "role" in row else ""
+        for row in agent_rows:
+            speaker = f"{row['role'].lower()}: " if "role" in row else ""
             state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
-            yield f"- {_format_day(row)}  {said}{row['content']}" + (f" ({state})" if state else "")
+            yield f"- {_format_day(row)}  {speaker}{row['content']}" + (f" ({state})" if state else "")
             for old in _list_earlier_values(row, "content"):
                 yield f"  until {_format_day(old, 'until')}: {old['content']}"
         yield ""

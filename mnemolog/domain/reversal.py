@@ -47,7 +47,7 @@ class Reversal(NamedTuple):
 
 def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal:
     """Take back the `selected` ones of all facts of a memory."""
-    now = _IntendedState()
+    state = _IntendedState()
     overwritten = False
     tainted = False
     writes: list[tuple[_IntendedState, _IntendedState]] = []
@@ -56,64 +56,68 @@ def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal
         if isinstance(fact.payload, MemoryUpdated) and fact.payload.is_only_pin() and not selected(fact):
             pinned = fact.payload.pinned
             writes = [(before.with_pin(pinned=pinned), written.with_pin(pinned=pinned)) for before, written in writes]
-            now = now.with_pin(pinned=pinned)
-        elif (after := _apply(now, fact.payload)) is not None:
-            if mine := selected(fact):
-                writes.append((now, after))
-            overwritten = not mine and not getattr(fact.payload, "undo", None)
+            state = state.with_pin(pinned=pinned)
+        elif (after := _apply(state, fact.payload)) is not None:
+            if is_selected := selected(fact):
+                writes.append((state, after))
+            overwritten = not is_selected and not getattr(fact.payload, "undo", None)
             if not isinstance(fact.payload, MemoryRetired):
-                tainted = mine or (tainted and after.text.content == now.text.content)
-            now = after
+                tainted = is_selected or (tainted and after.text.content == state.text.content)
+            state = after
         if tainted:
             versions.add(fact.version + 1)
-    target = now
+    target = state
     for before, written in () if overwritten else reversed(writes):
         target = before if target.equals(written) else target
     conflict = bool(writes) and not target.equals(writes[0][0])
-    return Reversal(_make_steps(facts, now, target), conflict, frozenset(versions))
+    return Reversal(_make_steps(facts, state, target), conflict, frozenset(versions))
 
 
 def list_texts(facts: Sequence[Fact]) -> dict[int, str]:
     """Return the text of each version of a memory, from all its facts."""
-    meant = _IntendedState()
+    state = _IntendedState()
     texts = {}
     for fact in facts:
-        meant = _apply(meant, fact.payload) or meant
-        texts[fact.version + 1] = meant.text.content
+        state = _apply(state, fact.payload) or state
+        texts[fact.version + 1] = state.text.content
     return texts
 
 
-def _apply(meant: _IntendedState, payload: Payload) -> _IntendedState | None:
+def _apply(state: _IntendedState, payload: Payload) -> _IntendedState | None:
     """Return the memory after a fact; None if no caller meant that fact."""
     match payload:
         case MemoryAdded():
             added = _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned), payload.pinned)
             return _IntendedState(added, "current")
         case MemoryUpdated() if payload.is_only_pin():
-            return meant.with_pin(pinned=payload.pinned)
+            return state.with_pin(pinned=payload.pinned)
         case MemoryUpdated():
             fields = {name: value for name, value in dump_given(payload).items() if name in _Text._fields}
-            return meant._replace(text=meant.text._replace(**fields | {"original": payload.original}))
-        case MemoryRetired(why="removed" | "undone" as why, by=None):
-            return meant._replace(standing=why)
+            return state._replace(text=state.text._replace(**fields | {"original": payload.original}))
+        case MemoryRetired(why="removed" | "undone" as reason, by=None):
+            return state._replace(standing=reason)
         case MemoryRestored(instead_of=None):
-            text = meant.text if payload.expires else meant.text._replace(expires=None)
+            text = state.text if payload.expires else state.text._replace(expires=None)
             return _IntendedState(text, "kept" if payload.kept else "current")
         case _:
             return None
 
 
-def _make_steps(facts: Sequence[Fact], now: _IntendedState, target: _IntendedState) -> list[SetText | SetStanding]:
+def _make_steps(facts: Sequence[Fact], state: _IntendedState, target: _IntendedState) -> list[SetText | SetStanding]:
     identifier = facts[-1].subject
     version = facts[-1].version + 1
     steps: list[SetText | SetStanding] = []
-    if target.standing != "undone" and target.text != now.text:
+    if target.standing != "undone" and target.text != state.text:
         content, metadata, expires, original, pinned = target.text
-        rare = nonempty(expires=expires, original=original) | ({"pinned": pinned} if pinned != now.text.pinned else {})
-        steps.append(SetText(memory=identifier, expected=version, content=content, metadata=metadata, **rare))
+        optional_fields = nonempty(expires=expires, original=original) | (
+            {"pinned": pinned} if pinned != state.text.pinned else {}
+        )
+        steps.append(
+            SetText(memory=identifier, expected=version, content=content, metadata=metadata, **optional_fields)
+        )
     moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     # A retired memory that gets an earlier text and expiry is placed anew: it may have expired only by the later one.
-    if target.standing != now.standing or (steps and moves and isinstance(moves[-1], MemoryRetired)):
+    if target.standing != state.standing or (steps and moves and isinstance(moves[-1], MemoryRetired)):
         steps.append(SetStanding(memory=identifier, expected=version, standing=target.standing))
     return steps
 

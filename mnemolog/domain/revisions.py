@@ -74,7 +74,9 @@ def summarize(facts: Sequence[Fact]) -> Revision | None:
             move = Move(to=state.standing, at=fact.time, undo=undo)
         elif undo:
             pinned = state.text.pinned  # An undo keeps a later pin, which the earlier text never had.
-            first = next(earlier for earlier, then in trace if then.with_pin(pinned=pinned).text == state.text)
+            first = next(
+                earlier for earlier, earlier_state in trace if earlier_state.with_pin(pinned=pinned).text == state.text
+            )
             reversions.append(Reversion(link=first.link.hex(), at=fact.time, undo=undo, pinned=pinned))
     return Revision(move=move, reversions=tuple(reversions)) if move or reversions else None
 
@@ -84,13 +86,13 @@ def summarize_all(histories: Iterable[Sequence[Fact]]) -> Iterator[tuple[Fact, R
     by_subject = {(facts[0].tenant, facts[0].subject): facts for facts in histories}
     for facts in by_subject.values():
         revision = summarize(facts)
-        last = facts
+        last_history = facts
         for _ in range(LINEAGE_LIMIT):  # The facts are read while others write, so they may show a circle.
-            if (repeat := _find_repeat(last)) is None:
+            if (repeat := _find_repeat(last_history)) is None:
                 break
-            last = by_subject.get((facts[0].tenant, repeat), ())
-        if last and last is not facts and (of_repeat := summarize(last)):
-            revision = (revision or Revision()).model_copy(update={"repeat_move": of_repeat.move})
+            last_history = by_subject.get((facts[0].tenant, repeat), ())
+        if last_history and last_history is not facts and (repeat_revision := summarize(last_history)):
+            revision = (revision or Revision()).model_copy(update={"repeat_move": repeat_revision.move})
         if revision:
             yield facts[0], revision
 
@@ -123,8 +125,8 @@ def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:
     """Return the next command that brings a memory or a message in line with a revision; None if it is in line."""
     if isinstance(facts[0].payload, MessageAdded):
         return _plan_withdrawal(facts, revision.move) if revision.move else None
-    moving = _plan_move(facts, revision.move) if revision.move else None
-    return moving or _plan_reversion(facts, revision.reversions) or _plan_retirement(facts, revision.repeat_move)
+    move_command = _plan_move(facts, revision.move) if revision.move else None
+    return move_command or _plan_reversion(facts, revision.reversions) or _plan_retirement(facts, revision.repeat_move)
 
 
 def is_overruled(facts: Sequence[Fact], at: int) -> bool:
@@ -152,22 +154,22 @@ def _plan_withdrawal(facts: Sequence[Fact], move: Move) -> Command | None:
 
 def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
     trace = trace_intent(facts)
-    meant = [fact for fact, _ in trace if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
-    if move.to == "withdrawn" or is_overruled(meant, move.at):
+    intended_moves = [fact for fact, _ in trace if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
+    if move.to == "withdrawn" or is_overruled(intended_moves, move.at):
         return None
-    now = trace[-1][1]
+    state = trace[-1][1]
     target = MemoryTarget(memory=facts[0].subject)
     moves = [fact for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     retired = _find_retirement(facts) is not None
     if move.undo is None and move.to in {"current", "kept"}:
         # A caller also restores what was replaced or has expired, which leaves the intended standing as it is.
-        lapsed = (retired and moves[-1].time < move.at) or 0 < parse_expiry(now.text.expires) <= move.at
-        return RestoreMemory(target=target) if lapsed or now.standing in {"removed", "undone"} else None
-    if now.standing == move.to:
+        lapsed = (retired and moves[-1].time < move.at) or 0 < parse_expiry(state.text.expires) <= move.at
+        return RestoreMemory(target=target) if lapsed or state.standing in {"removed", "undone"} else None
+    if state.standing == move.to:
         return None
-    if move.undo is None and not retired and not now.text.expires:  # only a current memory can be retired so
+    if move.undo is None and not retired and not state.text.expires:  # only a current memory can be retired so
         return RetireMemory(target=target)
-    return _make_undo(facts[0], move.undo, plan_steps(facts, now._replace(standing=move.to)))
+    return _make_undo(facts[0], move.undo, plan_steps(facts, state._replace(standing=move.to)))
 
 
 def _plan_retirement(facts: Sequence[Fact], repeat_move: Move | None) -> Command | None:
@@ -181,7 +183,7 @@ def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> C
     """Go back to the newest reverted text that the log has; the others were written after the backup."""
     trace = trace_intent(facts)
     texts = {fact.link.hex(): state.text for fact, state in trace}
-    reversion = next((newest for newest in reversed(reversions) if newest.link in texts), None)
+    reversion = next((candidate for candidate in reversed(reversions) if candidate.link in texts), None)
     writes = [fact for fact, _ in trace if not isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     if reversion is None or is_overruled(writes, reversion.at):
         return None

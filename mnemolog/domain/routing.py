@@ -87,7 +87,7 @@ def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
 def _find_common_slot(*identifiers: str) -> int | None:
     """Return the slot that all these ids carry; ids of two slots belong to nothing that exists.
 
-    Remembered, as an agent speaks of the same session again and again.
+    The result is cached, because an agent sends many commands about the same session.
     """
-    slots = {slot_in(known) if (known := parse_id(text)) == text else None for text in identifiers}
+    slots = {slot_in(identifier) if (identifier := parse_id(text)) == text else None for text in identifiers}
     return slots.pop() if len(slots) == 1 else None

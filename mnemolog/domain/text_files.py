@@ -16,6 +16,7 @@ from typing import Any
 
 from mnemolog.domain.values.errors import Malformed
 
+# UTF-32 comes before UTF-16, because its little-endian mark begins with that of UTF-16.
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -62,25 +63,26 @@ def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
     """Yield the text of each block, with line feeds as line ends. Raises Malformed for what is no text."""
     decoder = None
-    held = ""
+    pending_return = ""
     for block in chain(blocks, [None]):
         if decoder is None and block is not None:
-            found, mark = _detect_encoding(block)
-            name = codecs.lookup(encoding or found).name
+            detected_encoding, mark_length = _detect_encoding(block)
+            name = codecs.lookup(encoding or detected_encoding).name
             if name in _NO_CHARSETS:
                 raise LookupError(name)
             # What cannot be decoded stays as half of a surrogate pair, which no text has: `check_line` finds its place.
             decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
-            block = block[mark:] if name == found else block  # noqa: PLW2901 -- the rest of it
+            block = block[mark_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
             return
         try:
-            text = held + decoder.decode(block or b"", final=block is None)
+            text = pending_return + decoder.decode(block or b"", final=block is None)
         except UnicodeError:
             message = f"this begins like {name.upper()}, and is none"
             raise Malformed(message) from None
-        held = "\r" if text.endswith("\r") and block is not None else ""  # half of a line end, perhaps
-        yield text.removesuffix(held).replace("\r\n", "\n").replace("\r", "\n")
+        # A carriage return at the end of a block is held back, as its line feed may begin the next block.
+        pending_return = "\r" if text.endswith("\r") and block is not None else ""
+        yield text.removesuffix(pending_return).replace("\r\n", "\n").replace("\r", "\n")
 
 
 def check_line(line: str, number: int) -> str:
@@ -113,30 +115,30 @@ def json_of(raw: bytes) -> Any:
 
 def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
     """Say what is wrong with JSON that begins in a line, and where, without a word of it."""
-    at = error.doc[error.pos : error.pos + 1]
+    character = error.doc[error.pos : error.pos + 1]
     cause = error.msg[:1].lower() + error.msg[1:]
-    if at and at in "\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb":
+    if character and character in "\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb":
         cause = "a typographic quotation mark, as word processors make them; JSON has straight ones"
-    elif at == "'":
+    elif character == "'":
         cause = "a single quotation mark; JSON has double ones"
-    elif at and at in "]}" and error.doc[: error.pos].rstrip().endswith(","):
+    elif character and character in "]}" and error.doc[: error.pos].rstrip().endswith(","):
         cause = "a comma before a closing bracket, where JSON has none"
     elif not error.doc.strip():
         cause = "nothing is there"
     return f"no valid JSON in line {line + error.lineno - 1}, character {error.colno}: {cause}"
 
 
-def _detect_encoding(begin: bytes) -> tuple[str, int]:
+def _detect_encoding(head: bytes) -> tuple[str, int]:
     """Return the encoding that a file's first bytes show, and the length of its mark. Raises Malformed."""
     for mark, encoding in _MARKS:
-        if begin.startswith(mark):
+        if head.startswith(mark):
             return encoding, len(mark)
-    for magic, what in _NO_TEXT.items():
-        if begin.startswith(magic):
-            message = f"this is {what}"
+    for magic, description in _NO_TEXT.items():
+        if head.startswith(magic):
+            message = f"this is {description}"
             raise Malformed(message)
-    if len(begin) > 1 and begin[0] and not begin[1]:  # text begins with a letter or a bracket, here with a null byte
+    if len(head) > 1 and head[0] and not head[1]:  # text begins with a letter or a bracket, here with a null byte
         return "utf-16-le", 0
-    if len(begin) > 1 and begin[1] and not begin[0]:
+    if len(head) > 1 and head[1] and not head[0]:
         return "utf-16-be", 0
     return "utf-8", 0

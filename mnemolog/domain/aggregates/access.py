@@ -233,6 +233,7 @@ def user_in(token: str) -> str | None:
     """Return the user's name in a token, None if it contains none."""
     encoded = token.partition(".")[2]
     try:
+        # `token_of` has stripped the padding, which the decoder requires.
         return urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4)).decode() or None
     except ValueError:
         return None
@@ -253,14 +254,14 @@ def belongs_to_user(token: Mapping[str, Any], user: str) -> bool:
 
 def client_rights(roles: Iterable[str], *, admin: bool) -> frozenset[Right]:
     """Return the rights of a client; every client has those of a program."""
-    held = {"program", *roles, *(["admin"] if admin else [])}
-    return frozenset(right for right in RIGHTS if right in held)
+    right_names = {"program", *roles, *(["admin"] if admin else [])}
+    return frozenset(right for right in RIGHTS if right in right_names)
 
 
 def token_rights(user: str | None, roles: Iterable[str]) -> frozenset[Right]:
     """Return the rights of an API token: a person's with a user, a program's without a user and roles."""
-    held = {*roles} - {"person"} if user is None else {"person", *roles} - {"program"}
-    return frozenset(right for right in RIGHTS if right in (held or {"program"}))
+    right_names = {*roles} - {"person"} if user is None else {"person", *roles} - {"program"}
+    return frozenset(right for right in RIGHTS if right in (right_names or {"program"}))
 
 
 # ---- fold ------------------------------------------------------------------------------------------------------------
@@ -274,15 +275,15 @@ def evolve(reader: StateReader, state: AccessState | None, fact: Fact, delta: De
         case ClientCreated(client=client):
             return state._replace(clients=(*state.clients, client))
         case ClientRevoked(client=client):
-            return state._replace(clients=tuple(c for c in state.clients if c != client))
+            return state._replace(clients=tuple(client_id for client_id in state.clients if client_id != client))
         case TokenCreated(token=token):
             return state._replace(tokens=(*state.tokens, token))
         case TokenRevoked(token=token):
-            return state._replace(tokens=tuple(t for t in state.tokens if t != token))
+            return state._replace(tokens=tuple(token_id for token_id in state.tokens if token_id != token))
         case KeyCreated(key=key):
             return state._replace(keys=(*state.keys, key))
         case KeyRevoked(key=key):
-            return state._replace(keys=tuple(k for k in state.keys if k != key))
+            return state._replace(keys=tuple(key_id for key_id in state.keys if key_id != key))
         case _:
             return state
 
@@ -305,18 +306,18 @@ def credential_mark(reader: StateReader, payload: Payload) -> bytes:
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
 
-_AboutOne = CreateClient | RevokeClient | CreateToken | RevokeToken | CreateKey | RevokeKey
+_CredentialCommand = CreateClient | RevokeClient | CreateToken | RevokeToken | CreateKey | RevokeKey
 
 
-def target_mark(reader: StateReader, command: _AboutOne) -> bytes:
+def target_mark(reader: StateReader, command: _CredentialCommand) -> bytes:
     """Return the mark of the credential that a command is about; a repeated command must be about the same one."""
     match command:
-        case CreateClient(target=to) | RevokeClient(target=to):
-            return reader.mark("client", to.client)
-        case CreateToken(target=to) | RevokeToken(target=to):
-            return reader.mark("token", to.token)
-        case CreateKey(target=to) | RevokeKey(target=to):
-            return reader.mark("key", to.key)
+        case CreateClient(target=target) | RevokeClient(target=target):
+            return reader.mark("client", target.client)
+        case CreateToken(target=target) | RevokeToken(target=target):
+            return reader.mark("token", target.token)
+        case CreateKey(target=target) | RevokeKey(target=target):
+            return reader.mark("key", target.key)
 
 
 def create_client(reader: StateReader, context: DecisionContext, command: CreateClient) -> Decision:
@@ -373,5 +374,5 @@ def _make_draft(context: DecisionContext, payload: Payload, part: int | None = N
 
 
 def _get_state(reader: StateReader, context: DecisionContext) -> AccessState:
-    found = reader.stream(name_singleton(context.tenant, "access"))
-    return found.body if found and isinstance(found.body, AccessState) else AccessState()
+    stream_state = reader.stream(name_singleton(context.tenant, "access"))
+    return stream_state.body if stream_state and isinstance(stream_state.body, AccessState) else AccessState()

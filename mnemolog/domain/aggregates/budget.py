@@ -16,6 +16,7 @@ from mnemolog.domain.values.schema import Command, Part, Payload
 from mnemolog.domain.values.streams import name_singleton
 from mnemolog.domain.values.times import DAY
 
+# This is the largest integer that every JSON reader represents exactly.
 _MOST_TOKENS = 2**53 - 1
 
 
@@ -45,17 +46,23 @@ class TokensSpent(Payload):
 def evolve(reader: StateReader, state: BudgetState | None, fact: Fact, delta: Delta) -> BudgetState:
     """Return the budget after one more fact."""
     del reader, delta
-    spent = fact.payload
-    return BudgetState(spent.day, spent.total) if isinstance(spent, TokensSpent) else state or BudgetState()
+    payload = fact.payload
+    return BudgetState(payload.day, payload.total) if isinstance(payload, TokensSpent) else state or BudgetState()
 
 
 def spend(reader: StateReader, context: DecisionContext, command: SpendTokens) -> Decision:
     """Add the tokens to today's. It is never refused, because they are spent already."""
     name = name_singleton(context.tenant, "budget")
-    found = reader.stream(name)
+    stream_state = reader.stream(name)
     day = context.at // DAY
-    before = found.body.total if found and isinstance(found.body, BudgetState) and found.body.day == day else 0
+    earlier_total = (
+        stream_state.body.total
+        if stream_state and isinstance(stream_state.body, BudgetState) and stream_state.body.day == day
+        else 0
+    )
     tokens = command.parts[0].tokens
     return [
-        Draft(name, "budget", TokensSpent(tokens=tokens, day=day, total=min(before + tokens, _MOST_TOKENS)), part=0)
+        Draft(
+            name, "budget", TokensSpent(tokens=tokens, day=day, total=min(earlier_total + tokens, _MOST_TOKENS)), part=0
+        )
     ]

@@ -154,6 +154,7 @@ def import_records(reader: StateReader, context: DecisionContext, command: Impor
         if isinstance(draft, Rejected):
             return draft
         drafts.append(draft._replace(part=nth))
+    # Keys are checked after all steps, because a later step may retire a memory that holds one.
     for name in importer.memories:
         if holder := find_rival(reader, context, importer.memories, name):
             return key_taken(holder)
@@ -207,7 +208,10 @@ class _RecordImporter:
 
     def _is_used(self, identifier: str) -> bool:
         name = stream(self._context.tenant, "memory", identifier)
-        streams = (self._reader.stream(one) for one in (name, stream(self._context.tenant, "group", identifier)))
+        streams = (
+            self._reader.stream(stream_name)
+            for stream_name in (name, stream(self._context.tenant, "group", identifier))
+        )
         is_new_here = name in self.memories or identifier in self._messages
         return is_new_here or self._reader.group_of(identifier) is not None or any(streams)
 
@@ -219,17 +223,21 @@ class _RecordImporter:
         status = message.read_status(self._reader, message.entry(identifier)) or message.Status()
         return not status.withdrawn and bool(message.find_visible_message(self._reader, self._context, identifier))
 
-    def _add_memory(self, identifier: str, added: Added) -> Draft | Rejected:
-        if added.learned and not self._make_room(added.learned):
+    def _add_memory(self, identifier: str, new_memory: Added) -> Draft | Rejected:
+        if new_memory.learned and not self._make_room(new_memory.learned):
             return Rejected(Reason.INVALID, "its piece or its lineage is full, or belongs to another agent")
         agent = self._target.agent
         invoker = self._target.invoker
-        key = memory.key_mark(self._reader, self._context.tenant, agent, invoker, added.key) if added.key else b""
+        key = (
+            memory.key_mark(self._reader, self._context.tenant, agent, invoker, new_memory.key)
+            if new_memory.key
+            else b""
+        )
         name = stream(self._context.tenant, "memory", identifier)
-        self.memories[name] = MemoryState(self._owner, key=key, expires=memory.parse_expiry(added.expires))
-        fields = dump_fields(added)
-        if added.learned:
-            fields["learned"] = added.learned.model_dump(exclude_defaults=True)
+        self.memories[name] = MemoryState(self._owner, key=key, expires=memory.parse_expiry(new_memory.expires))
+        fields = dump_fields(new_memory)
+        if new_memory.learned:
+            fields["learned"] = new_memory.learned.model_dump(exclude_defaults=True)
         return Draft(name, identifier, memory.MemoryAdded(agent=agent, invoker=invoker, **fields))
 
     def _make_room(self, origin: Origin) -> bool:
@@ -256,17 +264,23 @@ class _RecordImporter:
         self.memories[name] = memory.apply_change(state, payload)
         return Draft(name, step.id, payload)
 
-    def _add_message(self, identifier: str, said: Said) -> Draft:
-        talk = message.Conversation(agent=self._target.agent, invoker=self._target.invoker, group=said.group)
-        name, number = self._groups.get(said.group) or self._find_end(talk, identifier)
-        self._groups[said.group] = name, number + 1
+    def _add_message(self, identifier: str, new_message: Said) -> Draft:
+        conversation = message.Conversation(
+            agent=self._target.agent, invoker=self._target.invoker, group=new_message.group
+        )
+        name, number = self._groups.get(new_message.group) or self._find_end(conversation, identifier)
+        self._groups[new_message.group] = name, number + 1
         self._messages[identifier] = name
-        payload = message.MessageAdded(agent=talk.agent, invoker=talk.invoker, number=number, **dump_fields(said))
+        payload = message.MessageAdded(
+            agent=conversation.agent, invoker=conversation.invoker, number=number, **dump_fields(new_message)
+        )
         return Draft(name, message.entry(identifier), payload)
 
-    def _find_end(self, talk: message.Conversation, first: str) -> tuple[str, int]:
+    def _find_end(self, conversation: message.Conversation, first: str) -> tuple[str, int]:
         """Return a conversation's stream and its next number. A new one is named after its `first` message."""
-        name = message.group_of(self._reader, self._context, talk) or stream(self._context.tenant, "group", first)
+        name = message.group_of(self._reader, self._context, conversation) or stream(
+            self._context.tenant, "group", first
+        )
         group = self._reader.stream(name)
         return name, group.body.next if group and isinstance(group.body, GroupState) else 0
 

@@ -69,10 +69,12 @@ class Learn(Command):
 
     @model_validator(mode="after")
     def _check_references(self) -> Self:
-        outdated = [part.replaces.id for part in self.parts if part.replaces and not part.repeats]
-        named = [*self.target.messages, *self.target.context, *outdated]
-        citable = set() if self.target.failed else set(self.target.messages)
-        if len(set(named)) < len(named) or not all(citable.issuperset(part.cites) for part in self.parts):
+        outdated_ids = [part.replaces.id for part in self.parts if part.replaces and not part.repeats]
+        referenced_ids = [*self.target.messages, *self.target.context, *outdated_ids]
+        citable_ids = set() if self.target.failed else set(self.target.messages)
+        if len(set(referenced_ids)) < len(referenced_ids) or not all(
+            citable_ids.issuperset(part.cites) for part in self.parts
+        ):
             problem = "name each message and each outdated memory once, and cite only messages that were read"
             raise ValueError(problem)
         if any(part.follows and (part.replaces or part.follows.part >= nth) for nth, part in enumerate(self.parts)):
@@ -88,12 +90,12 @@ def learn(reader: StateReader, context: DecisionContext, command: Learn) -> Deci
     if group is None or not readings.can_read(reader, context, group, piece.messages, piece.context):
         return Rejected(Reason.VERSION_MISMATCH, "a message of this piece has been read, withdrawn or erased meanwhile")
     owner = memory.owner_mark(reader, context.tenant, piece.agent, piece.invoker)
-    for replaced in filter(None, (sentence.replaces for sentence in command.parts)):
-        name = stream(context.tenant, "memory", replaced.id)
+    for predecessor in filter(None, (sentence.replaces for sentence in command.parts)):
+        name = stream(context.tenant, "memory", predecessor.id)
         old = memory.current(reader, name, context.now)
         if old is None or old.owner != owner or not old.lineage or old.edited or old.kept:
             return Rejected(Reason.VERSION_MISMATCH, "only a current memory, as it was learned, can be replaced")
-        if refusal := memory.lost_update(reader, name, replaced.version):
+        if refusal := memory.lost_update(reader, name, predecessor.version):
             return refusal
     name = readings.name_piece(reader, group, piece.messages[0])
     return [*_add_memories(reader, context, command, name), *_mark_read(reader, group, piece, name)]
@@ -102,7 +104,7 @@ def learn(reader: StateReader, context: DecisionContext, command: Learn) -> Deci
 def _add_memories(reader: StateReader, context: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
     """Return the new memories, and the facts that put each into its place in a lineage."""
     piece = command.target
-    added: list[Draft] = []
+    additions: list[Draft] = []
     states: list[MemoryState] = []
     lineages: dict[str, dict[str, MemoryState]] = {}
     for nth, sentence in enumerate(command.parts):
@@ -110,7 +112,7 @@ def _add_memories(reader: StateReader, context: DecisionContext, command: Learn,
         name = stream(context.tenant, "memory", identifier)
         state = _make_member(reader, context, sentence, nth)
         if follows := sentence.follows:
-            earlier = added[follows.part]
+            earlier = additions[follows.part]
             root = states[follows.part].lineage
             members = lineages.setdefault(root, {earlier.stream: states[follows.part]})
             state = state._replace(pinned=states[follows.part].pinned)
@@ -129,25 +131,25 @@ def _add_memories(reader: StateReader, context: DecisionContext, command: Learn,
             learned=learned,
             **nonempty(created=sentence.created, pinned=state.pinned),
         )
-        added.append(Draft(name, identifier, payload, part=nth))
+        additions.append(Draft(name, identifier, payload, part=nth))
         states.append(state)
-    return [*added, *(draft for root, members in lineages.items() for draft in _retire_earlier(root, members))]
+    return [*additions, *(draft for root, members in lineages.items() for draft in _retire_earlier(root, members))]
 
 
 def _make_member(reader: StateReader, context: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
     """Return what a lineage needs to know of a new memory, which begins one of its own."""
-    known = from_text(sentence.created) if sentence.created else max(context.at, reader.slot(context.slot).last)
-    return MemoryState(lineage=context.new_id(nth), known=known)
+    known_since = from_text(sentence.created) if sentence.created else max(context.at, reader.slot(context.slot).last)
+    return MemoryState(lineage=context.new_id(nth), known=known_since)
 
 
 def _join(
     context: DecisionContext, members: dict[str, MemoryState], root: str, new: MemoryState, repeats: str | None
 ) -> MemoryState:
     """Return a new memory as a member of the lineage `root`. If that is full, the memory keeps its own."""
-    repeated = members.get(stream(context.tenant, "memory", repeats)) if repeats else None
+    original = members.get(stream(context.tenant, "memory", repeats)) if repeats else None
     return new._replace(
         lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage,
-        repeats=repeated.repeats or repeats if repeated and repeats else "",
+        repeats=original.repeats or repeats if original and repeats else "",
         late=context.rules.relearning and any(member.known > new.known for member in members.values()),
     )
 
@@ -157,8 +159,10 @@ def _retire_earlier(root: str, members: dict[str, MemoryState]) -> list[Draft]:
     drafts = []
     for draft in lineage.settle(lineage.sort_members(members)):
         successor = draft.payload.by if isinstance(draft.payload, MemoryRetired) else None
-        linked = {state.lineage for name, state in members.items() if own_id(name) in {draft.subject, successor}}
-        if linked == {root}:
+        linked_lineages = {
+            state.lineage for name, state in members.items() if own_id(name) in {draft.subject, successor}
+        }
+        if linked_lineages == {root}:
             drafts.append(draft)
         elif not members[draft.stream].retired:
             drafts.append(draft._replace(payload=MemoryRetired(why="removed", by=successor)))

@@ -40,17 +40,17 @@ def sort_members(members: Mapping[str, MemoryState]) -> dict[str, MemoryState]:
 
 def has_successor(members: Mapping[str, MemoryState], name: str) -> bool:
     """Tell whether a later member is not undone."""
-    later = list(members.values())[list(members).index(name) + 1 :] if name in members else ()
-    return any(state.retired != "undone" for state in later)
+    later_states = list(members.values())[list(members).index(name) + 1 :] if name in members else ()
+    return any(state.retired != "undone" for state in later_states)
 
 
 def find_predecessors(members: Mapping[str, MemoryState], name: str) -> list[str]:
     """Return the members that one has replaced, directly or not, newest first."""
-    found = [name]
-    for other, state in reversed(list(members.items())):
-        if state.retired in memory.SUPERSEDED and state.successor == own_id(found[-1]):
-            found.append(other)
-    return found[1:]
+    chain = [name]
+    for member, state in reversed(list(members.items())):
+        if state.retired in memory.SUPERSEDED and state.successor == own_id(chain[-1]):
+            chain.append(member)
+    return chain[1:]
 
 
 def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
@@ -66,8 +66,8 @@ def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
         if not replaceable or state.successor == successor:
             continue
         if successor:
-            why: memory.Why = "repeated" if claims[successor] == claims[own_id(name)] else "replaced"
-            yield Draft(name, own_id(name), memory.MemoryRetired(why=why, by=successor))
+            reason: memory.Why = "repeated" if claims[successor] == claims[own_id(name)] else "replaced"
+            yield Draft(name, own_id(name), memory.MemoryRetired(why=reason, by=successor))
         else:
             pin: dict[str, Any] = {"pinned": pinned} if pinned != state.pinned else {}
             yield Draft(name, own_id(name), memory.MemoryRestored(instead_of=state.successor, **pin))

@@ -78,10 +78,10 @@ def execute(reader: StateReader, context: DecisionContext, command: ExecuteStrat
     """Execute what is due, by the log's own time and not before the proposal's."""
     kind = command.target.type
     name = stream(context.tenant, "session", command.target.session)
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, SessionState) or found.body.deleted:
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, SessionState) or stream_state.body.deleted:
         return no_session()
-    state = found.body
+    state = stream_state.body
     timer = None if kind in state.fired else deadline(state, kind)
     due = timer[0] if timer else 0
     if due and due <= min(command.target.as_of, context.at):
@@ -139,12 +139,12 @@ def expire(reader: StateReader, context: DecisionContext, command: ExpireRecord)
             return memory.reject_missing()
         (first,) = reader.list_facts(name, None, 1)
         return _reject_unless_due(context, first.time, target.cutoff) or memory_erasure.purge(reader, context, name)
-    found = message.find_visible_message(reader, context, target.id)
-    if found is None:
+    located_message = message.find_visible_message(reader, context, target.id)
+    if located_message is None:
         return message.reject_missing()
-    _, written = found
+    _, facts = located_message
     # What was learned stays, or a short retention of messages would empty the memory.
-    return _reject_unless_due(context, written[0].time, target.cutoff) or message_erasure.purge(
+    return _reject_unless_due(context, facts[0].time, target.cutoff) or message_erasure.purge(
         reader, context, target.id, alone=True
     )
 
@@ -176,18 +176,24 @@ def hide(reader: StateReader, context: DecisionContext, command: Hide) -> Decisi
     """Hide a space, session or event; one that readers cannot see is rejected as not found."""
     kind = command.target.kind
     identifier = command.target.id
-    chosen = command.target.entry
+    entry = command.target.entry
     name = stream(context.tenant, kind, identifier)
-    found = reader.stream(name)
+    stream_state = reader.stream(name)
     if kind == "space":
-        shown = found is not None and isinstance(found.body, SpaceState) and not found.body.deleted
-        return [Draft(name, identifier, SpaceDeleted())] if shown else no_space()
-    if found is None or not isinstance(found.body, SessionState) or not _is_visible(reader, name, found.body):
+        is_visible = (
+            stream_state is not None and isinstance(stream_state.body, SpaceState) and not stream_state.body.deleted
+        )
+        return [Draft(name, identifier, SpaceDeleted())] if is_visible else no_space()
+    if (
+        stream_state is None
+        or not isinstance(stream_state.body, SessionState)
+        or not _is_visible(reader, name, stream_state.body)
+    ):
         return no_session()
-    if chosen is None:
+    if entry is None:
         return [Draft(name, identifier, SessionDeleted())]
-    token = reader.token(name, sequence_of(chosen))
-    return [Draft(name, chosen, EventDeleted())] if token is not None and token.live else no_session()
+    token = reader.token(name, sequence_of(entry))
+    return [Draft(name, entry, EventDeleted())] if token is not None and token.live else no_session()
 
 
 def _is_visible(reader: StateReader, name: str, state: SessionState) -> bool:

@@ -46,8 +46,8 @@ SeenVersion = Annotated[int, Field(ge=0)]
 Why = Literal["replaced", "repeated", "removed", "undone", "expired"]
 SUPERSEDED = frozenset({"replaced", "repeated"})
 """The reasons of a memory that stays as long as its successor: that one has outdated it, or says the same."""
-_HIDDEN = 1_000
-"""The most unfinished erasures of one owner that are looked up; in practice there are far fewer."""
+_MAX_KEY_HOLDERS = 1_000
+"""The most memories with one key that are looked up; in practice there are far fewer."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -260,10 +260,10 @@ def evolve(reader: StateReader, state: MemoryState | None, fact: Fact, delta: De
 
 
 def _open(reader: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
-    whose = fact.tenant, added.agent, added.invoker
-    key = b"" if added.key is None else key_mark(reader, *whose, added.key)
+    owner_names = fact.tenant, added.agent, added.invoker
+    key = b"" if added.key is None else key_mark(reader, *owner_names, added.key)
     state = MemoryState(
-        owner_mark(reader, *whose),
+        owner_mark(reader, *owner_names),
         ordinal=fact.ordinal,
         key=key,
         expires=parse_expiry(added.expires),
@@ -274,7 +274,7 @@ def _open(reader: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
     sources = (
         lineage_mark(reader, added.learned.lineage),
         piece_mark(reader, added.learned.piece),
-        conversation_mark(reader, *whose, added.conversation or ""),
+        conversation_mark(reader, *owner_names, added.conversation or ""),
     )
     return state._replace(
         piece=added.learned.piece,
@@ -296,10 +296,10 @@ def apply_change(state: MemoryState, change: Payload) -> MemoryState:
             return state if change.is_only_pin() else state._replace(edited=not change.original)
         case MemoryUpdated() if "expires" in change.model_fields_set:
             return state._replace(expires=parse_expiry(change.expires))
-        case MemoryRetired(why=why, by=successor):
-            return state._replace(retired=why, successor=successor or "")
-        case MemoryRestored(expires=expires, kept=kept):
-            return state._replace(retired="", successor="", expires=parse_expiry(expires), kept=kept)
+        case MemoryRetired(why=reason, by=successor):
+            return state._replace(retired=reason, successor=successor or "")
+        case MemoryRestored(expires=expires, kept=is_kept):
+            return state._replace(retired="", successor="", expires=parse_expiry(expires), kept=is_kept)
         case _:
             return state
 
@@ -347,16 +347,23 @@ def add(reader: StateReader, context: DecisionContext, command: AddMemory) -> De
 
 def put(reader: StateReader, context: DecisionContext, command: PutMemory) -> Decision:
     """Replace text, metadata and expiry of the memory with this key, or add a new one."""
-    target, (new,) = command.target, command.parts
+    target, (new_memory,) = command.target, command.parts
     name = find_by_key(reader, key_mark(reader, context.tenant, target.agent, target.invoker, target.key), context.now)
     if refusal := lost_update(reader, name, target.expected):
         return refusal
     if name is not None and (state := live(reader, name)):
-        rare = nonempty(conversation=new.conversation) | expiry_change(state, new.expires)
-        rare |= new.model_dump(include={"pinned"}, exclude_unset=True)
-        return [Draft(name, own_id(name), MemoryUpdated(content=new.content, metadata=new.metadata, **rare), part=0)]
+        optional_fields = nonempty(conversation=new_memory.conversation) | expiry_change(state, new_memory.expires)
+        optional_fields |= new_memory.model_dump(include={"pinned"}, exclude_unset=True)
+        return [
+            Draft(
+                name,
+                own_id(name),
+                MemoryUpdated(content=new_memory.content, metadata=new_memory.metadata, **optional_fields),
+                part=0,
+            )
+        ]
     identifier = context.new_id(0)
-    payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **dump_given(new))
+    payload = MemoryAdded(agent=target.agent, invoker=target.invoker, key=target.key, **dump_given(new_memory))
     return [Draft(stream(context.tenant, "memory", identifier), identifier, payload, part=0)]
 
 
@@ -368,18 +375,18 @@ def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
 def find_by_key(reader: StateReader, key: bytes, at: int) -> str | None:
     """Return the stream of the current memory with this mark of a key."""
     # There can be several while an erasure of the owner is not finished, or expired ones are not yet retired.
-    rows = reader.list_owned(key, _HIDDEN) if key else ()
+    rows = reader.list_owned(key, _MAX_KEY_HOLDERS) if key else ()
     return next((row.stream for row in reversed(rows) if current(reader, row.stream, at)), None)
 
 
 def lost_update(reader: StateReader, name: str | None, expected: int | None) -> Rejected | None:
     """Return a rejection if the memory's version is not the expected one; `name` is None if there is no memory."""
-    found = reader.stream(name) if name else None
-    version = found.head.version if found else 0
+    stream_state = reader.stream(name) if name else None
+    version = stream_state.head.version if stream_state else 0
     if expected is None or expected == version:
         return None
-    now = f"has version {version} now" if version else "is not there"
-    detail = f"this memory {now}, and not version {expected}: read it again, then decide anew"
+    actual_state = f"has version {version} now" if version else "is not there"
+    detail = f"this memory {actual_state}, and not version {expected}: read it again, then decide anew"
     return Rejected(Reason.VERSION_MISMATCH, detail, own_id(name) if name else None)
 
 
@@ -401,10 +408,10 @@ def current(reader: StateReader, name: str, at: int) -> MemoryState | None:
 
 def live(reader: StateReader, name: str) -> MemoryState | None:
     """Return the state of a memory that is not being erased, else None."""
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, MemoryState) or found.body.deleted:
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, MemoryState) or stream_state.body.deleted:
         return None
-    return None if ranges.is_erased(reader, found.body.owner, found.body.ordinal) else found.body
+    return None if ranges.is_erased(reader, stream_state.body.owner, stream_state.body.ordinal) else stream_state.body
 
 
 def reject_missing() -> Rejected:

@@ -237,16 +237,17 @@ def evolve(reader: StateReader, state: GroupState | None, fact: Fact, delta: Del
             delta.owned[owner, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             user = reader.mark("user", fact.tenant, invoker)
             return GroupState(name=name, next=number + 1, live=state.live + 1, owner=owner, user=user)
-        case MessageErased(took=took, ended=ended, next=following, live=live):
-            for gone in took:
-                delta.groups[message_of(gone.subject)] = None
+        case MessageErased(took=took, ended=ended, next=next_number, live=live):
+            for erased_fact in took:
+                delta.groups[message_of(erased_fact.subject)] = None
                 if state.owner:
-                    delta.owned[state.owner, gone.ordinal] = None
-            for subject, facts in Counter(gone.subject for gone in took).items():
-                if facts > 1:
+                    delta.owned[state.owner, erased_fact.ordinal] = None
+            for subject, fact_count in Counter(erased_fact.subject for erased_fact in took).items():
+                # Only a message with a second fact has a status.
+                if fact_count > 1:
                     delta.keys[status_mark(reader, subject)] = None
             if not ended:
-                return state._replace(next=following, live=live)
+                return state._replace(next=next_number, live=live)
             if state.name:
                 delta.keys[state.name] = None
             return Ended()
@@ -295,26 +296,31 @@ def add(reader: StateReader, context: DecisionContext, command: AddMessage | Add
     """Number the messages after the last one that their group ever had."""
     target = command.target
     name = group_of(reader, context, target)
-    found = reader.stream(name) if name else None
-    number = found.body.next if found and isinstance(found.body, GroupState) else 0
+    stream_state = reader.stream(name) if name else None
+    number = stream_state.body.next if stream_state and isinstance(stream_state.body, GroupState) else 0
     name = name or stream(context.tenant, "group", context.new_id(0))
-    whose: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
+    conversation_fields: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
     drafts = []
     for nth, part in enumerate(command.parts):
         fields = dump_given(part)
         fields.pop("learner", None)
-        wanted = context.rules.learning or (part.learner is not None and part.learner.when_idle)
-        if wanted and part.role in SPOKEN_ROLES and part.created is None:  # not for imports
+        should_learn = context.rules.learning or (part.learner is not None and part.learner.when_idle)
+        if should_learn and part.role in SPOKEN_ROLES and part.created is None:  # Imported messages have `created`.
             fields |= {"learn": True, **nonempty(learner=part.learner and part.learner.endpoint)}
         drafts.append(
-            Draft(name, entry(context.new_id(nth)), MessageAdded(**whose, number=number + nth, **fields), nth)
+            Draft(
+                name,
+                entry(context.new_id(nth)),
+                MessageAdded(**conversation_fields, number=number + nth, **fields),
+                nth,
+            )
         )
     return drafts
 
 
-def group_of(reader: StateReader, context: DecisionContext, talk: Conversation) -> str | None:
+def group_of(reader: StateReader, context: DecisionContext, conversation: Conversation) -> str | None:
     """Return the stream of a conversation, None where it has no message."""
-    return reader.key(name_mark(reader, context.tenant, talk.agent, talk.invoker, talk.group))
+    return reader.key(name_mark(reader, context.tenant, conversation.agent, conversation.invoker, conversation.group))
 
 
 def find_visible_message(
@@ -322,17 +328,17 @@ def find_visible_message(
 ) -> tuple[str, Sequence[Written]] | None:
     """Return a visible message's stream and its facts, as erasing it needs them; else None."""
     name = reader.group_of(message)
-    found = reader.stream(name) if name and tenant_of(name) == context.tenant else None
-    if not name or found is None or not isinstance(found.body, GroupState):
+    stream_state = reader.stream(name) if name and tenant_of(name) == context.tenant else None
+    if not name or stream_state is None or not isinstance(stream_state.body, GroupState):
         return None
-    written = reader.list_facts(name, entry(message), FACT_LIMIT)
-    return None if ranges.is_erased(reader, found.body.owner, written[0].ordinal) else (name, written)
+    facts = reader.list_facts(name, entry(message), FACT_LIMIT)
+    return None if ranges.is_erased(reader, stream_state.body.owner, facts[0].ordinal) else (name, facts)
 
 
 def changeable(reader: StateReader, context: DecisionContext, message: str) -> str | None:
     """Return the stream of a visible message that may get another fact, else None."""
-    found = find_visible_message(reader, context, message)
-    return found[0] if found and len(found[1]) < FACT_LIMIT else None
+    located_message = find_visible_message(reader, context, message)
+    return located_message[0] if located_message and len(located_message[1]) < FACT_LIMIT else None
 
 
 def no_conversation() -> Rejected:

@@ -181,8 +181,10 @@ def make_hold_mark(reader: StateReader, slot: int, mark: bytes = b"") -> bytes:
 def evolve(reader: StateReader, state: PersonState | None, fact: Fact, delta: Delta) -> PersonState | Ended:
     """Return the state after one more fact, and index the person of a hold."""
     match fact.payload:
-        case PersonHeld() as said:
-            marks = tuple(make_hold_mark(reader, fact.slot, mark) for mark in _compute_marks(reader, fact.tenant, said))
+        case PersonHeld() as payload:
+            marks = tuple(
+                make_hold_mark(reader, fact.slot, mark) for mark in _compute_marks(reader, fact.tenant, payload)
+            )
             for mark in marks:
                 delta.owned[mark, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
             return PersonState(marks, fact.ordinal, "hold")
@@ -196,12 +198,13 @@ def evolve(reader: StateReader, state: PersonState | None, fact: Fact, delta: De
             return state or PersonState()
 
 
-def _compute_marks(reader: StateReader, tenant: str, said: PersonHeld) -> Iterator[bytes]:
+def _compute_marks(reader: StateReader, tenant: str, payload: PersonHeld) -> Iterator[bytes]:
+    # The empty mark lists every hold of the slot, so a single look-up shows that a slot has none.
     yield b""
-    yield reader.mark("user", tenant, said.user)
-    yield reader.mark("participant", said.user)
-    for agent in dict.fromkeys(said.agents):
-        yield owner_mark(reader, tenant, agent, said.user)
+    yield reader.mark("user", tenant, payload.user)
+    yield reader.mark("participant", payload.user)
+    for agent in dict.fromkeys(payload.agents):
+        yield owner_mark(reader, tenant, agent, payload.user)
 
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
@@ -229,12 +232,14 @@ def hold(reader: StateReader, context: DecisionContext, command: HoldPerson) -> 
 def close(reader: StateReader, context: DecisionContext, command: ClosePerson) -> Decision:
     """End a hold or an erasure, and erase the fact that names the person."""
     name = stream(context.tenant, "person", command.target.id)
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, PersonState):
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, PersonState):
         return Rejected(Reason.NOT_FOUND, "there is no hold or erasure of a person with this id, or it has ended")
     took = ranges.summarize_erased(reader, context, reader.list_facts(name, None, 1))
-    listed = {"things": [], **dump_given(command.parts[0])}
-    return [Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=found.body.what, **listed))]
+    receipt_fields = {"things": [], **dump_given(command.parts[0])}
+    return [
+        Draft(name, own_id(name), PersonErased(took=took, ended=True, ends=stream_state.body.what, **receipt_fields))
+    ]
 
 
 def is_held() -> Rejected:

@@ -22,10 +22,10 @@ CONTEXT_LIMIT = 2
 """The most earlier messages that are shown with a piece."""
 IMPORTED = ".i"
 """Follows the first message's id in the name of an imported piece."""
-_IMPORTED_REACH = 1_000
+_IMPORTED_REACH_VERSIONS = 1_000
 """An import writes each reading beside its message, so those of a piece lie among other facts."""
-_MEMORIES = 1_000
-"""More than a piece has."""
+_MAX_PIECE_MEMORIES = 1_000
+"""A bound for reading the memories of a piece, well above what one can have."""
 _SPARE_FACTS = 10
 """A message stays read if it has room for no more facts than these, which are kept for undos."""
 
@@ -45,8 +45,8 @@ def can_read(
 
 def name_piece(reader: StateReader, group: str, first: str) -> str:
     """Return the id of a piece's first message; with the version of its group if that message was read before."""
-    found = reader.stream(group)
-    return f"{first}.{found.head.version}" if found and _get_status(reader, first).seen_by else first
+    stream_state = reader.stream(group)
+    return f"{first}.{stream_state.head.version}" if stream_state and _get_status(reader, first).seen_by else first
 
 
 def get_first_message(piece: str) -> str:
@@ -70,7 +70,11 @@ def mark_seen(reader: StateReader, group: str, identifier: str, piece: str) -> D
 
 def find_learned(reader: StateReader, pieces: Iterable[str]) -> list[str]:
     """Return the streams of the memories of these pieces."""
-    return [row.stream for piece in pieces for row in reader.list_owned(memory.piece_mark(reader, piece), _MEMORIES)]
+    return [
+        row.stream
+        for piece in pieces
+        for row in reader.list_owned(memory.piece_mark(reader, piece), _MAX_PIECE_MEMORIES)
+    ]
 
 
 def unread_after_erasure(reader: StateReader, context: DecisionContext, group: str, erased: str) -> list[Draft]:
@@ -89,23 +93,27 @@ def _unread_others(
     reader: StateReader,
     context: DecisionContext,
     group: str,
-    gone: Collection[str],
-    no_loss: Collection[str],
-    wanted: Callable[[Status], bool],
+    lost_messages: Collection[str],
+    final_reasons: Collection[str],
+    is_eligible: Callable[[Status], bool],
 ) -> list[Draft]:
-    """A memory that was retired for a reason in `no_loss` is not to be learned again."""
+    """A memory that was retired for a reason in `final_reasons` is not to be learned again."""
     if not context.rules.relearning:
         return []
-    pieces = {piece: at for identifier in gone for piece, at in _get_status(reader, identifier).seen_by.items()}
+    pieces = {
+        piece: seen_version
+        for identifier in lost_messages
+        for piece, seen_version in _get_status(reader, identifier).seen_by.items()
+    }
     drafts = []
     for piece, version in pieces.items():
-        lost = (memory.live(reader, name) for name in find_learned(reader, [piece]))
-        if any(state and state.retired not in no_loss for state in lost):
+        memories = (memory.live(reader, name) for name in find_learned(reader, [piece]))
+        if any(state and state.retired not in final_reasons for state in memories):
             drafts += [
                 mark_read(reader, group, identifier, unread=True)
                 for identifier in _find_messages(reader, group, piece, version)
-                if identifier not in gone
-                and wanted(_get_status(reader, identifier))
+                if identifier not in lost_messages
+                and is_eligible(_get_status(reader, identifier))
                 and _has_room(reader, group, identifier)
             ]
     return drafts
@@ -113,9 +121,9 @@ def _unread_others(
 
 def _find_messages(reader: StateReader, group: str, piece: str, version: int) -> list[str]:
     """Return the messages that are read in a piece. One command has written its facts, so they lie around `version`."""
-    reach = _IMPORTED_REACH if IMPORTED in piece else PIECE_LIMIT + CONTEXT_LIMIT
-    near = reader.written_versions(group, range(max(0, version - reach), version + reach))
-    ids = dict.fromkeys(message.message_of(fact.subject) for fact in sorted(near))
+    reach = _IMPORTED_REACH_VERSIONS if IMPORTED in piece else PIECE_LIMIT + CONTEXT_LIMIT
+    nearby_facts = reader.written_versions(group, range(max(0, version - reach), version + reach))
+    ids = dict.fromkeys(message.message_of(fact.subject) for fact in sorted(nearby_facts))
     return [identifier for identifier in ids if _get_status(reader, identifier).piece == piece]
 
 

@@ -81,10 +81,12 @@ def restore(reader: StateReader, context: DecisionContext, command: RestoreMemor
         return refusal
     if holder := memory.find_by_key(reader, state.key, context.now):
         return key_taken(holder)
-    kept = lineage.has_successor(lineage.read_members(reader, state.lineage), name)
-    restored = MemoryRestored(**nonempty(kept=kept, expires=state.expires > context.now and to_text(state.expires)))
-    settled = lineage.settle_lineages(reader, {name: memory.apply_change(state, restored)})
-    return [Draft(name, own_id(name), restored), *settled]
+    has_successor = lineage.has_successor(lineage.read_members(reader, state.lineage), name)
+    payload = MemoryRestored(
+        **nonempty(kept=has_successor, expires=state.expires > context.now and to_text(state.expires))
+    )
+    lineage_drafts = lineage.settle_lineages(reader, {name: memory.apply_change(state, payload)})
+    return [Draft(name, own_id(name), payload), *lineage_drafts]
 
 
 def key_taken(holder: str) -> Rejected:

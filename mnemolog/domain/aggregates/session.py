@@ -176,11 +176,11 @@ def evolve(reader: StateReader, state: SessionState | None, fact: Fact, delta: D
             return state._replace(key=b"", deleted=True, hidden=fact.time)
         case EventAppended() | EventUpdated() | EventDeleted():
             return _evolve_event(reader, state, fact, delta)
-        case StrategyExecuted(type=executed):
-            return state._replace(fired=(*state.fired, executed))
-        case StrategyRearmed(type=put_off, due=due):
-            others = tuple(timer for timer in state.timers if timer[0] != put_off)
-            return state._replace(timers=(*others, (put_off, from_text(due) if due else 0)))
+        case StrategyExecuted(type=strategy_type):
+            return state._replace(fired=(*state.fired, strategy_type))
+        case StrategyRearmed(type=timer_type, due=due):
+            other_timers = tuple(timer for timer in state.timers if timer[0] != timer_type)
+            return state._replace(timers=(*other_timers, (timer_type, from_text(due) if due else 0)))
         case ExtractionCompleted():
             return state._replace(extracted=True)
         case SessionErased() as erased:
@@ -200,15 +200,15 @@ def _evolve_event(reader: StateReader, state: SessionState, fact: Fact, delta: D
             tokens=state.tokens + tokens,
             last_event=fact.time,
         )
-    before = reader.token(fact.stream, sequence)
+    old_token = reader.token(fact.stream, sequence)
     match fact.payload:
-        case EventUpdated() as change if before is not None:
-            tokens = change.tokens if "body" in change.model_fields_set else before.tokens
+        case EventUpdated() as change if old_token is not None:
+            tokens = change.tokens if "body" in change.model_fields_set else old_token.tokens
             delta.tokens[fact.stream, sequence] = EventToken(fact.time, tokens, live=True)
-            return state._replace(tokens=state.tokens + tokens - before.tokens)
-        case EventDeleted() if before is not None:
-            delta.tokens[fact.stream, sequence] = EventToken(fact.time, before.tokens, live=False)
-            return state._replace(events=state.events - 1, tokens=state.tokens - before.tokens)
+            return state._replace(tokens=state.tokens + tokens - old_token.tokens)
+        case EventDeleted() if old_token is not None:
+            delta.tokens[fact.stream, sequence] = EventToken(fact.time, old_token.tokens, live=False)
+            return state._replace(events=state.events - 1, tokens=state.tokens - old_token.tokens)
         case _:
             return state
 
@@ -216,9 +216,9 @@ def _evolve_event(reader: StateReader, state: SessionState, fact: Fact, delta: D
 def _evolve_erased(
     reader: StateReader, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
 ) -> SessionState | Ended:
-    for gone in erased.took:
-        if gone.subject.startswith("event/"):
-            delta.tokens[fact.stream, sequence_of(gone.subject)] = None
+    for erased_fact in erased.took:
+        if erased_fact.subject.startswith("event/"):
+            delta.tokens[fact.stream, sequence_of(erased_fact.subject)] = None
     if fact.subject == own_id(fact.stream):
         # A range of the whole session: its creation was erased, too, and every replay must give the same state.
         free(reader, state.key, fact, delta)
@@ -248,18 +248,18 @@ def mark_key(reader: StateReader, space: str, key: str | None) -> bytes:
 
 def create(reader: StateReader, context: DecisionContext, command: CreateSession) -> Decision:
     """Create a session in a space of the caller; no other live session of the space may have its deduplication key."""
-    (new,) = command.parts
+    (new_session,) = command.parts
     if not readable_space(reader, context, command.target):
         return no_space()
-    key = mark_key(reader, command.target.space, new.deduplication_key)
-    if key and (existing := reader.key(key)):
+    key = mark_key(reader, command.target.space, new_session.deduplication_key)
+    if key and (existing_id := reader.key(key)):
         detail = "another session of this space has this deduplication key; use that one or choose another key"
-        return Rejected(Reason.KEY_TAKEN, detail, existing)
-    strategies = new.lifecycle_strategies or [default(context.rules)]
-    if refused := refusal(reader, None, strategies, context.rules):
-        return refused
+        return Rejected(Reason.KEY_TAKEN, detail, existing_id)
+    strategies = new_session.lifecycle_strategies or [default(context.rules)]
+    if rejection := refusal(reader, None, strategies, context.rules):
+        return rejection
     identifier = context.new_id(0)
-    body = dump_given(new) | {"lifecycle_strategies": strategies}
+    body = dump_given(new_session) | {"lifecycle_strategies": strategies}
     payload = SessionCreated(space=command.target.space, **body)
     return [Draft(stream(context.tenant, "session", identifier), identifier, payload, part=0)]
 
@@ -274,8 +274,10 @@ def update(reader: StateReader, context: DecisionContext, command: UpdateSession
     if expected is not None and expected != state.version:
         detail = f"Session version mismatch: expected {expected}, current {state.version}"
         return Rejected(Reason.VERSION_MISMATCH, detail)
-    if change.lifecycle_strategies and (refused := refusal(reader, state, change.lifecycle_strategies, context.rules)):
-        return refused
+    if change.lifecycle_strategies and (
+        rejection := refusal(reader, state, change.lifecycle_strategies, context.rules)
+    ):
+        return rejection
     payload = SessionUpdated(version=state.version + 1, **dump_given(change))
     name = _name_stream(context, command.target)
     draft = Draft(name, command.target.session, payload, part=0)
@@ -297,8 +299,8 @@ def append(reader: StateReader, context: DecisionContext, command: AppendEvents)
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
-    if refused := refuse_foreign_emitter(reader, state, (event.emitter for event in command.parts)):
-        return refused
+    if rejection := refuse_foreign_emitter(reader, state, (event.emitter for event in command.parts)):
+        return rejection
     name = _name_stream(context, command.target)
     tokens = [_count_body_tokens(event.body, context.rules) for event in command.parts]
     drafts = [_draft_event(name, state.next + i, event, i, tokens[i]) for i, event in enumerate(command.parts)]
@@ -314,16 +316,18 @@ def change_events(reader: StateReader, context: DecisionContext, command: Update
         return state
     name = _name_stream(context, command.target)
     for change in command.parts:
-        if refused := _check_changeable(reader.token(name, change.sequence_id), change):
-            return refused
-    if refused := refuse_foreign_emitter(reader, state, (c.emitter for c in command.parts if c.emitter)):
-        return refused
+        if rejection := _check_changeable(reader.token(name, change.sequence_id), change):
+            return rejection
+    if rejection := refuse_foreign_emitter(
+        reader, state, (event_change.emitter for event_change in command.parts if event_change.emitter)
+    ):
+        return rejection
     drafts = [_draft_event_update(name, change, i, context.rules) for i, change in enumerate(command.parts)]
-    more = 0
+    added_tokens = 0
     for change in command.parts:
         if "body" in change.model_fields_set and (token := reader.token(name, change.sequence_id)):
-            more += _count_body_tokens(change.body, context.rules) - token.tokens
-    return drafts + draft_executions(name, find_due_by_count(state, state.events, state.tokens + more))
+            added_tokens += _count_body_tokens(change.body, context.rules) - token.tokens
+    return drafts + draft_executions(name, find_due_by_count(state, state.events, state.tokens + added_tokens))
 
 
 def delete_event(reader: StateReader, context: DecisionContext, command: DeleteEvent) -> Decision:
@@ -341,6 +345,7 @@ def delete_event(reader: StateReader, context: DecisionContext, command: DeleteE
 def draft_executions(name: str, kinds: Iterable[str]) -> list[Draft]:
     """Return the drafts for executed strategies of these types; a soft deletion also hides the session."""
     drafts = [Draft(name, own_id(name), StrategyExecuted(type=kind)) for kind in kinds]
+    # A soft deletion is always the last kind, as `find_due_by_count` puts the extraction first.
     if drafts and drafts[-1].payload == StrategyExecuted(type="soft_delete"):
         drafts.append(Draft(name, own_id(name), SessionDeleted()))
     return drafts
@@ -356,12 +361,12 @@ def find_visible_session(
     """Return the session if the caller owns its space and neither is hidden, otherwise a rejection."""
     if not readable_space(reader, context, target):
         return no_space()
-    found = reader.stream(_name_stream(context, target))
-    if found is None or not isinstance(found.body, SessionState):
+    stream_state = reader.stream(_name_stream(context, target))
+    if stream_state is None or not isinstance(stream_state.body, SessionState):
         return no_session()
-    if found.body.deleted or found.body.space != target.space:
+    if stream_state.body.deleted or stream_state.body.space != target.space:
         return no_session()
-    return found.body
+    return stream_state.body
 
 
 def refuse_foreign_emitter(reader: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:

@@ -175,13 +175,13 @@ def key_mark(reader: StateReader, tenant: str, user: str, key: str | None) -> by
 
 def create(reader: StateReader, context: DecisionContext, command: CreateSpace) -> Decision:
     """Create a space; no other live space of the user may have its deduplication key."""
-    (new,) = command.parts
-    key = key_mark(reader, context.tenant, command.target.user, new.deduplication_key)
-    if key and (existing := reader.key(key)):
+    (new_space,) = command.parts
+    key = key_mark(reader, context.tenant, command.target.user, new_space.deduplication_key)
+    if key and (existing_id := reader.key(key)):
         detail = "another memory space of this user has this deduplication key; use that one or choose another key"
-        return Rejected(Reason.KEY_TAKEN, detail, existing)
+        return Rejected(Reason.KEY_TAKEN, detail, existing_id)
     identifier = context.new_id(0)
-    payload = SpaceCreated(user=command.target.user, **dump_given(new))
+    payload = SpaceCreated(user=command.target.user, **dump_given(new_space))
     return [Draft(stream(context.tenant, "space", identifier), identifier, payload, part=0)]
 
 
@@ -202,10 +202,10 @@ def delete(reader: StateReader, context: DecisionContext, command: DeleteSpace) 
 
 def readable_space(reader: StateReader, context: DecisionContext, target: InSpace) -> bool:
     """Tell whether a space exists and belongs to this user of this tenant."""
-    found = reader.stream(stream(context.tenant, "space", target.space))
-    if found is None or not isinstance(found.body, SpaceState) or found.body.deleted:
+    stream_state = reader.stream(stream(context.tenant, "space", target.space))
+    if stream_state is None or not isinstance(stream_state.body, SpaceState) or stream_state.body.deleted:
         return False
-    return found.body.owner == reader.mark("user", context.tenant, target.user)
+    return stream_state.body.owner == reader.mark("user", context.tenant, target.user)
 
 
 def no_space() -> Rejected:

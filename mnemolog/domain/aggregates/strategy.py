@@ -97,13 +97,13 @@ def default(rules: Rules) -> dict[str, Any]:
 
 def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
     """Return what the state stores of these strategies."""
-    out = []
+    folded_strategies = []
     for strategy in strategies:
-        ((trigger, limit),) = ((k, v) for k, v in strategy["trigger"].items() if v is not None)
+        ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
         mark = reader.mark("strategy", canonical_json.canonical(strategy).decode())
         hides = (strategy.get("opts") or {}).get("softDelete") is not False
-        out.append(Strategy(strategy["type"], trigger, int(limit), mark, hides))
-    return tuple(out)
+        folded_strategies.append(Strategy(strategy["type"], trigger, int(limit), mark, hides))
+    return tuple(folded_strategies)
 
 
 def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[str, ...]:
@@ -111,9 +111,14 @@ def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[st
 
     The counts come from the facts, so a new rule for counting does not change earlier decisions.
     """
-    come = {"eventCount": events, "tokenCount": tokens}
-    reached = {s.type for s in state.strategies if s.trigger in come and come[s.trigger] >= s.limit}
-    return tuple(sorted(reached - set(state.fired)))
+    counts = {"eventCount": events, "tokenCount": tokens}
+    due_types = {
+        strategy.type
+        for strategy in state.strategies
+        if strategy.trigger in counts and counts[strategy.trigger] >= strategy.limit
+    }
+    # The alphabet puts `extract_memories` before `soft_delete`.
+    return tuple(sorted(due_types - set(state.fired)))
 
 
 def deadline(state: SessionState, kind: str) -> tuple[int, bool] | None:
@@ -123,29 +128,33 @@ def deadline(state: SessionState, kind: str) -> tuple[int, bool] | None:
     """
     anchors = {"ttl": state.created, "idle": max(state.last_event, state.created)}
     timers = [
-        (anchors[s.trigger] + s.limit * SECOND, s.trigger == "idle")
-        for s in state.strategies
-        if s.type == kind and s.trigger in anchors
+        (anchors[strategy.trigger] + strategy.limit * SECOND, strategy.trigger == "idle")
+        for strategy in state.strategies
+        if strategy.type == kind and strategy.trigger in anchors
     ]
     return min(timers, default=None)
 
 
 def is_hiding(state: SessionState, kind: str) -> bool:
     """Tell whether a strategy of this type hides the session in the end."""
-    return any(s.hides for s in state.strategies if s.type == kind)
+    return any(strategy.hides for strategy in state.strategies if strategy.type == kind)
 
 
 def refusal(
     reader: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
 ) -> Rejected | None:
     """Return a rejection if these strategies cannot replace the session's: `never` is off, or one was executed."""
-    wanted = fold_strategies(reader, new)
-    had = state.strategies if state else ()
-    unending = {s.type for s in had if s.trigger == "never"}
-    if not rules.never_allowed and any(s.trigger == "never" and s.type not in unending for s in wanted):
+    new_strategies = fold_strategies(reader, new)
+    old_strategies = state.strategies if state else ()
+    unending_types = {strategy.type for strategy in old_strategies if strategy.trigger == "never"}
+    if not rules.never_allowed and any(
+        candidate.trigger == "never" and candidate.type not in unending_types for candidate in new_strategies
+    ):
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
-    for fired in state.fired if state else ():
-        if {s.mark for s in had if s.type == fired} != {s.mark for s in wanted if s.type == fired}:
-            detail = f"the lifecycle strategy {fired} has been executed and cannot be changed; send it unchanged"
+    for fired_type in state.fired if state else ():
+        if {strategy.mark for strategy in old_strategies if strategy.type == fired_type} != {
+            strategy.mark for strategy in new_strategies if strategy.type == fired_type
+        }:
+            detail = f"the lifecycle strategy {fired_type} has been executed and cannot be changed; send it unchanged"
             return Rejected(Reason.STRATEGY_EXECUTED, detail)
     return None

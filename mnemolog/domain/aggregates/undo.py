@@ -101,6 +101,7 @@ def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decisi
         payload = make_payload(step, state, command.target.undo)
         changed[name] = memory.apply_change(state, payload)
         drafts.append(Draft(name, step.memory, payload, part=nth))
+    # Keys are checked after all steps, because a later step may retire a memory that holds one.
     for name in changed:
         if holder := find_rival(reader, context, changed, name):
             return key_taken(holder)
@@ -123,24 +124,24 @@ def _unread_others(reader: StateReader, context: DecisionContext, drafts: list[D
 def make_payload(step: SetText | SetStanding, state: MemoryState, undo_id: str) -> Payload:
     """Return the fact for a step."""
     if isinstance(step, SetText):
-        rare = nonempty(original=step.original) | memory.expiry_change(state, step.expires)
-        rare |= step.model_dump(include={"pinned"}, exclude_unset=True)
-        return MemoryUpdated(content=step.content, metadata=step.metadata, undo=undo_id, **rare)
+        optional_fields = nonempty(original=step.original) | memory.expiry_change(state, step.expires)
+        optional_fields |= step.model_dump(include={"pinned"}, exclude_unset=True)
+        return MemoryUpdated(content=step.content, metadata=step.metadata, undo=undo_id, **optional_fields)
     match step.standing:
-        case "removed" | "undone" as why:
-            return MemoryRetired(why=why, undo=undo_id)
+        case "removed" | "undone" as reason:
+            return MemoryRetired(why=reason, undo=undo_id)
         case standing:
-            rare = nonempty(kept=standing == "kept", expires=state.expires and to_text(state.expires))
-            return MemoryRestored(undo=undo_id, **rare)
+            optional_fields = nonempty(kept=standing == "kept", expires=state.expires and to_text(state.expires))
+            return MemoryRestored(undo=undo_id, **optional_fields)
 
 
 def _find_group(reader: StateReader, context: DecisionContext, owner: bytes, step: SetWithdrawn) -> str | None:
     """Return the stream of the step's message, if it is the owner's and the step changes it."""
     name = message.changeable(reader, context, step.message)
-    found = reader.stream(name) if name else None
+    stream_state = reader.stream(name) if name else None
     status = message.read_status(reader, message.entry(step.message)) or message.Status()
-    owned = found and isinstance(found.body, GroupState) and found.body.owner == owner
-    return name if owned and status.withdrawn != step.withdrawn else None
+    is_owned = stream_state and isinstance(stream_state.body, GroupState) and stream_state.body.owner == owner
+    return name if is_owned and status.withdrawn != step.withdrawn else None
 
 
 def find_rival(reader: StateReader, context: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
@@ -151,5 +152,5 @@ def find_rival(reader: StateReader, context: DecisionContext, changed: dict[str,
     holder = memory.find_by_key(reader, key, context.now)
     if holder is not None and holder not in changed:
         return holder
-    rivals = (other for other, state in changed.items() if state.key == key and state.is_current(context.now))
-    return next((other for other in rivals if other != name), None)
+    rivals = (candidate for candidate, state in changed.items() if state.key == key and state.is_current(context.now))
+    return next((rival for rival in rivals if rival != name), None)

@@ -42,7 +42,7 @@ from mnemolog.domain.values.outcomes import Rejected
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id, stream, tenant_of
 
-_SESSIONS = 10_000
+_MAX_SEARCHED_SESSIONS = 10_000
 """The most sessions of a space that `refusal` searches for participants. Stored decisions depend on this number."""
 _ALL_ROWS = 1 << 62
 
@@ -170,7 +170,7 @@ def _list_target_marks(reader: StateReader, tenant: str, command: Command) -> It
         kind, identifier = target
         name = reader.group_of(identifier) if kind == "message" else stream(tenant, kind, identifier)  # type: ignore[arg-type]
         if name:
-            yield from _list_stream_marks(reader, name, _SESSIONS)
+            yield from _list_stream_marks(reader, name, _MAX_SEARCHED_SESSIONS)
 
 
 def _find_deletion_target(command: Command) -> tuple[str, str] | None:
@@ -203,14 +203,14 @@ def _list_stream_marks(reader: StateReader, name: str, session_limit: int) -> It
             yield mark
         case SessionState(participants=participants, space=parent):
             yield from participants
-            above = reader.stream(stream(tenant_of(name), "space", parent))
-            if above and isinstance(above.body, SpaceState):
-                yield above.body.owner
+            parent_state = reader.stream(stream(tenant_of(name), "space", parent))
+            if parent_state and isinstance(parent_state.body, SpaceState):
+                yield parent_state.body.owner
         case SpaceState(owner=mark):
             yield mark
             for row in reader.list_owned(space.make_space_mark(reader, own_id(name)), session_limit):
-                inside = reader.stream(row.stream)
-                if inside and isinstance(inside.body, SessionState):
-                    yield from inside.body.participants
+                session_state = reader.stream(row.stream)
+                if session_state and isinstance(session_state.body, SessionState):
+                    yield from session_state.body.participants
         case _:
             return

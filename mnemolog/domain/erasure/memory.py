@@ -29,8 +29,8 @@ def purge(reader: StateReader, context: DecisionContext, name: str, *, alone: bo
     state = memory.live(reader, name)
     if state is None:
         return memory.reject_missing()
-    earlier = [] if alone else lineage.find_predecessors(lineage.read_members(reader, state.lineage), name)
-    return purge_many(reader, context, [name, *earlier], ranges.get_erase_limit())
+    predecessors = [] if alone else lineage.find_predecessors(lineage.read_members(reader, state.lineage), name)
+    return purge_many(reader, context, [name, *predecessors], ranges.get_erase_limit())
 
 
 def purge_many(
@@ -40,40 +40,41 @@ def purge_many(
     drafts = []
     for name in names:
         cause = nonempty(with_piece=with_source and _get_piece(reader, name))
-        written = reader.list_facts(name, None, room + 1)
-        if len(written) > room:
+        # One fact more than fits is read, to learn whether the memory fits as a whole.
+        facts = reader.list_facts(name, None, room + 1)
+        if len(facts) > room:
             drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
         else:
-            took = ranges.summarize_erased(reader, context, written)
+            took = ranges.summarize_erased(reader, context, facts)
             drafts.append(Draft(name, own_id(name), MemoryErased(took=took, ended=True, **cause)))
-            room -= len(written)
+            room -= len(facts)
     return [*drafts, *lineage.settle_lineages(reader, dict.fromkeys(names))]
 
 
 def _get_piece(reader: StateReader, name: str) -> str:
-    found = reader.stream(name)
-    return found.body.piece if found and isinstance(found.body, MemoryState) else ""
+    stream_state = reader.stream(name)
+    return stream_state.body.piece if stream_state and isinstance(stream_state.body, MemoryState) else ""
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden memory, or a retired one whose grace has passed."""
     target = command.target
     name = stream(context.tenant, "memory", target.id)
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, MemoryState):
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, MemoryState):
         return memory.reject_missing()
     if memory.live(reader, name) is None:
         return [erase_first(reader, context, name, ranges.get_erase_limit(target))[0]]
-    if target.cutoff is None or found.body.retired in {"", *memory.SUPERSEDED}:
+    if target.cutoff is None or stream_state.body.retired in {"", *memory.SUPERSEDED}:
         return ranges.not_hidden()
-    return ranges.reject_within_grace(context, target, found.head.last) or purge(reader, context, name)
+    return ranges.reject_within_grace(context, target, stream_state.head.last) or purge(reader, context, name)
 
 
 def erase_first(reader: StateReader, context: DecisionContext, name: str, room: int) -> tuple[Draft, int]:
     """Return the draft that erases a memory's first facts, at most `room`, and their number."""
-    written, all_of_it = ranges.reach(reader, name, None)
-    some = written[:room]
-    ended = all_of_it and len(some) == len(written)
+    facts, is_complete = ranges.reach(reader, name, None)
+    batch = facts[:room]
+    ended = is_complete and len(batch) == len(facts)
     return Draft(
-        name, own_id(name), MemoryErased(took=ranges.summarize_erased(reader, context, some), ended=ended)
-    ), len(some)
+        name, own_id(name), MemoryErased(took=ranges.summarize_erased(reader, context, batch), ended=ended)
+    ), len(batch)

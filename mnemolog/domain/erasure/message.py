@@ -26,29 +26,30 @@ def delete(reader: StateReader, context: DecisionContext, command: DeleteMessage
 
 def purge(reader: StateReader, context: DecisionContext, identifier: str, *, alone: bool = False) -> Decision:
     """Erase a message, and unless `alone` the memories of the pieces that have seen it."""
-    found = message.find_visible_message(reader, context, identifier)
-    if found is None:
+    located_message = message.find_visible_message(reader, context, identifier)
+    if located_message is None:
         return message.reject_missing()
-    name, written = found
+    name, written = located_message
     status = message.read_status(reader, message.entry(identifier))
-    erased = erase_messages(reader, context, name, [written] if status else [[fact] for fact in written])
+    erasure = erase_messages(reader, context, name, [written] if status else [[fact] for fact in written])
     if alone or status is None:
-        return [erased]
-    learned = purge_many(
+        return [erasure]
+    memory_drafts = purge_many(
         reader, context, readings.find_learned(reader, status.seen_by), _MEMORY_FACTS, with_source=True
     )
-    return [erased, *learned, *readings.unread_after_erasure(reader, context, name, identifier)]
+    return [erasure, *memory_drafts, *readings.unread_after_erasure(reader, context, name, identifier)]
 
 
 def delete_conversation(reader: StateReader, context: DecisionContext, command: DeleteConversation) -> Decision:
     """Erase as much of a conversation as one command may. No message goes before the last learned memory."""
-    talk = command.target
-    learned = _find_learned(
-        reader, memory.conversation_mark(reader, context.tenant, talk.agent, talk.invoker, talk.group)
+    conversation = command.target
+    memory_streams = _find_learned(
+        reader,
+        memory.conversation_mark(reader, context.tenant, conversation.agent, conversation.invoker, conversation.group),
     )
-    drafts = purge_many(reader, context, learned[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
-    name = message.group_of(reader, context, talk)
-    if name is not None and len(learned) <= LEARNED_AT_ONCE and (messages := _read_first_messages(reader, name)):
+    drafts = purge_many(reader, context, memory_streams[:LEARNED_AT_ONCE], _MEMORY_FACTS, with_source=True)
+    name = message.group_of(reader, context, conversation)
+    if name is not None and len(memory_streams) <= LEARNED_AT_ONCE and (messages := _read_first_messages(reader, name)):
         drafts.insert(0, erase_messages(reader, context, name, messages))
     return drafts or message.no_conversation()
 
@@ -57,8 +58,8 @@ def erase_messages(
     reader: StateReader, context: DecisionContext, name: str, messages: Sequence[Sequence[Written]]
 ) -> Draft:
     """Return the draft that erases some messages of a group, each with all its facts."""
-    found = reader.stream(name)
-    state = found.body if found and isinstance(found.body, GroupState) else GroupState()
+    stream_state = reader.stream(name)
+    state = stream_state.body if stream_state and isinstance(stream_state.body, GroupState) else GroupState()
     live = state.live - len(messages)
     subject = messages[0][0].subject if len(messages) == 1 else own_id(name)
     took = ranges.summarize_erased(reader, context, sorted(fact for facts in messages for fact in facts))
@@ -74,18 +75,18 @@ def list_facts(reader: StateReader, name: str, added: Written) -> Sequence[Writt
 
 def _read_first_messages(reader: StateReader, name: str) -> list[Sequence[Written]]:
     """Return the facts of a group's first messages; none if its owner's erasure hides them."""
-    found = reader.stream(name)
+    stream_state = reader.stream(name)
     written, _ = ranges.reach(reader, name, None)
-    if not written or found is None or not isinstance(found.body, GroupState):
+    if not written or stream_state is None or not isinstance(stream_state.body, GroupState):
         return []
-    if ranges.is_erased(reader, found.body.owner, written[-1].ordinal):
+    if ranges.is_erased(reader, stream_state.body.owner, written[-1].ordinal):
         return []
     messages: list[Sequence[Written]] = []
-    taken: set[Written] = set()
+    selected_facts: set[Written] = set()
     for fact in written:
-        if fact not in taken and len(taken) < ranges.get_erase_limit():
+        if fact not in selected_facts and len(selected_facts) < ranges.get_erase_limit():
             messages.append(list_facts(reader, name, fact))
-            taken.update(messages[-1])
+            selected_facts.update(messages[-1])
     return messages
 
 

@@ -74,11 +74,11 @@ ErasedBelow = Mapping[tuple[str, str], int]
 
 def erased_below(erasures: Iterable[Mapping[str, Any]]) -> ErasedBelow:
     """Return, for each agent and invoker being erased, the ordinal below which their data is hidden."""
-    found: dict[tuple[str, str], int] = {}
+    bounds: dict[tuple[str, str], int] = {}
     for row in erasures:
-        whose = (row["agent"], row["invoker"])
-        found[whose] = max(found.get(whose, 0), row["below"])
-    return found
+        owner = (row["agent"], row["invoker"])
+        bounds[owner] = max(bounds.get(owner, 0), row["below"])
+    return bounds
 
 
 def is_visible(row: Mapping[str, Any], hidden: ErasedBelow) -> bool:
@@ -107,30 +107,30 @@ def hide(reader: StateReader, context: DecisionContext, command: EraseOwner) -> 
     """Hide everything of an agent and invoker at once; the retention worker erases it afterwards."""
     target = command.target
     mark = memory.owner_mark(reader, context.tenant, target.agent, target.invoker)
-    nothing = Rejected(Reason.NOT_FOUND, "there is nothing of this agent and invoker")
-    first = ranges.inventory(reader, context.rules, mark, 1)
-    if not first:
-        return nothing
+    not_found = Rejected(Reason.NOT_FOUND, "there is nothing of this agent and invoker")
+    oldest_rows = ranges.inventory(reader, context.rules, mark, 1)
+    if not oldest_rows:
+        return not_found
     identifier = context.new_id(0)
     name = stream(context.tenant, "owner", identifier)
     if not command.parts:
         return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker))]
     below = min(command.parts[0].below, reader.slot(context.slot).ordinal)
-    if first[0].ordinal >= below or ranges.is_erased(reader, mark, below - 1):
-        return nothing
+    if oldest_rows[0].ordinal >= below or ranges.is_erased(reader, mark, below - 1):
+        return not_found
     return [Draft(name, identifier, OwnerErased(agent=target.agent, invoker=target.invoker, below=below), part=0)]
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of what is hidden; if nothing is left, close the erasure."""
     name = stream(context.tenant, "owner", command.target.id)
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, OwnerState):
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, OwnerState):
         return Rejected(Reason.NOT_FOUND, "there is no erasure with this id, or it is done")
-    state = found.body
+    state = stream_state.body
     room = ranges.get_erase_limit(command.target)
-    left = ranges.inventory(reader, context.rules, state.owner, room)
-    rows = [row for row in left if row.ordinal < state.below]
+    remaining_rows = ranges.inventory(reader, context.rules, state.owner, room)
+    rows = [row for row in remaining_rows if row.ordinal < state.below]
     if rows:
         return _erase_range(reader, context, rows, room)
     took = ranges.summarize_erased(reader, context, reader.list_facts(name, None, 1))
@@ -144,12 +144,12 @@ def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[O
         if room <= 0:
             break
         if kind_of(row.stream) == "memory":
-            draft, took = erase_first(reader, context, row.stream, room)
+            draft, fact_count = erase_first(reader, context, row.stream, room)
             drafts.append(draft)
-            room -= took
+            room -= fact_count
         else:
             written = reader.list_facts(row.stream, row.subject, room)
-            found = [list_facts(reader, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
-            groups.setdefault(row.stream, []).extend(found)
-            room -= len(found[0]) if found else 1
+            message_facts = [list_facts(reader, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
+            groups.setdefault(row.stream, []).extend(message_facts)
+            room -= len(message_facts[0]) if message_facts else 1
     return drafts + [erase_messages(reader, context, name, messages) for name, messages in groups.items()]

@@ -21,7 +21,7 @@ from mnemolog.domain.values.rules import ERASE_LIMIT, Rules
 from mnemolog.domain.values.schema import Command, Id, Payload, Target
 from mnemolog.domain.values.times import SECOND, to_text
 
-_ERASURES = 1_000
+_MAX_OPEN_ERASURES = 1_000
 """The most unfinished erasures of one owner that are looked up; in practice there are far fewer."""
 
 
@@ -88,30 +88,30 @@ def in_window(reader: StateReader, slot: int, acceptance: Acceptance, rules: Rul
 
     Each acceptance has its own ordinal, so one that is fewer than `window_size` ordinals old needs no counting.
     """
-    known = reader.slot(slot)
-    if acceptance.time <= known.last - rules.window_time:
+    counters = reader.slot(slot)
+    if acceptance.time <= counters.last - rules.window_time:
         return False
-    if acceptance.ordinal >= known.ordinal - rules.window_size:
+    if acceptance.ordinal >= counters.ordinal - rules.window_size:
         return True
     return not reader.is_outside_window(slot, acceptance.ordinal, rules.window_size)
 
 
 def summarize_erased(reader: StateReader, context: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
     """Return what `Erased` keeps of each of these facts, so that the chain and repeated commands can be checked."""
-    remembered: dict[str, int | None] = {}
-    kept = []
+    first_ordinals: dict[str, int | None] = {}
+    summaries = []
     for fact in written:
-        if fact.command not in remembered:
+        if fact.command not in first_ordinals:
             acceptance = reader.acceptance(context.slot, fact.command)
-            inside = acceptance is not None and in_window(reader, context.slot, acceptance, context.rules)
-            remembered[fact.command] = acceptance.ordinal if acceptance and inside else None
-        known: dict[str, Any] = {"version": fact.version, "ordinal": fact.ordinal}
-        known |= {"link": fact.link.hex(), "subject": fact.subject}
+            is_remembered = acceptance is not None and in_window(reader, context.slot, acceptance, context.rules)
+            first_ordinals[fact.command] = acceptance.ordinal if acceptance and is_remembered else None
+        fields: dict[str, Any] = {"version": fact.version, "ordinal": fact.ordinal}
+        fields |= {"link": fact.link.hex(), "subject": fact.subject}
         # An id that left the window may have been accepted anew: only the newest acceptance is remembered.
-        if remembered[fact.command] == fact.ordinal - fact.nth:
-            known |= {"command": fact.command, "index": fact.nth, "time": to_text(fact.time)}
-        kept.append(Took(**known))
-    return tuple(kept)
+        if first_ordinals[fact.command] == fact.ordinal - fact.nth:
+            fields |= {"command": fact.command, "index": fact.nth, "time": to_text(fact.time)}
+        summaries.append(Took(**fields))
+    return tuple(summaries)
 
 
 def reject_within_grace(context: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
@@ -132,7 +132,7 @@ def make_hiding_mark(reader: StateReader, owner: bytes) -> bytes:
 def is_erased(reader: StateReader, owner: bytes, ordinal: int) -> bool:
     """Tell whether an unfinished erasure of the owner hides the fact with this ordinal."""
     return bool(owner) and any(
-        row.ordinal > ordinal for row in reader.list_owned(make_hiding_mark(reader, owner), _ERASURES)
+        row.ordinal > ordinal for row in reader.list_owned(make_hiding_mark(reader, owner), _MAX_OPEN_ERASURES)
     )
 
 
@@ -144,21 +144,21 @@ def inventory(reader: StateReader, rules: Rules, owner: bytes, limit: int) -> Se
     """
     if not rules.unique_ids:
         return reader.list_owned(owner, limit)
-    asked = limit
+    read_limit = limit
     while True:
-        rows = reader.list_owned(owner, asked)
-        left = [row for row in rows if _has_facts_left(reader, row)]
-        if len(left) >= limit or len(rows) < asked:
-            return left[:limit]
-        asked *= 2
+        rows = reader.list_owned(owner, read_limit)
+        remaining_rows = [row for row in rows if _has_facts_left(reader, row)]
+        if len(remaining_rows) >= limit or len(rows) < read_limit:
+            return remaining_rows[:limit]
+        read_limit *= 2
 
 
 def _has_facts_left(reader: StateReader, row: Owned) -> bool:
     """Tell whether a stream, or one message of a group, still has facts to erase."""
-    found = reader.stream(row.stream)
-    if found is None or isinstance(found.body, Ended):
+    stream_state = reader.stream(row.stream)
+    if stream_state is None or isinstance(stream_state.body, Ended):
         return False
-    if not isinstance(found.body, GroupState):
+    if not isinstance(stream_state.body, GroupState):
         return True
     return any(fact.ordinal == row.ordinal for fact in reader.list_facts(row.stream, row.subject, ERASE_LIMIT))
 

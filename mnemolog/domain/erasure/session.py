@@ -18,7 +18,7 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.values.streams import own_id, stream, tenant_of
 from mnemolog.domain.values.times import to_text
 
-_FIRST = 10
+_FIRST_RANGE_FACTS = 10
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
@@ -28,17 +28,17 @@ def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRa
     """
     name = stream(context.tenant, "session", command.target.id)
     state = _get_state(reader, name)
-    chosen = command.target.entry
-    if state is None or (chosen is not None and not reader.list_facts(name, chosen, 1)):
+    entry = command.target.entry
+    if state is None or (entry is not None and not reader.list_facts(name, entry, 1)):
         return no_session()
-    hidden = _find_hiding_time(reader, name, chosen) if chosen else None
-    if hidden is None:
-        hidden = _find_hidden_time(reader, name, state)
-    if hidden is None:
+    hidden_at = _find_event_hiding_time(reader, name, entry) if entry else None
+    if hidden_at is None:
+        hidden_at = _find_session_hiding_time(reader, name, state)
+    if hidden_at is None:
         return ranges.not_hidden()
-    if early := ranges.reject_within_grace(context, command.target, hidden):
-        return early
-    return [draft_purge(reader, context, name, room=ranges.get_erase_limit(command.target), entry=chosen)[0]]
+    if rejection := ranges.reject_within_grace(context, command.target, hidden_at):
+        return rejection
+    return [draft_purge(reader, context, name, room=ranges.get_erase_limit(command.target), entry=entry)[0]]
 
 
 def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
@@ -49,12 +49,13 @@ def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
     state = _get_state(reader, name)
     if state is None:
         return no_session()
-    small = ranges.reach(reader, name, None)[1]
-    hide = [] if small or state.deleted else [Draft(name, own_id(name), SessionDeleted())]
-    draft, _ = draft_purge(reader, context, name, room=None if small else _FIRST)
-    if hide and isinstance(draft.payload, SessionErased):
+    is_small = ranges.reach(reader, name, None)[1]
+    hiding_drafts = [] if is_small or state.deleted else [Draft(name, own_id(name), SessionDeleted())]
+    draft, _ = draft_purge(reader, context, name, room=None if is_small else _FIRST_RANGE_FACTS)
+    # The hiding fact is written by this same decision, so a later range must still erase it.
+    if hiding_drafts and isinstance(draft.payload, SessionErased):
         draft = Draft(name, draft.subject, draft.payload.model_copy(update={"ended": False}))
-    return [*hide, draft]
+    return [*hiding_drafts, draft]
 
 
 def draft_purge(
@@ -62,12 +63,14 @@ def draft_purge(
 ) -> tuple[Draft, int]:
     """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
     state = _get_state(reader, name) or SessionState()
-    written, all_of_it = ranges.reach(reader, name, entry)
-    some = written[:room]
-    whole = all_of_it and len(some) == len(written)
+    written, is_complete = ranges.reach(reader, name, entry)
+    batch = written[:room]
+    is_last_range = is_complete and len(batch) == len(written)
     return Draft(
-        name, entry or own_id(name), _make_erased_payload(reader, context, state, some, whole=whole, entry=entry)
-    ), len(some)
+        name,
+        entry or own_id(name),
+        _make_erased_payload(reader, context, state, batch, is_last_range=is_last_range, entry=entry),
+    ), len(batch)
 
 
 def _make_erased_payload(
@@ -76,13 +79,13 @@ def _make_erased_payload(
     state: SessionState,
     written: Sequence[Written],
     *,
-    whole: bool,
+    is_last_range: bool,
     entry: str | None,
 ) -> SessionErased:
-    left = {"left": True} if entry is not None and not whole else {}
+    optional_fields = {"left": True} if entry is not None and not is_last_range else {}
     return SessionErased(
         took=ranges.summarize_erased(reader, context, written),
-        ended=whole and entry is None,
+        ended=is_last_range and entry is None,
         version=state.version,
         next=state.next,
         events=state.events,
@@ -90,16 +93,16 @@ def _make_erased_payload(
         created=to_text(state.created),
         last_event=to_text(state.last_event),
         fired=list(state.fired),
-        **left,
+        **optional_fields,
     )
 
 
 def _get_state(reader: StateReader, name: str) -> SessionState | None:
-    found = reader.stream(name)
-    return found.body if found and isinstance(found.body, SessionState) else None
+    stream_state = reader.stream(name)
+    return stream_state.body if stream_state and isinstance(stream_state.body, SessionState) else None
 
 
-def _find_hidden_time(reader: StateReader, name: str, state: SessionState) -> int | None:
+def _find_session_hiding_time(reader: StateReader, name: str, state: SessionState) -> int | None:
     """Return when a session or its space was hidden; None if neither is."""
     if state.deleted:
         return state.hidden
@@ -109,11 +112,11 @@ def _find_hidden_time(reader: StateReader, name: str, state: SessionState) -> in
     return space.body.hidden if isinstance(space.body, SpaceState) else 0
 
 
-def _find_hiding_time(reader: StateReader, name: str, chosen: str) -> int | None:
+def _find_event_hiding_time(reader: StateReader, name: str, entry: str) -> int | None:
     """Return when an event with remaining facts was hidden; 0 if a first range of it has already been erased."""
-    if not chosen.startswith("event/"):
+    if not entry.startswith("event/"):
         return None
-    token = reader.token(name, sequence_of(chosen))
+    token = reader.token(name, sequence_of(entry))
     if token is None:
         return 0
     return None if token.live else token.at

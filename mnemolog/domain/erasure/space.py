@@ -17,58 +17,59 @@ from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure import session as session_erasure
 from mnemolog.domain.values.streams import own_id, stream
 
-_FIRST = 10
+_FIRST_RANGE_FACTS = 10
 """The number of facts that are erased together with the hiding; the eraser continues from there."""
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
     """Erase the next range of a hidden space."""
     name = stream(context.tenant, "space", command.target.id)
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, SpaceState):
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, SpaceState):
         return no_space()
-    if not found.body.deleted:
+    if not stream_state.body.deleted:
         return ranges.not_hidden()
-    if early := ranges.reject_within_grace(context, command.target, found.body.hidden):
-        return early
+    if rejection := ranges.reject_within_grace(context, command.target, stream_state.body.hidden):
+        return rejection
     room = ranges.get_erase_limit(command.target)
     if command.target.kind == "contents":
         return _erase_range(reader, context, name, room)
-    written, all_of_it = ranges.reach(reader, name, None)
-    some = written[:room]
-    return [_draft_erasure(reader, context, name, some, ended=all_of_it and len(some) == len(written))]
+    written, is_complete = ranges.reach(reader, name, None)
+    batch = written[:room]
+    return [_draft_erasure(reader, context, name, batch, ended=is_complete and len(batch) == len(written))]
 
 
 def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
     """Erase a space, hidden or not: in one fact if that is all of it, else hide it and erase its own first facts."""
-    found = reader.stream(name)
-    if found is None or not isinstance(found.body, SpaceState):
+    stream_state = reader.stream(name)
+    if stream_state is None or not isinstance(stream_state.body, SpaceState):
         return no_space()
-    written, all_of_it = ranges.reach(reader, name, None)
+    written, is_complete = ranges.reach(reader, name, None)
     sessions = _list_sessions(reader, context, name, 1)
-    if found.body.deleted or (all_of_it and not sessions):
-        return _erase_range(reader, context, name, _FIRST if sessions else len(written))
+    if stream_state.body.deleted or (is_complete and not sessions):
+        return _erase_range(reader, context, name, _FIRST_RANGE_FACTS if sessions else len(written))
     return [
         Draft(name, own_id(name), SpaceDeleted()),
-        _draft_erasure(reader, context, name, written[:_FIRST], ended=False),
+        _draft_erasure(reader, context, name, written[:_FIRST_RANGE_FACTS], ended=False),
     ]
 
 
 def _erase_range(reader: StateReader, context: DecisionContext, name: str, room: int) -> Decision:
-    written, all_of_it = ranges.reach(reader, name, None)
+    written, is_complete = ranges.reach(reader, name, None)
     sessions = _list_sessions(reader, context, name, room)
-    if all_of_it and not sessions and len(written) <= room:
+    if is_complete and not sessions and len(written) <= room:
         return [_draft_erasure(reader, context, name, written, ended=True)]
-    own = written[:-1] if all_of_it else written
-    if own:
-        return [_draft_erasure(reader, context, name, own[:room], ended=False)]
+    # The last fact is the one that hides the space. It stays until the sessions are gone.
+    own_facts = written[:-1] if is_complete else written
+    if own_facts:
+        return [_draft_erasure(reader, context, name, own_facts[:room], ended=False)]
     drafts: list[Draft] = []
     for session in sessions:
         if room == 0:
             break
-        draft, took = session_erasure.draft_purge(reader, context, session, room=room)
+        draft, fact_count = session_erasure.draft_purge(reader, context, session, room=room)
         drafts.append(draft)
-        room -= took
+        room -= fact_count
     return drafts
 
 

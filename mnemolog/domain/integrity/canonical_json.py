@@ -46,12 +46,12 @@ def _make_encoder(*, sort_keys: bool) -> Callable[[Any], str]:
 
     `JSONEncoder.encode` is slower, as it creates its C encoder each time.
     """
-    plain = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), sort_keys=sort_keys)
-    made: Any = getattr(json.encoder, "c_make_encoder", None)
-    if made is None:
-        return plain.encode
+    encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), sort_keys=sort_keys)
+    make_c_encoder: Any = getattr(json.encoder, "c_make_encoder", None)
+    if make_c_encoder is None:
+        return encoder.encode
     # The values come from JSON, so they cannot contain themselves, and no markers are needed against that.
-    encode = made(None, plain.default, json.encoder.encode_basestring, None, ":", ",", sort_keys, *_STRICT)
+    encode = make_c_encoder(None, encoder.default, json.encoder.encode_basestring, None, ":", ",", sort_keys, *_STRICT)
     return lambda value: "".join(encode(value, 0))
 
 
@@ -72,6 +72,7 @@ def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
         depth = content.count("{") + content.count("[")  # it cannot be deeper
         if depth > NESTING_LIMIT // 2:
             depth = _measure_depth(value)
+        # Encoding finds lone surrogates. They can only come from an escape, or from a `str` that was passed in.
         if depth <= NESTING_LIMIT and (_ESCAPE in content or content is raw):
             dumps(value)
     except RecursionError:
@@ -98,13 +99,13 @@ def headers(raw: str) -> dict[str, str]:
 
     There are only a few names, so the parser caches them instead of creating new strings for each record.
     """
-    read: dict[str, str] = _reread(raw, "keys")
-    return read
+    decoded_headers: dict[str, str] = _reread(raw, "keys")
+    return decoded_headers
 
 
-def _reread(raw: bytes | str, kept: Literal["none", "keys"]) -> Any:
+def _reread(raw: bytes | str, cache_strings: Literal["none", "keys"]) -> Any:
     try:
-        return from_json(raw, cache_strings=kept)
+        return from_json(raw, cache_strings=cache_strings)
     except ValueError:
         try:
             return _REREADER.decode(raw if isinstance(raw, str) else raw.decode())

@@ -18,24 +18,25 @@ class Tree:
     def __init__(self) -> None:
         """Start empty."""
         self.size = 0
-        self._whole: list[bytes] = []  # of 2^k leaves each, largest first, as the bits of `size` say
+        self._subtree_roots: list[bytes] = []  # There is one for each set bit of `size`, the largest first.
 
     def append(self, link: bytes) -> None:
         """Add a leaf."""
         node = hashlib.sha256(b"\x00" + link).digest()
         size = self.size
+        # As with a carry in binary addition, each trailing 1 bit is a subtree of equal size to merge with.
         while size & 1:
-            node = hashlib.sha256(b"\x01" + self._whole.pop() + node).digest()
+            node = hashlib.sha256(b"\x01" + self._subtree_roots.pop() + node).digest()
             size >>= 1
-        self._whole.append(node)
+        self._subtree_roots.append(node)
         self.size += 1
 
     def root(self) -> bytes:
         """Return the root of the leaves so far."""
-        if not self._whole:
+        if not self._subtree_roots:
             return hashlib.sha256(b"").digest()
-        *before, node = self._whole
-        for left in reversed(before):
+        *left_roots, node = self._subtree_roots
+        for left in reversed(left_roots):
             node = hashlib.sha256(b"\x01" + left + node).digest()
         return node
 

@@ -38,7 +38,7 @@ ALGORITHM = "ed25519:"
 GRANT_LIMIT = 8_192
 """The most characters of a grant: it is sent with every command, and verified ones are cached."""
 _LENGTH_BYTES = 4
-_REMEMBERED = 1_024
+_CACHED_GRANTS = 1_024
 _INSTANT = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?Z")
 
 
@@ -92,7 +92,7 @@ def is_signed_by(key: str, message: bytes, signature: str) -> bool:
 def instant(text: str) -> int | None:
     """Return the instant (µs) of `2026-11-25T09:30:00Z`, up to nine decimals; None for any other form of time.
 
-    Stricter than what a Python reads as a time: that differs from version to version, and decisions may not.
+    This is stricter than `fromisoformat`, which differs between versions of Python. Decisions must not differ.
     """
     try:
         return from_text(text) if _INSTANT.fullmatch(text) else None
@@ -105,8 +105,8 @@ def instant(text: str) -> int | None:
 
 def command_message(headers: Mapping[str, str], digest: bytes) -> bytes:
     """Return the message that a command's signature covers: its headers with `ce_time`, and its value's SHA-256."""
-    said = length_prefixed([headers[name] for name in ("ce_id", "ce_type", "tenant", "actor", TIME)])
-    return b"mnemolog/command/1" + said + len(digest).to_bytes(_LENGTH_BYTES) + digest
+    signed_fields = length_prefixed([headers[name] for name in ("ce_id", "ce_type", "tenant", "actor", TIME)])
+    return b"mnemolog/command/1" + signed_fields + len(digest).to_bytes(_LENGTH_BYTES) + digest
 
 
 def grant_message(grant: Grant) -> bytes:
@@ -152,15 +152,15 @@ def proof_of(headers: Mapping[str, str], value: bytes | None) -> Proof | None:
     return Proof(grant, signature, time, hashlib.sha256(value or b"").digest())
 
 
-@lru_cache(_REMEMBERED)  # the result is a function of the text; of each key thousands of commands bring the same one
+@lru_cache(_CACHED_GRANTS)  # Thousands of commands carry the same grant, and the result depends only on it.
 def read_grant(text: str) -> Grant | None:
     """Return a grant if the authority that it names has signed it; None for any other text."""
     if len(text) > GRANT_LIMIT:
         return None
     try:
-        said = canonical_json.loads(text)
-        grant = Grant(*(_require_text(said[name]) for name in Grant._fields))
-        signature = _require_text(said["signature"])
+        document = canonical_json.loads(text)
+        grant = Grant(*(_require_text(document[name]) for name in Grant._fields))
+        signature = _require_text(document["signature"])
     except (ValueError, KeyError, TypeError):
         return None
     return grant if is_signed_by(grant.authority, grant_message(grant), signature) else None
@@ -183,24 +183,26 @@ _CREDENTIALS = "access."
 _MAY_CHANGE_CREDENTIALS = ("operator/", "worker/")
 
 
-def find_signature_flaw(said: tuple[str, str, str, str], proof: Proof | None, at: int, rules: Rules) -> str:
+def find_signature_flaw(signed_fields: tuple[str, str, str, str], proof: Proof | None, at: int, rules: Rules) -> str:
     """Return why a command is not proven to be its actor's, empty if it is, or need not be.
 
-    `said` is its id, type, tenant and actor; `at` the log's time (µs).
+    `signed_fields` are its id, type, tenant and actor; `at` is the log's time (µs).
     """
     if not rules.authorities and not rules.signers:
         return ""
-    identifier, kind, tenant, actor = said
-    must = rules.must_sign(tenant)
+    identifier, kind, tenant, actor = signed_fields
+    must_sign = rules.must_sign(tenant)
     if proof is None:
-        named = f"{GRANT}, {SIGNATURE} and {TIME}"
-        return f"commands of this tenant must be signed, and this one has no headers {named}" if must else ""
+        header_names = f"{GRANT}, {SIGNATURE} and {TIME}"
+        return (
+            f"commands of this tenant must be signed, and this one has no headers {header_names}" if must_sign else ""
+        )
     grant = read_grant(proof.grant)
     if grant is None:
         return "its grant cannot be read, or is not signed by the authority that it names; renew it"
-    if why := _explain_not_granted(grant, tenant, actor, at, rules):
-        return why
-    if must and kind.startswith(_CREDENTIALS) and not actor.startswith(_MAY_CHANGE_CREDENTIALS):
+    if flaw := _explain_not_granted(grant, tenant, actor, at, rules):
+        return flaw
+    if must_sign and kind.startswith(_CREDENTIALS) and not actor.startswith(_MAY_CHANGE_CREDENTIALS):
         return "a granted key may not change credentials; an operator does, with `mnemolog keys`, `clients` or `tokens`"
     return _explain_not_signed(
         {"ce_id": identifier, "ce_type": kind, "tenant": tenant, "actor": actor}, proof, grant, at, rules

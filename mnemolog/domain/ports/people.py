@@ -81,6 +81,8 @@ class KnownPerson:
 
     def summarize(self) -> PersonListed:
         """Return the user's entry in a list of people."""
-        memories = sum(kept.memories for kept in self.agents)
-        messages = sum(kept.messages for kept in self.agents)
-        return PersonListed(self.user, memories, messages, len(self.spaces), sum(one.own for one in self.sessions))
+        memories = sum(counts.memories for counts in self.agents)
+        messages = sum(counts.messages for counts in self.agents)
+        return PersonListed(
+            self.user, memories, messages, len(self.spaces), sum(session.own for session in self.sessions)
+        )

@@ -229,13 +229,13 @@ class VectorHit(NamedTuple):
     similarity: float
 
 
-_ITSELF = 1 - 1e-6
+_SELF_SIMILARITY = 1 - 1e-6
 """The similarity of every text to itself: less than 1 because vectors have single precision."""
 
 
 def meets_threshold(similarity: float, threshold: float) -> bool:
     """Tell whether a similarity is at least the threshold."""
-    return similarity >= min(threshold, _ITSELF)
+    return similarity >= min(threshold, _SELF_SIMILARITY)
 
 
 class Vectors(Protocol):

@@ -39,8 +39,8 @@ from mnemolog.domain.values.times import SECOND, from_text, to_text
 
 Action = Literal["read", "list", "count", "search", "audit"]
 HOUR = 3_600 * SECOND
-_ID_AT_END = 36
-_TURN = 600 * SECOND
+_ID_CHARACTERS = 36
+_TURN_MICROSECONDS = 600 * SECOND
 """How long after a message was stored a program may still search with its text, in µs."""
 
 
@@ -69,7 +69,7 @@ class UsageRecord:
 
     def to_json(self) -> Json:
         """Return the record as JSON, without its key."""
-        plain: Json = {
+        document: Json = {
             "tenant": self.tenant,
             "actor": self.actor,
             "action": self.action,
@@ -79,7 +79,7 @@ class UsageRecord:
             "calls": self.calls,
             "found": self.found,
         }
-        return plain | ({"queries": list(self.queries)} if self.queries else {})
+        return document | ({"queries": list(self.queries)} if self.queries else {})
 
 
 class LastUse(NamedTuple):
@@ -173,23 +173,23 @@ class Usage(Protocol):
 
 def last_uses(uses: Iterable[LastUse]) -> Mapping[tuple[str, str], int]:
     """Return the last use of each credential by its own tenant and actor. Use for subscribers of the tenant counts."""
-    found: dict[tuple[str, str], int] = {}
+    last_times: dict[tuple[str, str], int] = {}
     for use in uses:
-        whose = use.tenant.partition("/")[0], use.actor
-        found[whose] = max(use.at, found.get(whose, 0))
-    return found
+        credential = use.tenant.partition("/")[0], use.actor
+        last_times[credential] = max(use.at, last_times.get(credential, 0))
+    return last_times
 
 
 def slot_of_scope(tenant: str, scope: UsageScope) -> int:
     """Return the slot of a scope: that of its owner or stream, otherwise of the tenant."""
     if scope.agent is not None and scope.invoker is not None:
         return slot_of(tenant, scope.agent, scope.invoker)
-    found = None if scope.stream is None else _parse_final_slot(scope.stream)
-    return slot_of(tenant) if found is None else found
+    stream_slot = None if scope.stream is None else _parse_final_slot(scope.stream)
+    return slot_of(tenant) if stream_slot is None else stream_slot
 
 
 def _parse_final_slot(stream: str) -> int | None:
-    identifier = parse_id(stream[-_ID_AT_END:])
+    identifier = parse_id(stream[-_ID_CHARACTERS:])
     return None if identifier is None else slot_in(identifier)
 
 
@@ -206,18 +206,18 @@ def encode_usage(record: UsageRecord) -> bytes:
 def decode_usage(key: str, value: bytes) -> UsageRecord:
     """Read a record. Raises Malformed."""
     try:
-        plain: dict[str, Any] = canonical_json.reread(value)
+        document: dict[str, Any] = canonical_json.reread(value)
         return UsageRecord(
             key,
-            plain["tenant"],
-            plain["actor"],
-            plain["action"],
-            UsageScope(**plain["scope"]),
-            from_text(plain["first"]),
-            from_text(plain["last"]),
-            plain["calls"],
-            plain["found"],
-            tuple(plain.get("queries", ())),
+            document["tenant"],
+            document["actor"],
+            document["action"],
+            UsageScope(**document["scope"]),
+            from_text(document["first"]),
+            from_text(document["last"]),
+            document["calls"],
+            document["found"],
+            tuple(document.get("queries", ())),
         )
     except (ValueError, KeyError, TypeError) as error:
         message = f"the usage record {key} cannot be read: {error!r}"
@@ -226,16 +226,16 @@ def decode_usage(key: str, value: bytes) -> UsageRecord:
 
 def select_newest(records: Iterable[UsageRecord], limit: int | None = None) -> Sequence[UsageRecord]:
     """Return the newest `limit` records in ascending order."""
-    found = sorted(records, key=lambda record: (record.first, record.key))
-    return found if limit is None else found[max(0, len(found) - limit) :]
+    oldest_first = sorted(records, key=lambda record: (record.first, record.key))
+    return oldest_first if limit is None else oldest_first[max(0, len(oldest_first) - limit) :]
 
 
-_TYPES = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, SpaceErased.TYPE}
+_ERASING_RECORDS = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, SpaceErased.TYPE}
 
 
 def find_erased_usage(record: FactRecord) -> UsageFilter | None:
     """Return which usage records must be erased because of a fact; None for most facts."""
-    if record.value is None or record.headers.get("ce_type") not in _TYPES:
+    if record.value is None or record.headers.get("ce_type") not in _ERASING_RECORDS:
         return None
     fact = decode_fact(record, linked=False)
     match fact.payload:
@@ -264,8 +264,14 @@ def find_erased_queries(record: FactRecord) -> UsageFilter | None:
     fact = decode_fact(record, linked=False)
     before = fact.time
     if fact.actor.startswith(WORKERS):
-        subjects = [gone.subject for gone in fact.payload.took] if isinstance(fact.payload, Erased) else [fact.subject]
-        before = min(before, max((time_in(message_of(subject)) for subject in subjects), default=0) + _TURN)
+        subjects = (
+            [erased_fact.subject for erased_fact in fact.payload.took]
+            if isinstance(fact.payload, Erased)
+            else [fact.subject]
+        )
+        before = min(
+            before, max((time_in(message_of(subject)) for subject in subjects), default=0) + _TURN_MICROSECONDS
+        )
     return UsageFilter(fact.tenant, before=before, queries_in=fact.slot)
 
 

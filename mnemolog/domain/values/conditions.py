@@ -64,6 +64,7 @@ def _make_equality_key(value: object) -> Hashable:
     if isinstance(value, list | dict):
         return ()  # equal to no value of a condition
     if isinstance(value, bool):
+        # Python holds True equal to 1, and a condition must not.
         return ("bool", value)
     time = parse_time(value)
     return value if time is None else ("time", time)
@@ -85,19 +86,19 @@ class Comparison:
         """Tell whether the metadata meets it."""
         return self.is_met_by(value_at(metadata, self.key))
 
-    def is_met_by(self, found: object) -> bool:
+    def is_met_by(self, field_value: object) -> bool:
         """Tell whether a value of the key meets it."""
-        how = self.how
-        if self.spelling is not None and isinstance(found, Mapping):
-            found = found.get(self.spelling)
-            how = "$in"
-        items = found if isinstance(found, list) else (found,)
-        if how in _ORDERS:
+        operator_name = self.how
+        if self.spelling is not None and isinstance(field_value, Mapping):
+            field_value = field_value.get(self.spelling)
+            operator_name = "$in"
+        items = field_value if isinstance(field_value, list) else (field_value,)
+        if operator_name in _ORDERS:
             return any(map(self._is_in_order, items))
-        if fold := _SUBSTRINGS.get(how):
+        if fold := _SUBSTRINGS.get(operator_name):
             part = fold(str(self.values[0]))
             return any(isinstance(item, str) and part in fold(item) for item in items)
-        return self._keys.isdisjoint(map(_make_equality_key, items)) is (how == "$nin")
+        return self._keys.isdisjoint(map(_make_equality_key, items)) is (operator_name == "$nin")
 
     @cached_property
     def _keys(self) -> frozenset[Hashable]:
@@ -112,8 +113,8 @@ class Comparison:
         bound = self.values[0]
         if self._time is not None and (time := parse_time(item)) is not None:
             return compare(time, self._time)
-        alike = isinstance(item, str) if isinstance(bound, str) else _is_number(item)
-        return alike and compare(item, bound)
+        is_comparable = isinstance(item, str) if isinstance(bound, str) else _is_number(item)
+        return is_comparable and compare(item, bound)
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,25 +148,27 @@ class _Parser:
     def __init__(self) -> None:
         self._count = 0
 
-    def parse_tests(self, key: str, asked: object, depth: int) -> Iterator[Comparison | AnyOf]:
-        if not isinstance(asked, Mapping):
+    def parse_tests(self, key: str, clause: object, depth: int) -> Iterator[Comparison | AnyOf]:
+        if not isinstance(clause, Mapping):
             if not key:
                 _refuse("", "must be an object of keys and values")
-            yield self._parse_comparison(key, "$eq", asked)
+            yield self._parse_comparison(key, "$eq", clause)
             return
         if depth > DEEPEST:
             _refuse(key, f"is nested more than {DEEPEST} levels deep")
-        if depth > 1 and not asked:
+        if depth > 1 and not clause:
             _refuse(key, "must be compared with something; an empty object says nothing")
-        for name, value in asked.items():
+        for name, value in clause.items():
             if not isinstance(name, str) or not name or len(name) > MAX_TEXT_CHARACTERS:
                 _refuse(key, f"has a key that is no text of 1 to {MAX_TEXT_CHARACTERS} characters")
             if name in {"$and", "$or"} or (name.lower() in {"and", "or"} and _is_list(value)):
                 yield from self._parse_group(key, name, value, depth)
             elif name.startswith("$"):
                 yield self._parse_comparison(key, name, value)
-            elif key and (how := _SPELLINGS.get(name.lower())) and _check_operand(how, value) is None:
-                yield self._parse_comparison(key, how, value, spelling=name)
+            elif (
+                key and (operator_name := _SPELLINGS.get(name.lower())) and _check_operand(operator_name, value) is None
+            ):
+                yield self._parse_comparison(key, operator_name, value, spelling=name)
             else:
                 yield from self.parse_tests(f"{key}.{name}" if key else name, value, depth + 1)
 
@@ -175,33 +178,35 @@ class _Parser:
         parts = tuple(Condition(tuple(self.parse_tests(key, member, depth + 1))) for member in members)
         return [AnyOf(parts)] if name.lower().endswith("or") else [test for part in parts for test in part.tests]
 
-    def _parse_comparison(self, key: str, how: str, operand: Any, spelling: str | None = None) -> Comparison:
+    def _parse_comparison(self, key: str, operator_name: str, operand: Any, spelling: str | None = None) -> Comparison:
         self._count += 1
         if self._count > MOST_CONDITIONS:
             _refuse("", f"has {self._count} conditions or more; at most {MOST_CONDITIONS} are taken")
         if not key:
-            _refuse(how, 'is no key of metadata: write {"key": {"$gte": 3}}, or join conditions with $and or $or')
-        if mistake := _check_operand(how, operand):
+            _refuse(
+                operator_name, 'is no key of metadata: write {"key": {"$gte": 3}}, or join conditions with $and or $or'
+            )
+        if mistake := _check_operand(operator_name, operand):
             _refuse(key, mistake)
         values = tuple(operand) if _is_list(operand) else (operand,)
-        return Comparison(key, {"$eq": "$in", "$ne": "$nin"}.get(how, how), values, spelling)
+        return Comparison(key, {"$eq": "$in", "$ne": "$nin"}.get(operator_name, operator_name), values, spelling)
 
 
-def _check_operand(how: str, operand: Any) -> str | None:
+def _check_operand(operator_name: str, operand: Any) -> str | None:
     """Return why an operator cannot take an operand, or None if it can."""
-    if how not in OPERATORS:
-        return f"cannot be compared by {how}; there are {', '.join(OPERATORS)}"
-    several = how in {"$in", "$nin"}
-    if several and not (_is_list(operand) and len(operand) <= MOST_VALUES):
-        return f"needs a list of at most {MOST_VALUES} values after {how}"
-    if not all(map(_is_value, operand if several else [operand])):
+    if operator_name not in OPERATORS:
+        return f"cannot be compared by {operator_name}; there are {', '.join(OPERATORS)}"
+    takes_list = operator_name in {"$in", "$nin"}
+    if takes_list and not (_is_list(operand) and len(operand) <= MOST_VALUES):
+        return f"needs a list of at most {MOST_VALUES} values after {operator_name}"
+    if not all(map(_is_value, operand if takes_list else [operand])):
         return (
             f"needs a text of at most {MAX_TEXT_CHARACTERS} characters, a number, true, false or null; for several, $in"
         )
-    if how in _ORDERS and not (_is_number(operand) or isinstance(operand, str)):
-        return f"needs a number or a text after {how}"
-    if how in _SUBSTRINGS and not isinstance(operand, str):
-        return f"needs a text after {how}"
+    if operator_name in _ORDERS and not (_is_number(operand) or isinstance(operand, str)):
+        return f"needs a number or a text after {operator_name}"
+    if operator_name in _SUBSTRINGS and not isinstance(operand, str):
+        return f"needs a text after {operator_name}"
     return None
 
 
@@ -215,19 +220,19 @@ def _is_value(value: object) -> bool:
     return value is None or isinstance(value, int) or (isinstance(value, float) and math.isfinite(value))
 
 
-def _refuse(key: str, why: str) -> NoReturn:
-    message = f"`where`: {key[:200]!r} {why}" if key else f"`where` {why}"
+def _refuse(key: str, problem: str) -> NoReturn:
+    message = f"`where`: {key[:200]!r} {problem}" if key else f"`where` {problem}"
     raise ValueError(message)
 
 
 def value_at(metadata: Mapping[str, Any], key: str) -> object:
     """Return the value of a key, None if it is missing. The key is tried as it is written, then split at its dots."""
-    inside: object = metadata
-    while isinstance(inside, Mapping):
-        if key in inside:
-            return inside[key]
+    node: object = metadata
+    while isinstance(node, Mapping):
+        if key in node:
+            return node[key]
         first, dot, key = key.partition(".")
         if not dot:
             return None
-        inside = inside.get(first)
+        node = node.get(first)
     return None

@@ -49,7 +49,7 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
         if record.key != CONTROL_KEY:
             for name in _name_lists(record):
                 offsets[name].append(record.offset)
-    return [Append(name, found) for name, found in offsets.items()]
+    return [Append(name, list_offsets) for name, list_offsets in offsets.items()]
 
 
 def _name_lists(record: FactRecord) -> Iterator[str]:

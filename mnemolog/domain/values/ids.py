@@ -19,7 +19,7 @@ SLOTS = 4096
 _VERSION = 8
 _VARIANT = 0b10
 _RANDOM_BITS = 62
-_TIME = len("00000000-0000")
+_TIME_CHARACTERS = len("00000000-0000")
 _CANONICAL = re.compile("[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
 _LENGTHS = [size.to_bytes(4, "big") for size in range(512)]
 _ASCII_LENGTHS = ["\0\0\0" + chr(size) for size in range(128)]
@@ -34,7 +34,7 @@ def length_prefixed(parts: Sequence[str]) -> bytes:
         text = "".join([_ASCII_LENGTHS[len(part)] + part for part in parts])
         if text.isascii():  # nearly always, and then a character is a byte
             return text.encode()
-    except IndexError:  # a long one
+    except IndexError:  # A part has 128 characters or more, so its length is no ASCII character.
         pass
     pieces: list[bytes] = []
     for part in parts:
@@ -58,10 +58,10 @@ def keyed_sha256(key: bytes) -> Callable[[bytes], bytes]:
     inner, outer = map(hashlib.sha256, _pad_key(key))
 
     def compute_mac(message: bytes) -> bytes:
-        one, two = inner.copy(), outer.copy()
-        one.update(message)
-        two.update(one.digest())
-        return two.digest()
+        inner_hash, outer_hash = inner.copy(), outer.copy()
+        inner_hash.update(message)
+        outer_hash.update(inner_hash.digest())
+        return outer_hash.digest()
 
     return compute_mac
 
@@ -87,6 +87,7 @@ def partition_of(slot: int, partitions: int) -> int:
 def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
     """Return the n-th id that a command makes: `at` in µs, `secret` the command's 32 bytes (RFC 9562 §5.8)."""
     mac = hmac_sha256(secret, b"id" + n.to_bytes(4, "big"))
+    # The variant takes two of these 64 bits.
     random = int.from_bytes(mac[:8], "big") >> 2
     digits = f"{(at // 1000) << 80 | _VERSION << 76 | slot << 64 | _VARIANT << _RANDOM_BITS | random:032x}"
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
@@ -94,7 +95,7 @@ def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
 
 def is_made_by(identifier: str, secret: bytes, n: int = 0) -> bool:
     """Tell whether an id is the n-th one that the command with this secret made, at any time."""
-    return identifier[_TIME:] == make_id(0, slot_in(identifier), secret, n)[_TIME:]
+    return identifier[_TIME_CHARACTERS:] == make_id(0, slot_in(identifier), secret, n)[_TIME_CHARACTERS:]
 
 
 def parse_id(text: str) -> str | None:
@@ -117,7 +118,7 @@ def slot_in(identifier: str) -> int:
 
 def time_in(identifier: str) -> int:
     """Return when an id in canonical form was made, in µs, rounded down to the millisecond."""
-    return int(identifier[:_TIME].replace("-", ""), 16) * 1_000
+    return int(identifier[:_TIME_CHARACTERS].replace("-", ""), 16) * 1_000
 
 
 def command_id(tenant: str, principal: str, idempotency_key: str) -> str:

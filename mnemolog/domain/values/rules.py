@@ -19,7 +19,7 @@ COMMAND_LIMIT = 4 << 20
 WORK_LIMIT = 1_000
 ERASE_LIMIT = 500
 EVERY_TENANT = "*"
-_CAME_LATER = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning"})
+_LATER_FIELDS = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning"})
 
 
 @dataclass(frozen=True)
@@ -52,8 +52,8 @@ class Rules:
 
         Fields that were added later are included only if they are set, so that older rules keep their hash.
         """
-        said = {name: value for name, value in asdict(self).items() if value or name not in _CAME_LATER}
-        return hashlib.sha256(canonical_json.canonical(said)).hexdigest()
+        fields = {name: value for name, value in asdict(self).items() if value or name not in _LATER_FIELDS}
+        return hashlib.sha256(canonical_json.canonical(fields)).hexdigest()
 
     def must_sign(self, tenant: str) -> bool:
         """Tell whether a tenant's commands must be signed.
@@ -73,4 +73,5 @@ def count_tokens(content: str, rule: str) -> int:
     if rule != "utf8-quarter.v1":
         message = f"there is no rule of counting tokens named {rule}"
         raise ValueError(message)
+    # The two negations make the floor division round up.
     return -(-len(content.encode()) // 4)

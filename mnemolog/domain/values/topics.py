@@ -27,7 +27,7 @@ LARGEST_REQUEST = _MAX_MESSAGE_BYTES - 4_096
 """The most bytes that a producer may send at once; the rest of a topic's limit is for the records' overhead."""
 
 
-_KEEPING = frozenset({"cleanup.policy", "message.timestamp.type"})
+_ESSENTIAL_SETTINGS = frozenset({"cleanup.policy", "message.timestamp.type"})
 _ADVISED: Mapping[str, str] = {
     "compression.type": "uncompressed",  # publishers may not have the library for a broker's codec
     "message.timestamp.type": "LogAppendTime",  # Kafka refuses records whose writer's clock is an hour ahead
@@ -51,12 +51,12 @@ class Topic:
     @property
     def kept_by(self) -> Mapping[str, str]:
         """The settings without which records are lost or have wrong times."""
-        return {name: value for name, value in self.settings.items() if name in _KEEPING}
+        return {name: value for name, value in self.settings.items() if name in _ESSENTIAL_SETTINGS}
 
 
-def _make_settings(**own: str | int) -> dict[str, str]:
+def _make_settings(**overrides: str | int) -> dict[str, str]:
     common = {"segment_ms": 6 * _HOUR_MS, "max_message_bytes": _MAX_MESSAGE_BYTES}
-    return {name.replace("_", "."): str(value) for name, value in (common | own).items()}
+    return {name.replace("_", "."): str(value) for name, value in (common | overrides).items()}
 
 
 _COMMAND_SETTINGS = _make_settings(
