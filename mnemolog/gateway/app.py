@@ -53,7 +53,7 @@ from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.rpc import explain_error
 from mnemolog.version import read_version
 
-_NAMED = re.compile("{(name|user)}")
+_NAME_PLACEHOLDER = re.compile("{(name|user)}")
 
 
 class _Name(Convertor[str]):
@@ -133,7 +133,7 @@ def operations() -> tuple[Operation, ...]:
         return HTMLResponse(openapi.page(describe_routes()), headers=health.CLOSED)
 
     def make_open_operation(
-        path: str, operation_id: str, handle: Handler, summary: str, answered: type | None = None
+        path: str, operation_id: str, handle: Handler, summary: str, answer_type: type | None = None
     ) -> Operation:
         return Operation(
             method="GET",
@@ -144,7 +144,7 @@ def operations() -> tuple[Operation, ...]:
             summary=summary,
             entrance="open",
             effect="none",
-            answer=answered,
+            answer=answer_type,
             errors={"/health/ready": (503,), "/metrics": (401,)}.get(path, ()),
         )
 
@@ -179,8 +179,10 @@ def operations() -> tuple[Operation, ...]:
 def _build_console_routes(gateway: Gateway) -> list[Route]:
     """Return the console's files and the API routes that it calls, which have the same handlers and rights."""
     console = ConsoleAuth(gateway)
-    asked = (*NATIVE, *SAP, *FORGETTING, *PEOPLE)
-    mounted = [replace(one, path=API + one.path) for one in asked if one.entrance != "open"]
+    api_operations = (*NATIVE, *SAP, *FORGETTING, *PEOPLE)
+    mounted = [
+        replace(operation, path=API + operation.path) for operation in api_operations if operation.entrance != "open"
+    ]
     headers = {**files.HEADERS, "cache-control": "no-store"}
     return [
         *files.routes(),
@@ -192,7 +194,7 @@ def _build_routes(
     gateway: Gateway,
     table: Sequence[Operation],
     identify_caller: IdentifyCaller = authenticate,
-    always: Mapping[str, str] | None = None,
+    fixed_headers: Mapping[str, str] | None = None,
 ) -> list[Route]:
     """Return one route for each path, so that a 405 lists all methods of the path.
 
@@ -201,11 +203,11 @@ def _build_routes(
     by_path: dict[str, dict[str, Operation]] = {}
     for operation in table:
         by_path.setdefault(operation.path, {})[operation.method] = operation
-    longest_first = sorted(by_path.items(), key=lambda item: -item[0].count("/"))
+    longest_first = sorted(by_path.items(), key=lambda entry: -entry[0].count("/"))
     return [
         Route(
-            _NAMED.sub(r"{\1:name}", path),
-            _Endpoint(gateway, methods, identify_caller, always or {}),
+            _NAME_PLACEHOLDER.sub(r"{\1:name}", path),
+            _Endpoint(gateway, methods, identify_caller, fixed_headers or {}),
             methods=list(methods),
         )
         for path, methods in longest_first
@@ -220,12 +222,12 @@ class _Endpoint:
         gateway: Gateway,
         methods: Mapping[str, Operation],
         identify_caller: IdentifyCaller,
-        always: Mapping[str, str],
+        fixed_headers: Mapping[str, str],
     ) -> None:
         self._gateway = gateway
         self._methods = methods
         self._identify_caller = identify_caller
-        self._always = always
+        self._fixed_headers = fixed_headers
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         response = await self._serve(Request(scope, receive, send))
@@ -238,7 +240,7 @@ class _Endpoint:
         path: str = request.scope["path"]
         request.scope[ROUTE] = operation.path
         request.scope[parsing.BODY_FIELDS] = (operation.body or {}).get("properties", ())
-        headers = dict(self._always)
+        headers = dict(self._fixed_headers)
         try:
             principal = await self._identify_caller(gateway, request, operation.entrance)
             context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
@@ -278,8 +280,8 @@ class _Endpoint:
 
 
 def _answer_framework_error(path: str, error: HTTPException) -> Response:
-    said = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
-    said[405] = "this path does not take this method"
+    details = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
+    details[405] = "this path does not take this method"
     return error_response(
-        error.status_code, said.get(error.status_code, "the request cannot be served"), path, headers=error.headers
+        error.status_code, details.get(error.status_code, "the request cannot be served"), path, headers=error.headers
     )

@@ -70,10 +70,14 @@ async def home(call: Call) -> Response:
     if call.gateway.settings.console:
         return files.file(call.request, files.PAGE)
     reasons = await call.services.health.find_faults()
-    waits = "".join(f"<li>{escape(what)}: {escape(why)}</li>" for what, why in reasons.items())
-    said = f"<p>It runs, and is not ready yet:</p><ul>{waits}</ul>" if reasons else "<p>It runs, and it is ready.</p>"
-    again = '<meta http-equiv="refresh" content="2">' if reasons else ""
-    return HTMLResponse(_HOME.format(again=again, said=said), headers=CLOSED)
+    faults_html = "".join(f"<li>{escape(component)}: {escape(reason)}</li>" for component, reason in reasons.items())
+    status_html = (
+        f"<p>It runs, and is not ready yet:</p><ul>{faults_html}</ul>"
+        if reasons
+        else "<p>It runs, and it is ready.</p>"
+    )
+    refresh_tag = '<meta http-equiv="refresh" content="2">' if reasons else ""
+    return HTMLResponse(_HOME.format(again=refresh_tag, said=status_html), headers=CLOSED)
 
 
 async def ready(call: Call) -> Response:
@@ -111,5 +115,7 @@ async def metrics(call: Call) -> Response:
 
 def has_metrics_token(token: str, authorization: str) -> bool:
     """Return whether an `Authorization` header has the token for the metrics. Without a token, none has."""
-    scheme, _, given = authorization.strip().partition(" ")
-    return bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(given.strip().encode(), token.encode())
+    scheme, _, credential = authorization.strip().partition(" ")
+    return (
+        bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(credential.strip().encode(), token.encode())
+    )

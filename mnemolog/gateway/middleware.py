@@ -19,7 +19,7 @@ from mnemolog.service.errors import Failure
 ROUTE = "mnemolog.route"
 """The key in a request's scope under which the endpoint stores its route's template."""
 _UNMATCHED = "unmatched"
-_QUIET = ("/health/", "/metrics")
+_UNTRACED_PATHS = ("/health/", "/metrics")
 """Paths that are polled every few seconds. They are counted, but not traced."""
 _SERVER_ERROR = 500
 
@@ -59,11 +59,12 @@ class MonitoringMiddleware:
             await self._app(scope, receive, send)
             return
         headers: list[tuple[bytes, bytes]] = scope["headers"]
-        quiet = scope["path"].startswith(_QUIET)
-        watched = self._watcher.start_request(_get_header(headers, b"traceparent"), traced=not quiet)
-        if watched.trace:
-            others = [(name, value) for name, value in headers if name != b"traceparent"]
-            scope["headers"] = [*others, (b"traceparent", watched.trace.encode())]
+        quiet = scope["path"].startswith(_UNTRACED_PATHS)
+        observation = self._watcher.start_request(_get_header(headers, b"traceparent"), traced=not quiet)
+        if observation.trace:
+            other_headers = [(name, value) for name, value in headers if name != b"traceparent"]
+            scope["headers"] = [*other_headers, (b"traceparent", observation.trace.encode())]
+        # This status is recorded if the app ends before it has begun a response.
         status = _SERVER_ERROR
         command = ""
 
@@ -77,13 +78,15 @@ class MonitoringMiddleware:
         try:
             await self._app(scope, receive, send_and_record)
         finally:
-            watched.record_response(_normalize_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command)
+            observation.record_response(
+                _normalize_method(scope["method"]), scope.get(ROUTE, _UNMATCHED), status, command
+            )
 
 
-def _get_header(headers: list[tuple[bytes, bytes]], wanted: bytes) -> str:
+def _get_header(headers: list[tuple[bytes, bytes]], header_name: bytes) -> str:
     """Return the value of a header; empty if it is missing or repeated."""
-    found = [value for name, value in headers if name.lower() == wanted]
-    return found[0].decode("latin-1") if len(found) == 1 else ""
+    values = [value for name, value in headers if name.lower() == header_name]
+    return values[0].decode("latin-1") if len(values) == 1 else ""
 
 
 def _normalize_method(method: str) -> str:
@@ -110,8 +113,8 @@ class NormalizePath:
         await self.app(scope, receive, send)
 
 
-_ALWAYS = ("/health/", "/metrics")
-_AWAY = "this gateway has not reached Kafka yet, so it cannot tell what is true; try again shortly"
+_UNGATED_PATHS = ("/health/", "/metrics")
+_NOT_READY = "this gateway has not reached Kafka yet, so it cannot tell what is true; try again shortly"
 
 
 class ReadinessGate:
@@ -124,7 +127,7 @@ class ReadinessGate:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass a request on, or refuse it in the form that its path's clients expect."""
-        inside = self._app
-        if scope["type"] == "http" and not scope["path"].startswith(_ALWAYS) and not self._opened():
-            inside = render_error(Problem(Failure.AWAY, _AWAY), scope["path"], {})
-        await inside(scope, receive, send)
+        app = self._app
+        if scope["type"] == "http" and not scope["path"].startswith(_UNGATED_PATHS) and not self._opened():
+            app = render_error(Problem(Failure.AWAY, _NOT_READY), scope["path"], {})
+        await app(scope, receive, send)

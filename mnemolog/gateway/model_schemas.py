@@ -53,9 +53,9 @@ def describe_result(model: type) -> tuple[str, dict[str, Schema]]:
         ref_template="{model}", schema_generator=_Generator, mode="serialization"
     )
     definitions = schema.pop("$defs", {}) | {"": schema}
-    titles = {name: one.get("title", name) for name, one in definitions.items()}
+    titles = {name: definition.get("title", name) for name, definition in definitions.items()}
     renamed = replace_refs(definitions, lambda name: {"$ref": COMPONENTS + titles[name]})
-    return schema["title"], {titles[name]: one for name, one in renamed.items()}
+    return schema["title"], {titles[name]: definition for name, definition in renamed.items()}
 
 
 def replace_refs(schema: Any, resolve: Callable[[str], Schema]) -> Any:

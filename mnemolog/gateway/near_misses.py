@@ -40,55 +40,57 @@ _MAX_UNKNOWN = 32
 
 def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]]) -> None:
     """Raise ServiceError, with the right name if there is one."""
-    known = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
+    known_names = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
     if speaks_native(operation.path) and operation.body is not None:
-        known += operation.body.get("properties", ())
-    own = ("_", "$") if "$filter" in known else ("_",)  # OData's parser checks its options
-    unknown = [name for name in query if name not in known and not name.startswith(own)]
+        known_names += operation.body.get("properties", ())
+    exempt_prefixes = ("_", "$") if "$filter" in known_names else ("_",)  # OData's parser checks its options
+    unknown = [name for name in query if name not in known_names and not name.startswith(exempt_prefixes)]
     if len(unknown) > _MAX_UNKNOWN:
         detail = f"the query has more than {_MAX_UNKNOWN} parameters that mean nothing here"
         raise invalid(detail, "query")
     if operation.effect == "write":
-        refuse_trial({name: query[name][-1] for name in unknown}, known, "query")
+        refuse_trial({name: query[name][-1] for name in unknown}, known_names, "query")
     for name in unknown:
-        if (name, query[name][-1]) not in _FIRST_PAGE and _would_count(operation, name, known, query):
-            raise invalid(describe_unknown("parameter", name, known), "query", name, kind="extra_forbidden")
+        if (name, query[name][-1]) not in _FIRST_PAGE and _would_count(operation, name, known_names, query):
+            raise invalid(describe_unknown("parameter", name, known_names), "query", name, kind="extra_forbidden")
 
 
-def refuse_near_fields(path: str, body: Mapping[str, object], known: Sequence[str]) -> None:
+def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Sequence[str]) -> None:
     """Do the same for a body on the routes that ignore unknown fields."""
     if speaks_native(path):
         return
     if not path.endswith("/preview"):
-        refuse_trial(body, known, "body")
-    unknown = (name for name, value in body.items() if name not in known and value is not None)
+        refuse_trial(body, known_names, "body")
+    unknown = (name for name, value in body.items() if name not in known_names and value is not None)
     for name in islice(unknown, _MAX_UNKNOWN):
-        meant = _guess_on_route(path, name, known)
-        if meant is not None and meant not in body:
-            raise invalid(describe_unknown("field", name, known), "body", name, kind="extra_forbidden")
+        intended_name = _guess_on_route(path, name, known_names)
+        if intended_name is not None and intended_name not in body:
+            raise invalid(describe_unknown("field", name, known_names), "body", name, kind="extra_forbidden")
 
 
-def refuse_trial(arguments: Mapping[str, object], known: Sequence[str], place: Literal["query", "body"]) -> None:
+def refuse_trial(arguments: Mapping[str, object], known_names: Sequence[str], place: Literal["query", "body"]) -> None:
     """Raise ServiceError if the caller only wants to try a change, which the route would carry out."""
     for name, value in arguments.items():
-        if name not in known and normalize_name(name) in _TRIALS and value not in (None, False, "false", "0"):
-            unknown = describe_unknown("parameter" if place == "query" else "field", name, known)
+        if name not in known_names and normalize_name(name) in _TRIALS and value not in (None, False, "false", "0"):
+            unknown = describe_unknown("parameter" if place == "query" else "field", name, known_names)
             detail = f"{unknown}; nothing was done"
             raise invalid(detail, place, name, kind="extra_forbidden")
 
 
-def _guess_on_route(path: str, name: str, known: Sequence[str]) -> str | None:
+def _guess_on_route(path: str, name: str, known_names: Sequence[str]) -> str | None:
     if speaks_datarobot(path):  # a later version of its SDK may send more, so only other spellings count
-        return next((one for one in known if normalize_name(one) == normalize_name(name)), None)
-    return guess_name(name, known)
+        return next((candidate for candidate in known_names if normalize_name(candidate) == normalize_name(name)), None)
+    return guess_name(name, known_names)
 
 
-def _would_count(operation: Operation, name: str, known: Sequence[str], query: Mapping[str, Sequence[str]]) -> bool:
-    meant = _guess_on_route(operation.path, name, known)
-    if meant is not None:
-        return query.get(meant) != query[name]
+def _would_count(
+    operation: Operation, name: str, known_names: Sequence[str], query: Mapping[str, Sequence[str]]
+) -> bool:
+    intended_name = _guess_on_route(operation.path, name, known_names)
+    if intended_name is not None:
+        return query.get(intended_name) != query[name]
     if speaks_datarobot(operation.path):
         return False
-    selects = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
+    is_selection = operation.method in {"GET", "DELETE"} and "{id}" not in operation.path
     selectors = _SELECTORS + (_AUDIT_SELECTORS if "/audit/" in operation.path else ())
-    return guess_name(name, _MODES + selectors if selects else _MODES) is not None
+    return guess_name(name, _MODES + selectors if is_selection else _MODES) is not None

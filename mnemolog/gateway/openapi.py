@@ -20,14 +20,14 @@ from mnemolog.gateway.sap.formats import Error
 from mnemolog.service.errors import ProblemDetails
 
 _TEXT = {"type": "string"}
-_STEP = re.compile(r"{(\w+)}")
+_PATH_PARAMETER = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a repeat of this write safe for 24 hours", _TEXT, "header")
-_SENT = {
+_WRITE_RESPONSE_HEADERS = {
     "Mnemolog-Command": {"description": "the id of the command", "schema": _TEXT},
     "Mnemolog-Position": {"description": "slot/epoch:offset, for reads elsewhere", "schema": _TEXT},
 }
-_MEANING = {
+_STATUS_DESCRIPTIONS = {
     200: "OK",
     201: "Created",
     202: "Accepted, but not finished yet",
@@ -88,12 +88,15 @@ def page(described: dict[str, Any]) -> str:
 
 
 def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
-    given = [*operation.parameters]
-    given += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
-    steps = _STEP.findall(operation.path)
-    parameters = [{"name": name, "in": "path", "required": True, "schema": _TEXT} for name in steps]
-    parameters += [{"name": p.name, "in": p.place, "description": p.about, "schema": p.schema} for p in given]
-    found: dict[str, Any] = {
+    declared_parameters = [*operation.parameters]
+    declared_parameters += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
+    path_names = _PATH_PARAMETER.findall(operation.path)
+    parameters = [{"name": name, "in": "path", "required": True, "schema": _TEXT} for name in path_names]
+    parameters += [
+        {"name": parameter.name, "in": parameter.place, "description": parameter.about, "schema": parameter.schema}
+        for parameter in declared_parameters
+    ]
+    description: dict[str, Any] = {
         "operationId": operation.operation_id,
         "tags": [operation.tag],
         "summary": operation.summary,
@@ -101,67 +104,77 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         "responses": _describe_responses(operation, schemas),
     }
     if operation.entrance != "open":
-        found["security"] = [{way: []} for way in ("client", "token")]
-        found["x-mnemolog-rights"] = list(operation.rights)
+        description["security"] = [{scheme: []} for scheme in ("client", "token")]
+        description["x-mnemolog-rights"] = list(operation.rights)
     if operation.media:
         content = {}
         for media, (schema, example) in operation.media.items():
             body = dict(schema)
             schemas |= _lift_refs(body.pop("$defs", {}))
             content[media] = {"schema": _lift_refs(body), "example": example}
-        found["requestBody"] = {"content": content}
+        description["requestBody"] = {"content": content}
     elif operation.body is not None:
         body = dict(operation.body)
         schemas |= _lift_refs(body.pop("$defs", {}))
         content = {"schema": _lift_refs(body), "example": operation.example}
-        found["requestBody"] = {"content": {"application/json": content}}
+        description["requestBody"] = {"content": {"application/json": content}}
     elif operation.example is not None:
         form = {"schema": {"type": "object"}, "example": operation.example}
-        found["requestBody"] = {"content": {"application/x-www-form-urlencoded": form}}
-    return found
+        description["requestBody"] = {"content": {"application/x-www-form-urlencoded": form}}
+    return description
 
 
 def _add_result(model: type, schemas: dict[str, Any]) -> str:
     """Add the schemas of a result to the components, and return its name."""
     name, components = describe_result(model)
     for title, schema in components.items():
-        described = schema | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
-        if schemas.setdefault(title, described) != described:
+        component = schema | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
+        if schemas.setdefault(title, component) != component:
             message = f"two schemas are named {title}; give one of the models another title"
             raise ValueError(message)
     return name
 
 
 def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
-    good: dict[str, Any] = {"description": _MEANING[operation.status]}
+    success: dict[str, Any] = {"description": _STATUS_DESCRIPTIONS[operation.status]}
     if operation.answer is not None:
         name = _add_result(operation.answer, schemas)
-        good["content"] = {"application/json": {"schema": {"$ref": COMPONENTS + name}}}
+        success["content"] = {"application/json": {"schema": {"$ref": COMPONENTS + name}}}
     if operation.effect == "write":
-        good["headers"] = _SENT
-    api = speaks_datarobot(operation.path)
+        success["headers"] = _WRITE_RESPONSE_HEADERS
+    is_datarobot = speaks_datarobot(operation.path)
     statuses = set(operation.errors)
     if operation.entrance != "open":
-        late = {500} if api else {503, *({504} if operation.effect == "write" else ())}
-        form = (
-            {422} if operation.effect == "write" or (api and operation.effect == "read") else set()
-        )  # a position, too
+        outage_statuses = {500} if is_datarobot else {503, *({504} if operation.effect == "write" else ())}
+        # A read below `/api/v2` gets 422 also for an invalid `Mnemolog-Position`; other reads get 400.
+        validation_statuses = (
+            {422} if operation.effect == "write" or (is_datarobot and operation.effect == "read") else set()
+        )
         statuses |= {
             401,
             *([403] if operation.rights else []),
             429,
-            *late,
-            *form,
-            *({400} if operation.effect == "read" and not api else ()),
+            *outage_statuses,
+            *validation_statuses,
+            *({400} if operation.effect == "read" and not is_datarobot else ()),
         }
-    native = speaks_native(operation.path)
-    error = {"schema": {"$ref": COMPONENTS + _add_result(Detail if api else Problem if native else Error, schemas)}}
-    bad = {
-        str(status): {"description": _MEANING[status], "content": {PROBLEM if native else "application/json": error}}
+    is_native = speaks_native(operation.path)
+    error = {
+        "schema": {
+            "$ref": COMPONENTS + _add_result(Detail if is_datarobot else Problem if is_native else Error, schemas)
+        }
+    }
+    failures = {
+        str(status): {
+            "description": _STATUS_DESCRIPTIONS[status],
+            "content": {PROBLEM if is_native else "application/json": error},
+        }
         for status in sorted(statuses)
     }
-    more = {str(status): {**good, "description": _MEANING[status]} for status in operation.also}
-    return {str(operation.status): good, **more, **bad}
+    other_successes = {
+        str(status): {**success, "description": _STATUS_DESCRIPTIONS[status]} for status in operation.also
+    }
+    return {str(operation.status): success, **other_successes, **failures}
 
 
 def _lift_refs(schema: Any) -> Any:
@@ -176,15 +189,18 @@ def _format_section(path: str, method: str, operation: dict[str, Any]) -> str:
     ]
     if operation["parameters"]:
         rows = "".join(
-            f"<tr><td><code>{escape(p['name'])}</code><td>{p['in']}<td>{escape(p.get('description', ''))}"
-            for p in operation["parameters"]
+            f"<tr><td><code>{escape(parameter['name'])}</code><td>{parameter['in']}"
+            f"<td>{escape(parameter.get('description', ''))}"
+            for parameter in operation["parameters"]
         )
         lines.append(f"<table>{rows}</table>")
     for content in operation.get("requestBody", {}).get("content", {}).values():
         example = content["example"]
         text = example if isinstance(example, str) else json.dumps(example, ensure_ascii=False, indent=2)
         lines.append(f"<pre>{escape(text)}</pre>")
-    answers = ", ".join(f"{status} {escape(one['description'])}" for status, one in operation["responses"].items())
+    answers = ", ".join(
+        f"{status} {escape(response['description'])}" for status, response in operation["responses"].items()
+    )
     lines.append(f"<p class=answers>{answers}</p>")
     return "\n".join(lines)
 

@@ -58,9 +58,9 @@ class Operation:
 
 def int_schema(least: int, most: int | None = None, default: int | None = None) -> dict[str, Any]:
     """Return the schema of a whole number."""
-    found: dict[str, Any] = {"type": "integer", "minimum": least}
+    schema: dict[str, Any] = {"type": "integer", "minimum": least}
     if most is not None:
-        found["maximum"] = most
+        schema["maximum"] = most
     if default is not None:
-        found["default"] = default
-    return found
+        schema["default"] = default
+    return schema

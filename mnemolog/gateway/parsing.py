@@ -43,22 +43,23 @@ _PASTED_NAME = re.compile(r"(?:^|&)(?:user|invokerID)=(?:[^&@]+@[\w-]+\.[\w.-]+|
 BODY_FIELDS = "mnemolog.body_fields"
 """The key in the scope of a request for the fields that its route knows."""
 _DRAIN_BYTES = 16 << 20
-_PACKED = {"gzip", "x-gzip", "deflate"}
-_EITHER, _BARE = 47, -15
+_COMPRESSIONS = {"gzip", "x-gzip", "deflate"}
+_WBITS_WITH_HEADER, _WBITS_RAW = 47, -15
 """Window sizes for zlib: detect gzip or zlib headers, and no header, which some clients send as deflate."""
 _CHARSET = re.compile(r"charset\s*=\s*\"?([^\s;\"]+)", re.IGNORECASE)
 _UTF_8 = {"", "utf-8", "utf8", "us-ascii", "ascii"}
-_SHOWN = 40
+_QUOTED_CHARACTERS = 40
 _MAX_DIGITS = 15
 
 
 async def body(request: Request, limit: int) -> bytes:
     """Return the body of a request, unpacked and in UTF-8. Raises Problem if it is longer than `limit` bytes."""
     raw = await _read_body(request, limit)
-    packed = request.headers.get("content-encoding", "").strip().lower()
-    if packed not in {"", "identity"}:
-        raw = _decompress_body(raw, packed, limit)
+    encoding = request.headers.get("content-encoding", "").strip().lower()
+    if encoding not in {"", "identity"}:
+        raw = _decompress_body(raw, encoding, limit)
     raw = _convert_to_utf_8(raw, request.headers.get("content-type", ""))
+    # The first count is cheap, but includes brackets in strings. Only a suspect body is counted without them.
     if _count_brackets(raw) > MAX_CONTAINERS and _count_brackets(_STRING.sub(b"", raw)) > MAX_CONTAINERS:
         raise Problem(
             Reason.TOO_LARGE, f"the body has more than {MAX_CONTAINERS} objects and arrays; send less at once"
@@ -70,41 +71,46 @@ def _count_brackets(raw: bytes) -> int:
     return raw.count(b"[") + raw.count(b"{")
 
 
-def _decompress_body(raw: bytes, packed: str, limit: int) -> bytes:
+def _decompress_body(raw: bytes, encoding: str, limit: int) -> bytes:
     """Return the unpacked body. Raises Problem."""
-    if packed not in _PACKED:
-        detail = f"Content-Encoding {packed[:_SHOWN]!r} is not taken here; send gzip, deflate or none"
+    if encoding not in _COMPRESSIONS:
+        detail = f"Content-Encoding {encoding[:_QUOTED_CHARACTERS]!r} is not taken here; send gzip, deflate or none"
         raise Problem(Failure.MEDIA_TYPE, detail)
-    found = bytearray()
+    content = bytearray()
     try:
         for _ in range(MAX_MEMBERS):
-            one = zlib.decompressobj(_EITHER if packed != "deflate" or raw[:1] == b"\x78" else _BARE)
-            found += one.decompress(raw, limit + 1 - len(found))
-            if len(found) > limit:
+            # A zlib header normally begins with 0x78. Without it, `deflate` is taken as a raw stream.
+            decompressor = zlib.decompressobj(
+                _WBITS_WITH_HEADER if encoding != "deflate" or raw[:1] == b"\x78" else _WBITS_RAW
+            )
+            # One byte beyond the limit shows that the body is too long, without unpacking the rest.
+            content += decompressor.decompress(raw, limit + 1 - len(content))
+            if len(content) > limit:
                 raise Problem(Reason.TOO_LARGE, _describe_too_long(limit))
-            if not one.eof:
+            if not decompressor.eof:
                 message = "it ends too early"
                 raise zlib.error(message)  # noqa: TRY301 -- handled like zlib's own errors
-            raw = one.unused_data  # gzip may have several members
+            raw = decompressor.unused_data  # gzip may have several members
             if not raw:
-                return bytes(found)
+                return bytes(content)
     except zlib.error:
-        message = f"the body is not {packed}, though its Content-Encoding says so"
+        message = f"the body is not {encoding}, though its Content-Encoding says so"
         raise invalid(message, "body") from None
     raise Problem(Reason.TOO_LARGE, f"the body has more than {MAX_MEMBERS} compressed members; compress it as a whole")
 
 
 def _convert_to_utf_8(raw: bytes, content_type: str) -> bytes:
     """Return a text in UTF-8, converted from the named or detected encoding. Raises Problem."""
-    named = _CHARSET.search(content_type)
-    charset = named[1].lower() if named else ""
-    marked = raw.startswith(codecs.BOM_UTF8) or b"\0" in raw[:2]
-    if charset in _UTF_8 and not marked and (raw.isascii() or _is_utf_8(raw)):
+    charset_match = _CHARSET.search(content_type)
+    charset = charset_match[1].lower() if charset_match else ""
+    # A null byte at the start shows UTF-16 without a mark, which could otherwise pass for ASCII.
+    is_marked_or_wide = raw.startswith(codecs.BOM_UTF8) or b"\0" in raw[:2]
+    if charset in _UTF_8 and not is_marked_or_wide and (raw.isascii() or _is_utf_8(raw)):
         return raw
     try:
         return text_of(raw, "" if charset in _UTF_8 else charset).encode()
     except LookupError:
-        detail = f"the encoding {charset[:_SHOWN]!r} is not known here; send UTF-8"
+        detail = f"the encoding {charset[:_QUOTED_CHARACTERS]!r} is not known here; send UTF-8"
         raise Problem(Failure.MEDIA_TYPE, detail) from None
     except Malformed as error:
         message = f"the body is not valid JSON: {error}, or name its encoding: Content-Type: …; charset=…"
@@ -125,8 +131,8 @@ def _describe_too_long(limit: int) -> str:
 
 async def _read_body(request: Request, limit: int) -> bytes:
     """Return the body as received."""
-    declared = request.headers.get("content-length", "")
-    if not (declared.isascii() and declared.isdigit() and _exceeds(declared, limit + _DRAIN_BYTES)):
+    content_length = request.headers.get("content-length", "")
+    if not (content_length.isascii() and content_length.isdigit() and _exceeds(content_length, limit + _DRAIN_BYTES)):
         chunks = bytearray()
         size = 0
         try:
@@ -177,10 +183,10 @@ def query(request: Request) -> dict[str, list[str]]:
     except ValueError:
         message = "the query string is not valid UTF-8"
         raise invalid(message, "query") from None
-    found: dict[str, list[str]] = {}
+    parameters: dict[str, list[str]] = {}
     for name, value in pairs:
-        found.setdefault(name, []).append(value)
-    return found
+        parameters.setdefault(name, []).append(value)
+    return parameters
 
 
 def get_last_value(parameters: dict[str, list[str]], name: str) -> str | None:
@@ -205,6 +211,7 @@ def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: 
     if not (digits.isascii() and digits.isdigit()):
         message = "must be a whole number"
         raise invalid(message, "query", name, kind="int_parsing")
+    # The length is checked first, because `int` raises an error for thousands of digits.
     number = int(text) if len(digits) <= _MAX_DIGITS else None
     if number is None or number < least or (most is not None and number > most):
         message = f"must be {least} or more" if most is None else f"must be from {least} to {most}"
@@ -233,47 +240,53 @@ class Shape(Generic[Model]):
         return {field: document[wire] for wire, field in self.names.items() if wire in document}
 
 
-def _validate_shape(shape: Shape[Model], document: Any, *at: str | int) -> Model | list[FieldError]:
+def _validate_shape(shape: Shape[Model], document: Any, *location: str | int) -> Model | list[FieldError]:
     """Return the model in a document, or a list of mistakes."""
     if not isinstance(document, dict):
-        return [FieldError(type="dict_type", loc=list(at), msg="must be a JSON object")]
+        return [FieldError(type="dict_type", loc=list(location), msg="must be a JSON object")]
     try:
         return shape.model.model_validate(shape.fields(document))
     except ValidationError as error:
-        return field_errors(error, at, {field: wire for wire, field in shape.names.items()})
+        return field_errors(error, location, {field: wire for wire, field in shape.names.items()})
 
 
-def take(shape: Shape[Model], document: Any, *at: str | int) -> Model:
+def take(shape: Shape[Model], document: Any, *location: str | int) -> Model:
     """Return the model in a document. Raises Problem with all mistakes."""
-    found = _validate_shape(shape, document, *(at or ("body",)))
-    if isinstance(found, list):
-        raise ServiceError(Reason.INVALID, fields=found)
-    return found
+    outcome = _validate_shape(shape, document, *(location or ("body",)))
+    if isinstance(outcome, list):
+        raise ServiceError(Reason.INVALID, fields=outcome)
+    return outcome
 
 
-def take_both(first: Shape[Model], second: Shape[Other], document: Any, *at: str | int) -> tuple[Model, Other]:
+def take_both(first: Shape[Model], second: Shape[Other], document: Any, *location: str | int) -> tuple[Model, Other]:
     """Return the two models in a document. Raises Problem with the mistakes in both."""
-    at = at or ("body",)
-    one, two = _validate_shape(first, document, *at), _validate_shape(second, document, *at)
-    if isinstance(one, list) or isinstance(two, list):
-        entries = [*(one if isinstance(one, list) else []), *(two if isinstance(two, list) else [])]
-        raise ServiceError(Reason.INVALID, fields=entries)
-    return one, two
+    location = location or ("body",)
+    first_outcome, second_outcome = (
+        _validate_shape(first, document, *location),
+        _validate_shape(second, document, *location),
+    )
+    if isinstance(first_outcome, list) or isinstance(second_outcome, list):
+        mistakes = [
+            *(first_outcome if isinstance(first_outcome, list) else []),
+            *(second_outcome if isinstance(second_outcome, list) else []),
+        ]
+        raise ServiceError(Reason.INVALID, fields=mistakes)
+    return first_outcome, second_outcome
 
 
-def take_each(shape: Shape[Model], items: Sequence[Any], *at: str | int) -> tuple[Model, ...]:
+def take_each(shape: Shape[Model], items: Sequence[Any], *location: str | int) -> tuple[Model, ...]:
     """Return the models in a list. Raises Problem with the mistakes in all of its items."""
-    taken = []
-    entries = []
+    models = []
+    mistakes = []
     for index, item in enumerate(items):
-        found = _validate_shape(shape, item, *at, index)
-        if isinstance(found, list):
-            entries += found
+        outcome = _validate_shape(shape, item, *location, index)
+        if isinstance(outcome, list):
+            mistakes += outcome
         else:
-            taken.append(found)
-    if entries:
-        raise ServiceError(Reason.INVALID, fields=entries)
-    return tuple(taken)
+            models.append(outcome)
+    if mistakes:
+        raise ServiceError(Reason.INVALID, fields=mistakes)
+    return tuple(models)
 
 
 def schema_of(*shapes: Shape[Any]) -> Schema:
@@ -282,11 +295,13 @@ def schema_of(*shapes: Shape[Any]) -> Schema:
     required: list[str] = []
     definitions: Schema = {}
     for shape in shapes:
-        whole = shape.model.model_json_schema(by_alias=True)
-        definitions |= whole.get("$defs", {})
+        model_schema = shape.model.model_json_schema(by_alias=True)
+        definitions |= model_schema.get("$defs", {})
         for wire, field in shape.names.items():
-            properties[wire] = {k: v for k, v in whole["properties"][field].items() if k != "title"}
-            if field in whole.get("required", ()):
+            properties[wire] = {
+                keyword: setting for keyword, setting in model_schema["properties"][field].items() if keyword != "title"
+            }
+            if field in model_schema.get("required", ()):
                 required.append(wire)
     document: Schema = {"type": "object", "properties": properties}
     if required:

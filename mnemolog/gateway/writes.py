@@ -29,33 +29,36 @@ def write_headers(ctx: Context) -> dict[str, str]:
     """Return the headers that name a call's first command, and the positions of up to `_MAX_TOKENS` slots."""
     headers = {} if ctx.command_id is None else {COMMAND: ctx.command_id}
     if ctx.positions:
-        headers[POSITION] = ",".join(f"{slot}/{at}" for slot, at in list(ctx.positions.items())[:_MAX_TOKENS])
+        headers[POSITION] = ",".join(
+            f"{slot}/{position}" for slot, position in list(ctx.positions.items())[:_MAX_TOKENS]
+        )
     return headers
 
 
 async def honour_positions(call: Call) -> None:
     """Wait until the views have reached the positions in the request. Raises Problem if that takes too long."""
-    given = ",".join(call.request.headers.getlist(POSITION))
-    if not given.strip():
+    header = ",".join(call.request.headers.getlist(POSITION))
+    if not header.strip():
         return
-    tokens = [token.strip() for token in given.split(",")]
-    found = [_TOKEN.fullmatch(token) for token in tokens]
-    wanted = [(int(f[1]), Position(int(f[2]), int(f[3]))) for f in found if f]
-    if len(wanted) < len(found) or len(wanted) > _MAX_TOKENS or any(slot >= SLOTS for slot, _ in wanted):
+    tokens = [token.strip() for token in header.split(",")]
+    matches = [_TOKEN.fullmatch(token) for token in tokens]
+    positions = [(int(match[1]), Position(int(match[2]), int(match[3]))) for match in matches if match]
+    if len(positions) < len(matches) or len(positions) > _MAX_TOKENS or any(slot >= SLOTS for slot, _ in positions):
         message = f"must be what an earlier answer gave, slot/epoch:offset, at most {_MAX_TOKENS} of them"
         raise invalid(message, "header", "Mnemolog-Position")
     wait = call.gateway.settings.position_wait
+    # All positions share one deadline, so naming more of them does not lengthen the wait.
     deadline = asyncio.get_running_loop().time() + wait
-    for slot, position in wanted:
-        await _reach(call.gateway, slot, position, deadline, wait)
+    for slot, position in positions:
+        await _wait_for_position(call.gateway, slot, position, deadline, wait)
 
 
-async def _reach(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:
+async def _wait_for_position(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:
     pause = _FIRST_POLL_SECONDS
     while not await gateway.services.health.has_reached(position, slot):
-        left = deadline - asyncio.get_running_loop().time()
-        if left <= 0:
+        remaining_seconds = deadline - asyncio.get_running_loop().time()
+        if remaining_seconds <= 0:
             detail = f"the views have not come to this position within {wait:g} s; read again later, or without it"
             raise Problem(Failure.AWAY, detail)
-        await asyncio.sleep(min(pause, left))
+        await asyncio.sleep(min(pause, remaining_seconds))
         pause = min(2 * pause, _POLL_SECONDS)

@@ -32,7 +32,7 @@ from mnemolog.gateway.responses import Problem
 from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure
 
-_UNREGISTERED = {"localhost", "local", "internal"}
+_RESERVED_DOMAINS = {"localhost", "local", "internal"}
 """Nobody can register a domain below these."""
 
 
@@ -40,7 +40,7 @@ def refuse_foreign(request: Request, *, any_host: bool) -> None:
     """Raise Problem if a page of another website may have sent this request."""
     host = request.headers.get("host", "")
     labels = labels_of(host)
-    if not any_host and (labels is None or (len(labels) > 1 and labels[-1] not in _UNREGISTERED)):
+    if not any_host and (labels is None or (len(labels) > 1 and labels[-1] not in _RESERVED_DOMAINS)):
         detail = (
             "without authentication this server is asked by an IP address, by a name without dots such as localhost,"
             " or by one that ends with .localhost, .local or .internal: any other might be a web page's"
@@ -59,9 +59,9 @@ NOBODY = Principal(tenant="", actor="")
 _ALGORITHM = "HS256"
 _MAX_CREDENTIAL_CHARACTERS = 24_000
 """Characters of a credential. An API token contains its user's name, which may be long."""
-_DOTS = 2
+_JWT_DOTS = 2
 """Dots in a JSON Web Token. Our own API tokens have none."""
-_WANT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
+_CREDENTIAL_HINT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
 
 
 class Token(TypedDict):
@@ -80,36 +80,36 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
         return NOBODY
     if gateway.settings.no_auth:
         refuse_foreign(request, any_host=gateway.settings.no_auth_anywhere)
-        nobody = gateway.settings
-        return Principal(nobody.no_auth_tenant, "anonymous", rights=RIGHTS, opens_as=nobody.no_auth_user)
+        settings = gateway.settings
+        return Principal(settings.no_auth_tenant, "anonymous", rights=RIGHTS, opens_as=settings.no_auth_user)
     scheme, _, credential = request.headers.get("authorization", "").strip().partition(" ")
     credential = credential.strip()
-    found = None
-    why = ""
+    principal = None
+    refusal_reason = ""
     if credential and len(credential) <= _MAX_CREDENTIAL_CHARACTERS and scheme.lower() in {"token", "bearer"}:
-        if scheme.lower() == "bearer" and credential.count(".") == _DOTS:
-            found = await _authenticate_client(gateway, credential)
-            if found is None and gateway.issuer is not None:
+        if scheme.lower() == "bearer" and credential.count(".") == _JWT_DOTS:
+            principal = await _authenticate_client(gateway, credential)
+            if principal is None and gateway.issuer is not None:
                 match await oidc.principal(gateway.issuer, credential, gateway.clock()):
-                    case oidc.Invalid(why):
+                    case oidc.Invalid(refusal_reason):
                         pass
-                    case Principal() as found:
+                    case Principal() as principal:
                         pass
-        if found is None:
-            found = await _authenticate_token(gateway, credential)
-    if found is None:
+        if principal is None:
+            principal = await _authenticate_token(gateway, credential)
+    if principal is None:
         if credential:
-            gateway.refusals.record_refusal(request, why)
-        said = "the credential is not valid here" if credential else "a credential is needed"
+            gateway.refusals.record_refusal(request, refusal_reason)
+        problem = "the credential is not valid here" if credential else "a credential is needed"
         headers = {"www-authenticate": "Token" if entrance == "token" else resource.challenge(gateway.issuer, request)}
-        raise Problem(Failure.UNAUTHENTICATED, f"{said}; {_WANT}", headers=headers)
-    return found
+        raise Problem(Failure.UNAUTHENTICATED, f"{problem}; {_CREDENTIAL_HINT}", headers=headers)
+    return principal
 
 
 def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
     """Return the body of the answer to a token request."""
     now = gateway.clock() // SECOND
-    made = str(uuid.UUID(bytes=gateway.entropy(16), version=4))
+    token_id = str(uuid.UUID(bytes=gateway.entropy(16), version=4))
     claims = {
         "sub": client["id"],
         "tenant": tenant,
@@ -119,18 +119,19 @@ def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
         "roles": client["roles"],
         "iat": now,
         "exp": now + gateway.settings.token_seconds,
-        "jti": made,
+        "jti": token_id,
     }
     return {
         "access_token": jwt.encode(claims, gateway.settings.token_key, _ALGORITHM),
         "token_type": "bearer",
         "expires_in": gateway.settings.token_seconds,
         "scope": " ".join(["memory", *(["memory.admin"] if client["admin"] else []), *client["roles"]]),
-        "jti": made,
+        "jti": token_id,
     }
 
 
 async def _authenticate_token(gateway: Gateway, credential: str) -> Principal | None:
+    # Starlette decodes headers as Latin-1, so this hashes the bytes that were sent.
     row = await gateway.services.logins.find_token(hashlib.sha256(credential.encode("latin-1")).hexdigest())
     if row is None or has_expired(gateway, row):
         return None
@@ -154,6 +155,7 @@ async def _authenticate_client(gateway: Gateway, credential: str) -> Principal |
 async def find_client_principal(gateway: Gateway, client: str, claims: dict[str, Any]) -> Principal | None:
     """Return whom verified claims stand for, unless the client has expired, or was revoked or made anew since."""
     row = await gateway.services.logins.find_client(claims["zone"], client)
+    # The time of creation tells this client from an earlier one with the same id.
     if row is None or row["created"] != claims["made"] or has_expired(gateway, row):
         return None
     return Principal(claims["tenant"], f"client/{row['id']}", rights=client_rights(row["roles"], admin=row["admin"]))

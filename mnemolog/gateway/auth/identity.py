@@ -19,29 +19,29 @@ _HOST = re.compile(r"(?P<name>\[[^\[\]]*\]|[^:\[\]]*)(?::[0-9]*)?")
 
 def resolve_token_tenant(client: ClientRow, host: str) -> str | None:
     """Return the tenant that a token request is for, or None if the host names no tenant of this client."""
-    own = client["tenant"]
+    home_tenant = client["tenant"]
     zone = client["identity_zone"]
     if zone is None:
-        return own
+        return home_tenant
     labels = labels_of(host)
     if labels is None:
         return None
     if len(labels) == 1 or labels[0] == zone:
-        return own
-    allowed = client["subscribers"]
+        return home_tenant
+    subscribers = client["subscribers"]
     if labels[-1].isdigit() or not all(_LABEL.fullmatch(label) for label in labels):
         return None
-    if allowed is not None and labels[0] not in allowed:
+    if subscribers is not None and labels[0] not in subscribers:
         return None
-    return f"{own}/{labels[0]}"
+    return f"{home_tenant}/{labels[0]}"
 
 
 def labels_of(host: str) -> list[str] | None:
     """Return the labels of the name in a `Host` header; an IP address is one label. None if the header is invalid."""
-    found = _HOST.fullmatch(host.strip().lower())
-    if found is None:
+    match = _HOST.fullmatch(host.strip().lower())
+    if match is None:
         return None
-    name = found["name"].removesuffix(".")
+    name = match["name"].removesuffix(".")
     return [name] if _is_ip(name) else name.split(".")
 
 

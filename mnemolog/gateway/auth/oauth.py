@@ -66,6 +66,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         client = await authenticate_client(call.gateway, credentials)
         if client is None:
             continue
+        # The host chooses the tenant, so a request with several `Host` headers is refused.
         hosts = call.request.headers.getlist("host")
         tenant = resolve_token_tenant(client, hosts[0] if hosts else "") if len(hosts) <= 1 else None
         if tenant is None:
@@ -100,12 +101,14 @@ def _parse_credentials(request: Request, form: dict[str, list[str]]) -> Iterator
 
 async def authenticate_client(gateway: Gateway, credentials: ClientCredentials) -> ClientRow | None:
     """Return the client with these credentials, or None if there is none or it has expired. Raises Unavailable."""
-    given = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
+    secret_hash = hashlib.sha256(credentials.secret.encode(errors="replace")).hexdigest()
     if not _CLIENT_ID.fullmatch(credentials.client):
         return None
     return await gateway.services.logins.match_client(
         credentials.client,
-        lambda row: hmac.compare_digest(row["secret_sha256"], given) and not authentication.has_expired(gateway, row),
+        lambda row: (
+            hmac.compare_digest(row["secret_sha256"], secret_hash) and not authentication.has_expired(gateway, row)
+        ),
     )
 
 

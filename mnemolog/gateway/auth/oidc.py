@@ -111,32 +111,34 @@ async def verify_token(
     """
     try:
         header = jwt.get_unverified_header(credential)
-        claimed = jwt.decode(credential, options={"verify_signature": False})
+        unverified_claims = jwt.decode(credential, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return Invalid()
-    if (named := claimed.get("iss")) != issuer.url:  # its keys are not fetched
+    if (claimed_issuer := unverified_claims.get("iss")) != issuer.url:  # A foreign token causes no look-up of keys.
         return (
             Invalid()
-            if named is None
-            else Invalid(f"it is from the issuer {_shorten_for_log(named)}, not {issuer.url!r}")
+            if claimed_issuer is None
+            else Invalid(f"it is from the issuer {_shorten_for_log(claimed_issuer)}, not {issuer.url!r}")
         )
     identifier = header.get("kid")
     if not isinstance(identifier, str | None):
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
-    allowed = _list_algorithms(key)
+    algorithms = _list_algorithms(key)
     if key is None:
         return Invalid(f"the issuer does not show its key {_shorten_for_log(identifier)}, or not any more")
-    if header.get("alg") not in allowed:
+    if header.get("alg") not in algorithms:
         return Invalid(
-            f"it is signed with {_shorten_for_log(header.get('alg'))}, and its key is for {', '.join(sorted(allowed))}"
+            f"it is signed with {_shorten_for_log(header.get('alg'))},"
+            f" and its key is for {', '.join(sorted(algorithms))}"
         )
+    # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
-    client = claimed.get("client_id")
-    options["verify_aud"] = "aud" in claimed or not (isinstance(client, str) and client in client_ids)
+    client = unverified_claims.get("client_id")
+    options["verify_aud"] = "aud" in unverified_claims or not (isinstance(client, str) and client in client_ids)
     try:
         claims: dict[str, Any] = jwt.decode(
-            credential, key.key, sorted(allowed), options, audience=audience, issuer=issuer.url
+            credential, key.key, sorted(algorithms), options, audience=audience, issuer=issuer.url
         )
     except jwt.MissingRequiredClaimError as error:
         hint = (
@@ -146,20 +148,20 @@ async def verify_token(
         )
         return Invalid(f"it has no claim {error.claim}{hint}")
     except jwt.InvalidAudienceError:
-        return Invalid(f"it is for the audience {_shorten_for_log(claimed.get('aud'))}, not for {audience!r}")
+        return Invalid(f"it is for the audience {_shorten_for_log(unverified_claims.get('aud'))}, not for {audience!r}")
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError) as error:
         return Invalid(f"its signature or a claim is not valid ({type(error).__name__})")
-    untimely = _explain_untimely(claims, now // SECOND)
-    return Invalid(untimely) if untimely else claims
+    time_problem = _explain_untimely(claims, now // SECOND)
+    return Invalid(time_problem) if time_problem else claims
 
 
 def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
     """Return the algorithms that a key may be used with: those of its type, or the one that it names."""
     if key is None:
         return frozenset()
-    kind = ALGORITHMS.get(str(key.key_type), frozenset())
-    named = key._jwk_data.get("alg")  # noqa: SLF001 -- `algorithm_name` guesses if the key names none
-    return kind if named is None else kind & {named}
+    type_algorithms = ALGORITHMS.get(str(key.key_type), frozenset())
+    key_algorithm = key._jwk_data.get("alg")  # noqa: SLF001 -- `algorithm_name` guesses if the key names none
+    return type_algorithms if key_algorithm is None else type_algorithms & {key_algorithm}
 
 
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
@@ -180,44 +182,52 @@ def read_principal(issuer: Issuer, claims: Mapping[str, Any]) -> Principal | Inv
     subject = claims["sub"]
     if tenant is None:
         tenant = issuer.default_tenant
-    named = {
+    validity = {
         f"{issuer.tenant} (MNEMOLOG_OIDC_TENANT_CLAIM)": _is_name(tenant, TENANT_LIMIT),
         f"{issuer.user} (MNEMOLOG_OIDC_USER_CLAIM)": _is_name(user, NAME_LIMIT),
         "sub": _is_name(subject, NAME_LIMIT),
     }
-    if wrong := [name for name, good in named.items() if not good]:
-        return Invalid(f"it has no valid claim {' and '.join(wrong)}; it has {', '.join(sorted(claims))}")
+    if invalid_claims := [name for name, is_valid in validity.items() if not is_valid]:
+        return Invalid(f"it has no valid claim {' and '.join(invalid_claims)}; it has {', '.join(sorted(claims))}")
     if issuer.tenants and tenant not in issuer.tenants:
         return Invalid(f"MNEMOLOG_OIDC_TENANTS does not have its tenant {_shorten_for_log(tenant)}")
-    held = claim(claims, issuer.roles)
-    given = held.split() if isinstance(held, str) else held if isinstance(held, list | dict) else []
-    rights = {ours for theirs, ours in ROLES.items() if theirs in given}
-    who = str(tenant), actor(issuer.url, str(subject))
+    roles_claim = claim(claims, issuer.roles)
+    roles = (
+        roles_claim.split()
+        if isinstance(roles_claim, str)
+        else roles_claim
+        if isinstance(roles_claim, list | dict)
+        else []
+    )
+    rights = {right for role, right in ROLES.items() if role in roles}
+    identity = str(tenant), actor(issuer.url, str(subject))
     if "program" in rights:
-        return Principal(*who, rights=frozenset(rights), opens_as=str(user))
-    return Principal(*who, str(user), frozenset(rights | {"person"}))
+        return Principal(*identity, rights=frozenset(rights), opens_as=str(user))
+    return Principal(*identity, str(user), frozenset(rights | {"person"}))
 
 
 def actor(issuer: str, subject: str) -> str:
     """Return the actor for facts. It is computed from the subject, but does not reveal it."""
-    named = f"{issuer}\n{subject}"
-    return f"oidc/{hashlib.sha256(named.encode()).hexdigest()[:32]}"
+    qualified_subject = f"{issuer}\n{subject}"
+    return f"oidc/{hashlib.sha256(qualified_subject.encode()).hexdigest()[:32]}"
 
 
 def claim(claims: Mapping[str, Any], name: str) -> Any:
     """Return a claim by its name, or by its path if it is inside others; None if it is missing."""
     if name in claims:
         return claims[name]
-    found: Any = claims
+    node: Any = claims
     for step in name.split("."):
-        if not isinstance(found, Mapping) or step not in found:
+        if not isinstance(node, Mapping) or step not in node:
             return None
-        found = found[step]
-    return found
+        node = node[step]
+    return node
 
 
-def _is_name(value: Any, most: int) -> bool:
-    return isinstance(value, str) and 0 < len(value) <= most and value.strip() == value and value.isprintable()
+def _is_name(value: Any, max_characters: int) -> bool:
+    return (
+        isinstance(value, str) and 0 < len(value) <= max_characters and value.strip() == value and value.isprintable()
+    )
 
 
 def _is_number(value: Any) -> bool:

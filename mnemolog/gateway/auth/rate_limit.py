@@ -49,7 +49,7 @@ class Limits:
         bucket = self._buckets.get(tenant)
         if bucket is None:
             if len(self._buckets) >= _MAX_BUCKETS:
-                self._tidy(now)
+                self._drop_full_buckets(now)
             bucket = self._buckets[tenant] = _Bucket(self._burst, now)
         bucket.tokens, bucket.at = self._count_tokens(bucket, now), now
         if bucket.tokens >= 1:
@@ -61,5 +61,7 @@ class Limits:
         """Return the tokens in a bucket now. If the clock was set back, none are added."""
         return min(self._burst, bucket.tokens + self._rate * max(0, now - bucket.at) / SECOND)
 
-    def _tidy(self, now: int) -> None:
-        self._buckets = {t: b for t, b in self._buckets.items() if self._count_tokens(b, now) < self._burst}
+    def _drop_full_buckets(self, now: int) -> None:
+        self._buckets = {
+            tenant: bucket for tenant, bucket in self._buckets.items() if self._count_tokens(bucket, now) < self._burst
+        }

@@ -17,8 +17,8 @@ from starlette.requests import Request
 _log = logging.getLogger("mnemolog.gateway")
 _PAUSE_SECONDS = 60.0
 _MAX_COUNTERS = 1_000
-_TOLD = 10
-_REASONS = 3
+_MAX_LOGGED_ADDRESSES = 10
+_MAX_LOGGED_REASONS = 3
 _OTHERS = "others"
 
 
@@ -30,28 +30,39 @@ class RefusalLog:
         self._pause = pause
         self._counts: Counter[str] = Counter()
         self._reasons: dict[str, None] = {}
-        self._waiting: asyncio.TimerHandle | None = None
+        self._summary_timer: asyncio.TimerHandle | None = None
 
-    def record_refusal(self, request: Request, why: str = "") -> None:
-        """Count a refused credential. `why` is for the log."""
+    def record_refusal(self, request: Request, reason: str = "") -> None:
+        """Count a refused credential. `reason` is for the log."""
         address = request.client.host if request.client else "an unknown address"
-        if self._waiting is None:
-            _log.warning("a credential from %s was refused%s", address, f": {why}" if why else "")
-            self._waiting = asyncio.get_running_loop().call_later(self._pause, self._log_summary)
+        if self._summary_timer is None:
+            _log.warning("a credential from %s was refused%s", address, f": {reason}" if reason else "")
+            self._summary_timer = asyncio.get_running_loop().call_later(self._pause, self._log_summary)
             return
         self._counts[address if address in self._counts or len(self._counts) < _MAX_COUNTERS else _OTHERS] += 1
-        if why and len(self._reasons) < _REASONS:
-            self._reasons[why] = None
+        if reason and len(self._reasons) < _MAX_LOGGED_REASONS:
+            self._reasons[reason] = None
 
     def _log_summary(self) -> None:
-        self._waiting = None
+        self._summary_timer = None
         if not self._counts:
             return
-        told = ", ".join(f"{count} from {address}" for address, count in self._counts.most_common(_TOLD))
-        more = f", and more from {len(self._counts) - _TOLD} further addresses" if len(self._counts) > _TOLD else ""
-        why = "".join(f"; {reason}" for reason in self._reasons)
+        top_addresses = ", ".join(
+            f"{count} from {address}" for address, count in self._counts.most_common(_MAX_LOGGED_ADDRESSES)
+        )
+        remainder = (
+            f", and more from {len(self._counts) - _MAX_LOGGED_ADDRESSES} further addresses"
+            if len(self._counts) > _MAX_LOGGED_ADDRESSES
+            else ""
+        )
+        reasons = "".join(f"; {reason}" for reason in self._reasons)
         _log.warning(
-            "%d more credentials were refused within %g s: %s%s%s", self._counts.total(), self._pause, told, more, why
+            "%d more credentials were refused within %g s: %s%s%s",
+            self._counts.total(),
+            self._pause,
+            top_addresses,
+            remainder,
+            reasons,
         )
         self._counts.clear()
         self._reasons.clear()

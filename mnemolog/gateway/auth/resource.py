@@ -60,6 +60,6 @@ def _build_url(request: Request, path: str) -> str:
     base = request.base_url
     query = request.scope["query_string"].decode("latin-1")
     # Believed from any proxy, because only the sender of the header gets this answer.
-    sent = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
-    scheme = "https" if sent == "https" else base.scheme
+    forwarded_scheme = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
+    scheme = "https" if forwarded_scheme == "https" else base.scheme
     return quote(f"{scheme}://{base.netloc}{path}{'?' if query else ''}{query}", safe=_IN_URLS)

@@ -40,12 +40,14 @@ API = "/console/api"
 OPERATOR = "operator/console"
 _MAX_SESSION_SECONDS = 12 * 3_600
 _IDLE_SECONDS = 3_600
-_VOUCHED_SECONDS = 3_600
+_ISSUER_SESSION_SECONDS = 3_600
 """Seconds after which an issuer is asked again."""
 _ALGORITHM = "HS256"
-_SAFE = frozenset({"GET", "HEAD"})
-_SENT = {"once", "token", "client", "secret", "code", "state", "issuer"}
-_WRONG = "this is not valid here: it may have been revoked or used, be too old, or belong to another server"
+_SAFE_METHODS = frozenset({"GET", "HEAD"})
+_CREDENTIAL_FIELDS = {"once", "token", "client", "secret", "code", "state", "issuer"}
+_INVALID_CREDENTIAL = (
+    "this is not valid here: it may have been revoked or used, be too old, or belong to another server"
+)
 
 
 class ConsoleAuth:
@@ -54,9 +56,10 @@ class ConsoleAuth:
     def __init__(self, gateway: Gateway) -> None:
         """Credentials are looked up by the ports of `gateway`."""
         self._gateway = gateway
+        # With a key of its own, a session cookie is never valid as an access token, nor the other way round.
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console session", "sha256")
         self._login = IssuerLogin(gateway)
-        self._over = SpentIds()
+        self._signed_out = SpentIds()
         """The ids of sessions that were signed out here."""
 
     async def identify_caller(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
@@ -66,10 +69,10 @@ class ConsoleAuth:
             return replace(await authenticate(gateway, request, entrance), inspecting=True)
         if entrance == "open":
             return NOBODY
-        found = await self._find_session(request)
-        if found is None:
+        session = await self._find_session(request)
+        if session is None:
             raise Problem(Failure.UNAUTHENTICATED, "nobody is signed in, or not any more")
-        return replace(found[0], inspecting=True)
+        return replace(session[0], inspecting=True)
 
     def operations(self) -> tuple[Operation, ...]:
         """Return the routes to sign in and out. Only the console uses them."""
@@ -96,36 +99,38 @@ class ConsoleAuth:
     async def show(self, call: Call) -> Response:
         """Return who is signed in, and extend the session; otherwise return the ways to sign in."""
         if self._gateway.settings.no_auth:
-            everybody = await authenticate(self._gateway, call.request, "either")
-            return answer(_describe_principal(everybody) | {"open": True})
-        found = await self._find_session(call.request)
-        if found is None:
+            anonymous = await authenticate(self._gateway, call.request, "either")
+            return answer(_describe_principal(anonymous) | {"open": True})
+        session = await self._find_session(call.request)
+        if session is None:
             issuer = self._gateway.issuer
-            place = {} if issuer is None or issuer.provider is None else {"issuer": issuer.url}
-            ways = [*(["link"] if self._gateway.redeem_link else []), *place, "token", "client"]
-            return answer({"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **place}}, 401)
-        principal, claims = found
-        more = {
+            issuer_field = {} if issuer is None or issuer.provider is None else {"issuer": issuer.url}
+            ways = [*(["link"] if self._gateway.redeem_link else []), *issuer_field, "token", "client"]
+            return answer(
+                {"error": {"code": "401", "message": "nobody is signed in", "ways": ways, **issuer_field}}, 401
+            )
+        principal, claims = session
+        session_fields = {
             "speaker": principal.speaker,
             "by": claims["by"],
             "until": to_text(_compute_session_end(claims) * SECOND),
         }
-        response = answer(_describe_principal(principal) | more)
-        return self._keep(call.request, response, claims)
+        response = answer(_describe_principal(principal) | session_fields)
+        return self._renew_session(call.request, response, claims)
 
     async def sign_in(self, call: Call) -> Response:
         """Start a session, given a one-time link, a token, a client's id and secret, or what an OIDC issuer sent."""
-        said = await parsing.parse_body(call, _MAX_BODY_BYTES)
-        given = {name: said.get(name) for name in _SENT}
-        if any(not isinstance(value, str) for value in given.values() if value is not None):
+        body = await parsing.parse_body(call, _MAX_BODY_BYTES)
+        credentials = {name: body.get(name) for name in _CREDENTIAL_FIELDS}
+        if any(not isinstance(value, str) for value in credentials.values() if value is not None):
             message = "once, token, client, secret, code, state and issuer are texts"
             raise invalid(message, "body")
-        claims = await self._make_claims(call.request, cast("dict[str, str | None]", given))
+        claims = await self._make_claims(call.request, cast("dict[str, str | None]", credentials))
         if claims is None or await self._find_principal(claims) is None:
             self._gateway.refusals.record_refusal(call.request)
-            raise Problem(Failure.UNAUTHENTICATED, _WRONG)
+            raise Problem(Failure.UNAUTHENTICATED, _INVALID_CREDENTIAL)
         claims |= {"began": self._read_clock(), "id": self._gateway.entropy(16).hex()}
-        response = self._keep(call.request, answer_no_content(), claims)
+        response = self._renew_session(call.request, answer_no_content(), claims)
         if claims["by"] == "issuer":
             response.delete_cookie(_name_cookie(call.request, "-issuer"), API, httponly=True, samesite="strict")
         return response
@@ -133,19 +138,21 @@ class ConsoleAuth:
     async def begin(self, call: Call) -> Response:
         """Return where to sign in at the OIDC issuer. The issuer sends the browser back to the page."""
         page = (await parsing.parse_body(call, _MAX_BODY_BYTES)).get("page")
-        begun = await self._login.begin(page, call.request.headers.get("origin"))
-        response = answer({"url": begun.url})
-        _send(call.request, response, "-issuer", begun.cookie, LOGIN_SECONDS)
+        login = await self._login.begin(page, call.request.headers.get("origin"))
+        response = answer({"url": login.url})
+        _set_cookie(call.request, response, "-issuer", login.cookie, LOGIN_SECONDS)
         return response
 
     async def sign_out(self, call: Call) -> Response:
         """End the session, if there is one. Return where to sign out at the issuer, if it was begun there."""
-        claims = self._read(call.request)
+        claims = self._read_claims(call.request)
         if claims is not None:
-            self._over.add(claims["id"], _compute_session_end(claims), self._read_clock())
+            self._signed_out.add(claims["id"], _compute_session_end(claims), self._read_clock())
         provider = self._gateway.issuer and self._gateway.issuer.provider
-        out = await provider.find_logout_url() if provider and claims is not None and claims["by"] == "issuer" else None
-        response = answer_no_content() if out is None else answer({"out": out})
+        logout_url = (
+            await provider.find_logout_url() if provider and claims is not None and claims["by"] == "issuer" else None
+        )
+        response = answer_no_content() if logout_url is None else answer({"out": logout_url})
         response.delete_cookie(_name_cookie(call.request), API, httponly=True, samesite="strict")
         return response
 
@@ -154,30 +161,30 @@ class ConsoleAuth:
     def _read_clock(self) -> int:
         return self._gateway.clock() // SECOND
 
-    async def _make_claims(self, request: Request, given: dict[str, str | None]) -> dict[str, Any] | None:
+    async def _make_claims(self, request: Request, credentials: dict[str, str | None]) -> dict[str, Any] | None:
         """Return the claims of a session for these credentials, or None if they are unknown."""
-        if (once := given["once"]) is not None:
+        if (once := credentials["once"]) is not None:
             tenant = self._gateway.redeem_link(once) if self._gateway.redeem_link is not None else None
             return None if tenant is None else {"by": "link", "tenant": tenant}
-        if (token := given["token"]) is not None:
+        if (token := credentials["token"]) is not None:
             token = token.strip()
             return {"by": "token", "sha256": _hash_text(token), "user": user_in(token)}
-        if (code := given["code"]) is not None and (state := given["state"]) is not None:
-            begun = request.cookies.get(_name_cookie(request, "-issuer"), "")
-            principal = await self._login.finish(begun, state, code, given["issuer"])
-            who = {
+        if (code := credentials["code"]) is not None and (state := credentials["state"]) is not None:
+            login_cookie = request.cookies.get(_name_cookie(request, "-issuer"), "")
+            principal = await self._login.finish(login_cookie, state, code, credentials["issuer"])
+            identity = {
                 "tenant": principal.tenant,
                 "actor": principal.actor,
                 "user": principal.user,
                 "rights": sorted(principal.rights),
             }
-            of = self._gateway.issuer and self._gateway.issuer.url
-            return {"by": "issuer", "issuer": of, "opens_as": principal.opens_as, **who}
-        if given["client"] is None or given["secret"] is None:
+            issuer_url = self._gateway.issuer and self._gateway.issuer.url
+            return {"by": "issuer", "issuer": issuer_url, "opens_as": principal.opens_as, **identity}
+        if credentials["client"] is None or credentials["secret"] is None:
             message = "send once, or token, or client and secret, or code and state"
             raise invalid(message, "body", kind="missing")
         row = await oauth.authenticate_client(
-            self._gateway, oauth.ClientCredentials(given["client"].strip(), given["secret"].strip())
+            self._gateway, oauth.ClientCredentials(credentials["client"].strip(), credentials["secret"].strip())
         )
         tenant = None if row is None else resolve_token_tenant(row, request.headers.get("host", ""))
         if row is None or tenant is None:
@@ -210,24 +217,26 @@ class ConsoleAuth:
         return Principal(tenant, claims["actor"], claims["user"], frozenset(claims["rights"]), opens_as)
 
     async def _find_session(self, request: Request) -> tuple[Principal, dict[str, Any]] | None:
-        claims = self._read(request)
+        claims = self._read_claims(request)
         principal = None if claims is None else await self._find_principal(claims)
         return None if claims is None or principal is None else (principal, claims)
 
-    def _read(self, request: Request) -> dict[str, Any] | None:
+    def _read_claims(self, request: Request) -> dict[str, Any] | None:
         """Return the claims in the cookie, or None if it is missing, expired or not signed here."""
         try:
             claims: dict[str, Any] = jwt.decode(request.cookies.get(_name_cookie(request), ""), self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
         now = self._read_clock()
-        over = now >= min(_compute_session_end(claims), claims["seen"] + _IDLE_SECONDS) or claims["id"] in self._over
-        return None if over else claims
+        has_ended = (
+            now >= min(_compute_session_end(claims), claims["seen"] + _IDLE_SECONDS) or claims["id"] in self._signed_out
+        )
+        return None if has_ended else claims
 
-    def _keep(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
+    def _renew_session(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
         """Send the session to the browser, marked as used now."""
         text = jwt.encode({**claims, "seen": self._read_clock()}, self._key, _ALGORITHM)
-        _send(request, response, "", text)
+        _set_cookie(request, response, "", text)
         return response
 
 
@@ -236,16 +245,16 @@ def _refuse_others(request: Request) -> None:
     site = request.headers.get("sec-fetch-site")
     origin = request.headers.get("origin")
     if site is not None:
-        own = site == "same-origin"
+        is_same_origin = site == "same-origin"
     elif origin is not None:
-        own = origin.partition("://")[2].lower() == request.headers.get("host", "").lower()
+        is_same_origin = origin.partition("://")[2].lower() == request.headers.get("host", "").lower()
     else:  # browsers always send an origin with writes, and with other pages' requests that have custom headers
-        own = request.method in _SAFE
-    if not own or request.headers.get("x-console") != "1":
+        is_same_origin = request.method in _SAFE_METHODS
+    if not is_same_origin or request.headers.get("x-console") != "1":
         detail = "only the console's own page asks here; programs use the same routes without /console/api"
         raise Problem(Failure.FORBIDDEN, detail)
-    kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
-    if kind not in {"", "application/json"}:
+    media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
+    if media_type not in {"", "application/json"}:
         raise Problem(Failure.MEDIA_TYPE, "send JSON, and say so: Content-Type: application/json")
 
 
@@ -260,10 +269,10 @@ def _describe_principal(principal: Principal) -> dict[str, Any]:
 
 def _compute_session_end(claims: dict[str, Any]) -> int:
     """Return when a session ends in any case, in seconds."""
-    return int(claims["began"]) + (_VOUCHED_SECONDS if claims["by"] == "issuer" else _MAX_SESSION_SECONDS)
+    return int(claims["began"]) + (_ISSUER_SESSION_SECONDS if claims["by"] == "issuer" else _MAX_SESSION_SECONDS)
 
 
-def _send(request: Request, response: Response, purpose: str, text: str, seconds: int | None = None) -> None:
+def _set_cookie(request: Request, response: Response, purpose: str, text: str, seconds: int | None = None) -> None:
     """Send a cookie that only the console's own requests carry."""
     secure = request.url.scheme == "https"
     response.set_cookie(

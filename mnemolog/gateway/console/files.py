@@ -55,8 +55,12 @@ def _read(name: str) -> tuple[bytes, str]:
 def file(request: Request, name: str) -> Response:
     """Return a file of the console, or 304 if the browser has it already."""
     content, tag = _read(name)
-    kept = request.path_params.get("version") == _hash_files()
-    headers = {**HEADERS, "cache-control": "max-age=31536000, immutable" if kept else "no-cache", "etag": tag}
+    is_current_version = request.path_params.get("version") == _hash_files()
+    headers = {
+        **HEADERS,
+        "cache-control": "max-age=31536000, immutable" if is_current_version else "no-cache",
+        "etag": tag,
+    }
     if tag in request.headers.get("if-none-match", ""):
         return Response(status_code=304, headers=headers)
     return Response(content, headers=headers, media_type=_TYPES[Path(name).suffix])

@@ -36,11 +36,13 @@ _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
 _QUOTED_CHARACTERS = 300
-_AWAY = "the identity provider cannot be reached; the server's log says why; try again shortly, or use a token"
-_OLD = "this was not begun in this browser, is finished already, or took more than ten minutes; sign in again"
-_WRONG = "what the identity provider answered is not valid here; the server's log says why; sign in again"
-_OURS = "; compare MNEMOLOG_OIDC_CLIENT and MNEMOLOG_OIDC_CLIENT_SECRET with the client there"
-_UNKNOWN = (
+_ISSUER_UNREACHABLE = (
+    "the identity provider cannot be reached; the server's log says why; try again shortly, or use a token"
+)
+_STALE_LOGIN = "this was not begun in this browser, is finished already, or took more than ten minutes; sign in again"
+_INVALID_ANSWER = "what the identity provider answered is not valid here; the server's log says why; sign in again"
+_CLIENT_HINT = "; compare MNEMOLOG_OIDC_CLIENT and MNEMOLOG_OIDC_CLIENT_SECRET with the client there"
+_MISSING_CLAIMS = (
     "the identity provider knows you, but does not say whose data you may see; the server's log tells its operator"
     " what is missing"
 )
@@ -49,7 +51,7 @@ _UNKNOWN = (
 class SpentIds:
     """Ids that are not accepted again by this process, until they would have expired anyway."""
 
-    _most = 10_000
+    _prune_at_ids = 10_000
 
     def __init__(self) -> None:
         """Start without any."""
@@ -57,7 +59,7 @@ class SpentIds:
 
     def add(self, identifier: str, ends: int, now: int) -> None:
         """Refuse an id from now on. Both times are in seconds."""
-        if len(self._ends) >= self._most:
+        if len(self._ends) >= self._prune_at_ids:
             self._ends = {name: until for name, until in self._ends.items() if until > now}
         self._ends[identifier] = ends
 
@@ -73,10 +75,10 @@ class PendingLogin(NamedTuple):
 
 
 class IssuerLogin:
-    """Begins and finishes sign-ins at the issuer of a face."""
+    """Begins and finishes sign-ins at the issuer of a gateway."""
 
     def __init__(self, gateway: Gateway) -> None:
-        """Sign with a key that is made from the face's."""
+        """Sign with a key that is derived from the gateway's token key."""
         self._gateway = gateway
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console sign-in", "sha256")
         self._spent = SpentIds()
@@ -91,17 +93,17 @@ class IssuerLogin:
     async def begin(self, page: Any, origin: str | None) -> PendingLogin:
         """Begin for the console at the URL `page`, which the browser knows best. Raises Problem."""
         issuer, provider = self._require_issuer()
-        found = _PAGE.fullmatch(page) if isinstance(page, str) else None
-        if found is None or origin not in {None, found["origin"]}:
+        page_match = _PAGE.fullmatch(page) if isinstance(page, str) else None
+        if page_match is None or origin not in {None, page_match["origin"]}:
             message = "page is the URL of this console"
             raise invalid(message, "body")
         state = self._gateway.entropy(16).hex()
         try:
             address = await provider.address()
         except Unavailable:
-            raise Problem(Failure.AWAY, _AWAY) from None
+            raise Problem(Failure.AWAY, _ISSUER_UNREACHABLE) from None
         challenge = _encode_base64(hashlib.sha256(self._derive_secret("verifier", state).encode()).digest())
-        asked = {
+        parameters = {
             **dict(issuer.login_parameters),
             "response_type": "code",
             "client_id": provider.client,
@@ -113,17 +115,18 @@ class IssuerLogin:
             "code_challenge_method": "S256",
         }
         cookie = jwt.encode({"state": state, "page": page, "began": self._read_clock()}, self._key, _ALGORITHM)
-        return PendingLogin(f"{address}{'&' if '?' in address else '?'}{urlencode(asked)}", cookie)
+        return PendingLogin(f"{address}{'&' if '?' in address else '?'}{urlencode(parameters)}", cookie)
 
     async def finish(self, cookie: str, state: str, code: str, sender: str | None) -> Principal:
         """Return who has signed in. `sender` is the issuer that the answer names, if it names one. Raises Problem."""
         issuer, provider = self._require_issuer()
         page = self._find_start_page(cookie, state)
         if page is None or state in self._spent:
-            raise Problem(Failure.UNAUTHENTICATED, _OLD)
+            raise Problem(Failure.UNAUTHENTICATED, _STALE_LOGIN)
         if sender not in {None, issuer.url}:  # RFC 9207
-            why = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
-            raise _refuse_answer(why)
+            reason = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
+            raise _refuse_answer(reason)
+        # The state is spent before the first wait, so a second request with it is refused meanwhile.
         self._spent.add(state, self._read_clock() + LOGIN_SECONDS, self._read_clock())
         verifier = self._derive_secret("verifier", state)
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": page, "code_verifier": verifier}
@@ -134,57 +137,59 @@ class IssuerLogin:
                     "the issuer gave no tokens to somebody who signed in: %a (%.300a)%s",
                     _extract_reason(tokens),
                     tokens["error"],
-                    _OURS if tokens["error"] in {"invalid_client", "unauthorized_client"} else "",
+                    _CLIENT_HINT if tokens["error"] in {"invalid_client", "unauthorized_client"} else "",
                 )
                 raise Problem(Failure.UNAUTHENTICATED, f"the identity provider refused: {_extract_reason(tokens)}")
             return await self._verify_login(issuer, provider, tokens, self._derive_secret("nonce", state))
         except Unavailable:
-            raise Problem(Failure.AWAY, _AWAY) from None
+            raise Problem(Failure.AWAY, _ISSUER_UNREACHABLE) from None
 
     def _find_start_page(self, cookie: str, state: str) -> str | None:
         """Return where the sign-in with this state began, or None if this cookie does not belong to it or is old."""
         try:
-            begun = jwt.decode(cookie, self._key, [_ALGORITHM])
+            claims = jwt.decode(cookie, self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
             return None
-        known = hmac.compare_digest(begun["state"].encode(), state.encode(errors="replace"))
-        return str(begun["page"]) if known and self._read_clock() < begun["began"] + LOGIN_SECONDS else None
+        is_same_state = hmac.compare_digest(claims["state"].encode(), state.encode(errors="replace"))
+        return str(claims["page"]) if is_same_state and self._read_clock() < claims["began"] + LOGIN_SECONDS else None
 
     async def _verify_login(
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
         """Verify the ID token, which proves who signed in here, and return what the person may do."""
         now = self._gateway.clock()
-        proof = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
-        if isinstance(proof, oidc.Invalid):
-            why = f"the ID token is not valid: {proof.why or 'it cannot be read'}"
-            raise _refuse_answer(why)
-        if proof.get("nonce") != nonce or proof.get("azp", provider.client) != provider.client:
-            why = "the ID token was made for another sign-in or client"
-            raise _refuse_answer(why)
-        granted = await oidc.verify_token(
+        id_claims = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
+        if isinstance(id_claims, oidc.Invalid):
+            reason = f"the ID token is not valid: {id_claims.why or 'it cannot be read'}"
+            raise _refuse_answer(reason)
+        if id_claims.get("nonce") != nonce or id_claims.get("azp", provider.client) != provider.client:
+            reason = "the ID token was made for another sign-in or client"
+            raise _refuse_answer(reason)
+        access_claims = await oidc.verify_token(
             issuer, str(tokens.get("access_token")), now, issuer.audience, issuer.client_ids
         )
-        if isinstance(granted, oidc.Invalid):
-            kind = f"ID token (not the access token: {granted.why or 'it is not for others to read'})"
-            claims = proof
-        elif not _is_same_person(granted, proof):
-            kind = "ID token (the access token is somebody else's)"
-            claims = proof
+        if isinstance(access_claims, oidc.Invalid):
+            claims_source = f"ID token (not the access token: {access_claims.why or 'it is not for others to read'})"
+            claims = id_claims
+        elif not _is_same_person(access_claims, id_claims):
+            claims_source = "ID token (the access token is somebody else's)"
+            claims = id_claims
         else:
-            kind = "access token"
-            claims = granted
-        found = oidc.read_principal(issuer, claims)
-        if isinstance(found, oidc.Invalid):
-            _log.warning("somebody signed in at the issuer, but cannot be let in by the %s: %s", kind, found.why)
-            raise Problem(Failure.UNAUTHENTICATED, _UNKNOWN)
+            claims_source = "access token"
+            claims = access_claims
+        principal = oidc.read_principal(issuer, claims)
+        if isinstance(principal, oidc.Invalid):
+            _log.warning(
+                "somebody signed in at the issuer, but cannot be let in by the %s: %s", claims_source, principal.why
+            )
+            raise Problem(Failure.UNAUTHENTICATED, _MISSING_CLAIMS)
         if oidc.claim(claims, issuer.roles) is None:
             _log.info(
                 "somebody signed in at the issuer without roles: no claim %s (MNEMOLOG_OIDC_ROLES_CLAIM) in the %s",
                 issuer.roles,
-                kind,
+                claims_source,
             )
-        return found
+        return principal
 
     def _read_clock(self) -> int:
         return self._gateway.clock() // SECOND
@@ -204,10 +209,10 @@ def _encode_base64(raw: bytes) -> str:
     return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
-def _refuse_answer(why: str) -> ServiceError:
+def _refuse_answer(reason: str) -> ServiceError:
     """Log why an answer of the issuer lets nobody in, and return the error to raise."""
-    _log.warning("somebody could not sign in at the issuer: %s", why)
-    return Problem(Failure.UNAUTHENTICATED, _WRONG)
+    _log.warning("somebody could not sign in at the issuer: %s", reason)
+    return Problem(Failure.UNAUTHENTICATED, _INVALID_ANSWER)
 
 
 def _extract_reason(answer: Mapping[str, Any]) -> str:

@@ -66,12 +66,12 @@ def conflict(problem: ServiceError, name: str, key: str | None, url: str) -> Ser
     """
     if problem.reason is not Reason.KEY_TAKEN:
         return problem
-    found = problem.existing
-    where = None if found is None else f"{url}{found}/"
+    existing_id = problem.existing
+    location = None if existing_id is None else f"{url}{existing_id}/"
     extra = {
         "errorName": f"{name}DeduplicationConflict",
         "deduplicationKey": key,
-        f"existing{name}Id": found,
-        f"existing{name}Url": where,
+        f"existing{name}Id": existing_id,
+        f"existing{name}Url": location,
     }
-    return Problem(problem.reason, problem.detail, extra=extra, headers={"location": where} if where else {})
+    return Problem(problem.reason, problem.detail, extra=extra, headers={"location": location} if location else {})

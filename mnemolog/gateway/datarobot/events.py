@@ -34,7 +34,7 @@ _MAX_DIGITS = 15
 
 async def append(call: Call) -> Response:
     """Append an event."""
-    event = take(NEW_EVENT, _clean(await parsing.parse_body(call)))
+    event = take(NEW_EVENT, _drop_unknown_emitter_fields(await parsing.parse_body(call)))
     (row,) = await call.services.sessions.append_events(call.context, session_ref(call), [event])
     return answer(event_of(row), 201)
 
@@ -54,7 +54,7 @@ async def update(call: Call) -> Response:
     if token is not None:
         _check_time(token, "query", "createdAt")
         fields["createdAt"] = token
-    document = _clean(await parsing.parse_body(call))
+    document = _drop_unknown_emitter_fields(await parsing.parse_body(call))
     change = take(EVENT_CHANGE, {name: document[name] for name in _FIELDS if name in document} | fields)
     (row,) = await call.services.sessions.update_events(call.context, session_ref(call), [change])
     return answer(event_of(row))
@@ -64,12 +64,12 @@ async def update_batch(call: Call) -> Response:
     """Change up to 200 events. If one change is refused, all are."""
     items = await _parse_batch(call)
     changes = take_each(EVENT_CHANGE, items, "body", "events")
-    seen: set[int] = set()
+    sequence_ids: set[int] = set()
     for index, change in enumerate(changes):
-        if change.sequence_id in seen:
+        if change.sequence_id in sequence_ids:
             message = "stands twice in this batch; an event can be changed once"
             raise invalid(message, "body", "events", index, "sequenceId")
-        seen.add(change.sequence_id)
+        sequence_ids.add(change.sequence_id)
         if change.created_at is not None:
             _check_time(change.created_at, "body", "events", index, "createdAt")
     rows = await call.services.sessions.update_events(call.context, session_ref(call), changes)
@@ -86,15 +86,15 @@ async def list_events(call: Call) -> Response:
     """List events by sequence id: a page, or the last n."""
     parameters = parsing.query(call.request)
     page = parse_paging(parameters)
-    newest = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)
-    if newest is not None and "offset" in parameters:
+    last_count = parsing.parse_int(parameters, "lastN", least=1, most=PAGE)
+    if last_count is not None and "offset" in parameters:
         message = "lastN and offset exclude each other"
         raise invalid(message, "query", "lastN")
-    if newest is not None:
-        page = Paging(0, min(newest, page.limit))
-        newest = page.limit
-    wanted = EventFilter(parsing.get_last_value(parameters, "eventType"), newest, page.offset, page.limit)
-    rows, total = await call.services.sessions.list_events(call.context, session_ref(call), wanted)
+    if last_count is not None:
+        page = Paging(0, min(last_count, page.limit))
+        last_count = page.limit
+    event_filter = EventFilter(parsing.get_last_value(parameters, "eventType"), last_count, page.offset, page.limit)
+    rows, total = await call.services.sessions.list_events(call.context, session_ref(call), event_filter)
     return render_page([event_of(row) for row in rows], page, total)
 
 
@@ -122,10 +122,10 @@ async def _parse_batch(call: Call) -> Sequence[Any]:
     if not isinstance(events, list) or not 1 <= len(events) <= BATCH_LIMIT:
         message = f"must be a list of 1 to {BATCH_LIMIT} events"
         raise invalid(message, "body", "events", kind="list_type")
-    return [_clean(event) for event in events]
+    return [_drop_unknown_emitter_fields(event) for event in events]
 
 
-def _clean(event: Any) -> Any:
+def _drop_unknown_emitter_fields(event: Any) -> Any:
     """Return an event without unknown fields in its emitter: they are ignored, like those on the top level."""
     if not isinstance(event, dict) or not isinstance(event.get("emitter"), dict):
         return event

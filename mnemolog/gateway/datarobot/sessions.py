@@ -29,11 +29,11 @@ _SHORTEST_SEARCH = 3
 async def create(call: Call) -> Response:
     """Open a session; without a lifecycle strategy it is soft-deleted after 180 days."""
     space = space_id(call)
-    new = take(NEW_SESSION, await parsing.parse_body(call))
+    new_session = take(NEW_SESSION, await parsing.parse_body(call))
     try:
-        row = await call.services.sessions.create(call.context, space, new)
+        row = await call.services.sessions.create(call.context, space, new_session)
     except ServiceError as problem:
-        raise conflict(problem, "Session", new.deduplication_key, f"/memory/{space}/sessions/") from None
+        raise conflict(problem, "Session", new_session.deduplication_key, f"/memory/{space}/sessions/") from None
     return answer(session_of(row), 201)
 
 
@@ -41,14 +41,16 @@ async def list_sessions(call: Call) -> Response:
     """List the sessions of a memory space by time of creation."""
     parameters = parsing.query(call.request)
     page = parse_paging(parameters)
-    part = parsing.get_last_value(parameters, "description") or None
-    if part is not None and len(part) < _SHORTEST_SEARCH:
+    description = parsing.get_last_value(parameters, "description") or None
+    if description is not None and len(description) < _SHORTEST_SEARCH:
         message = f"must have {_SHORTEST_SEARCH} characters or more"
         raise invalid(message, "query", "description", kind="string_too_short")
-    wanted = SessionFilter(
-        tuple(parameters.get("participants", ())), part, parsing.get_last_value(parameters, "deduplicationKey")
+    session_filter = SessionFilter(
+        tuple(parameters.get("participants", ())), description, parsing.get_last_value(parameters, "deduplicationKey")
     )
-    rows, total = await call.services.sessions.page(call.context, space_id(call), wanted, page.offset, page.limit)
+    rows, total = await call.services.sessions.page(
+        call.context, space_id(call), session_filter, page.offset, page.limit
+    )
     return render_page([session_of(row) for row in rows], page, total)
 
 
@@ -93,8 +95,8 @@ def _parse_if_match(call: Call) -> int | None:
     text = call.request.headers.get("if-match", "*").strip()
     if text == "*":
         return None
-    found = _VERSION.fullmatch(text)
-    if found is None:
+    match = _VERSION.fullmatch(text)
+    if match is None:
         message = 'must be a session\'s version, such as "3"'
         raise invalid(message, "header", "If-Match")
-    return int(found[1] or found[2])
+    return int(match[1] or match[2])

@@ -27,11 +27,11 @@ SPACE_CHANGE = Shape(space.SpaceChange, _TEXTS)
 
 async def create(call: Call) -> Response:
     """Open a memory space. The body is optional."""
-    new = take(NEW_SPACE, await parsing.parse_body(call))
+    new_space = take(NEW_SPACE, await parsing.parse_body(call))
     try:
-        row = await call.services.spaces.create(call.context, new)
+        row = await call.services.spaces.create(call.context, new_space)
     except ServiceError as problem:
-        raise conflict(problem, "MemorySpace", new.deduplication_key, "/memory/") from None
+        raise conflict(problem, "MemorySpace", new_space.deduplication_key, "/memory/") from None
     return answer(space_of(call, row), 201)
 
 

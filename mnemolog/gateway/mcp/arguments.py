@@ -29,8 +29,8 @@ class CarefulServer(MCPServer[Any]):
     ) -> CallToolResult | InputRequiredResult:
         """Call a tool. Raises ToolError."""
         tool = self._tool_manager.get_tool(name)
-        known = [] if tool is None else list(tool.parameters["properties"])
-        unknown = _find_unknown(arguments, known)
+        parameters = [] if tool is None else list(tool.parameters["properties"])
+        unknown = _find_unknown(arguments, parameters)
         if tool and tool.annotations and not tool.annotations.read_only_hint:
             for argument in unknown:
                 if guess_name(argument, _PRECAUTIONS) and arguments.get(argument) not in (False, "false"):
@@ -38,21 +38,21 @@ class CarefulServer(MCPServer[Any]):
                     raise ToolError(message)
         result = await super().call_tool(name, arguments, context)
         if unknown and isinstance(result, CallToolResult) and result.structured_content is not None:
-            structured = {**result.structured_content, "ignored": _explain(name, unknown, known)}
+            structured = {**result.structured_content, "ignored": _explain(name, unknown, parameters)}
             text = TextContent(type="text", text=to_json(structured, indent=2).decode())
             return result.model_copy(update={"structured_content": structured, "content": [text]})
         return result
 
 
-def _find_unknown(arguments: Mapping[str, Any], known: Sequence[str]) -> list[str]:
+def _find_unknown(arguments: Mapping[str, Any], parameters: Sequence[str]) -> list[str]:
     """Return the names of unknown arguments. Empty ones do not count: clients send them for what they leave out."""
-    return [name for name, value in arguments.items() if name not in known and value not in (None, "", [], {})]
+    return [name for name, value in arguments.items() if name not in parameters and value not in (None, "", [], {})]
 
 
-def _explain(tool: str, unknown: Sequence[str], known: Sequence[str]) -> str:
+def _explain(tool: str, unknown: Sequence[str], parameters: Sequence[str]) -> str:
     names = ", ".join(f"`{name[:_MAX_NAME_CHARACTERS]}`" for name in unknown[:_MAX_NAMES])
     more = " and more" if len(unknown) > _MAX_NAMES else ""
-    explanation = f"{names}{more} had no effect: {tool} takes only {', '.join(known)}."
+    explanation = f"{names}{more} had no effect: {tool} takes only {', '.join(parameters)}."
     if any(guess_name(name, _CONNECTION) for name in unknown[:_MAX_NAMES]):
         return f"{explanation} The connection decides whose memory this is."
-    return f"{explanation} Anything else belongs into metadata." if "metadata" in known else explanation
+    return f"{explanation} Anything else belongs into metadata." if "metadata" in parameters else explanation

@@ -35,19 +35,22 @@ class Excerpt(BaseModel, from_attributes=True):
 E = TypeVar("E", bound=Excerpt)
 
 
-def fit_results(kind: type[E], found: Iterable[object], start: int = 0) -> list[E]:
+def fit_results(kind: type[E], sources: Iterable[object], start: int = 0) -> list[E]:
     """Return all that was found within `MAX_BYTES`. The longest are cut to one length, so short ones stay whole."""
-    items = [kind.model_validate(one) for one in found]
-    sizes = [{name: len(to_json(value)) for name, value in item if name in {"key", "metadata"}} for item in items]
+    excerpts = [kind.model_validate(source) for source in sources]
+    sizes = [
+        {name: len(to_json(value)) for name, value in excerpt if name in {"key", "metadata"}} for excerpt in excerpts
+    ]
 
     def cut_all(length: int) -> list[E]:
-        return [item.cut(length, start, size) for item, size in zip(items, sizes, strict=True)]
+        return [excerpt.cut(length, start, size) for excerpt, size in zip(excerpts, sizes, strict=True)]
 
     def measure(length: int) -> int:
         return len(to_json([cut_all(length)], indent=2)) + _ENVELOPE_BYTES  # indented as the library writes it
 
     if measure(MAX_BYTES) <= MAX_BYTES:
         return cut_all(MAX_BYTES)
+    # The range starts at 1, so the number of lengths that fit is also the greatest of them.
     return cut_all(bisect_right(range(1, MAX_BYTES), MAX_BYTES, key=measure))
 
 

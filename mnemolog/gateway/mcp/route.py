@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _CONNECTION = "mnemolog.connection"
 """The key in a request's scope under which its `Connection` is stored."""
-_OURS = {b"accept": b"application/json, text/event-stream", b"content-type": b"application/json"}
+_REQUIRED_HEADERS = {b"accept": b"application/json, text/event-stream", b"content-type": b"application/json"}
 """Headers that the protocol requires. We accept requests without them, and always take and return JSON."""
 
 
@@ -73,11 +73,14 @@ async def answer_message(call: Call) -> Response:
     from mnemolog.gateway.mcp.tools import Connection
 
     body = await parsing.body(call.request, call.gateway.settings.max_body)
-    ours = _OURS | {b"content-length": b"%d" % len(body), b"content-encoding": b"identity"}  # it is decoded by now
-    headers = [(name, value.strip()) for name, value in call.request.scope["headers"] if name not in ours]
+    fixed_headers = _REQUIRED_HEADERS | {
+        b"content-length": b"%d" % len(body),
+        b"content-encoding": b"identity",
+    }  # it is decoded by now
+    headers = [(name, value.strip()) for name, value in call.request.scope["headers"] if name not in fixed_headers]
     scope = {
         **call.request.scope,
-        "headers": [*headers, *ours.items()],
+        "headers": [*headers, *fixed_headers.items()],
         _CONNECTION: Connection(_ServiceCalls(call), user, owner.agent),
     }
     return await _run_protocol(server, scope, body)
@@ -103,8 +106,8 @@ def _create_server(*, retire: bool) -> MCPServer[Any]:
 def _find_connection(context: ToolContext[Any, Request]) -> Connection:
     request = context.request_context.request
     assert request is not None  # noqa: S101 -- all come over HTTP
-    found: Connection = request.scope[_CONNECTION]
-    return found
+    connection: Connection = request.scope[_CONNECTION]
+    return connection
 
 
 async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Response:
@@ -118,29 +121,29 @@ async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Re
         stateless=True,
         max_request_body_size=max(1, len(body)),
     )
-    answered = Response()
+    response = Response()
     content = bytearray()
 
     async def send(message: Message) -> None:
         if message["type"] == "http.response.start":
-            answered.status_code = message["status"]
-            answered.raw_headers = list(message["headers"])
+            response.status_code = message["status"]
+            response.raw_headers = list(message["headers"])
         else:
             content.extend(message.get("body", b""))
 
     async with manager.run():
         await manager.handle_request(scope, _replay_body(body), send)
-    answered.body = bytes(content)
-    return answered
+    response.body = bytes(content)
+    return response
 
 
 def _replay_body(content: bytes) -> Receive:
     """Return an ASGI `receive` that delivers this body once."""
-    left = [content]
+    unsent_bodies = [content]
 
     async def receive() -> Message:
-        if left:
-            return {"type": "http.request", "body": left.pop(), "more_body": False}
+        if unsent_bodies:
+            return {"type": "http.request", "body": unsent_bodies.pop(), "more_body": False}
         await asyncio.Event().wait()  # the client stays connected
         raise AssertionError
 

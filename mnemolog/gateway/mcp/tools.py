@@ -129,11 +129,11 @@ Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bool = False) -> MCPServer[Any]:
     """Return a server with the tools. `find_caller` returns the connected caller; `retire` is instead of erasing."""
     with _keep_logging():
-        made = CarefulServer(
+        mcp_server = CarefulServer(
             "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
         )
 
-    @made.tool(title="Remember", annotations=_ADDS)
+    @mcp_server.tool(title="Remember", annotations=_ADDS)
     async def add_memory(
         ctx: Context[Any, Any], text: Text, key: Key = "", metadata: Data = None, pinned: Pinned = None
     ) -> KeptMemory:
@@ -142,7 +142,7 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         entry = await caller.send(requests.add(text, metadata, key=_parse_optional(key), pinned=pinned, **caller.owner))
         return fit_results(KeptMemory, [entry])[0]
 
-    @made.tool(title="Recall", annotations=_READS)
+    @mcp_server.tool(title="Recall", annotations=_READS)
     async def context(
         ctx: Context[Any, Any],
         query: Annotated[str, Field(min_length=1, description="The person's request, in their words")],
@@ -156,7 +156,7 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
                 return recalled
             budget //= 2  # A cut could part an outdated line from its correction.
 
-    @made.tool(title="Search memories", annotations=_READS)
+    @mcp_server.tool(title="Search memories", annotations=_READS)
     async def search_memories(
         ctx: Context[Any, Any],
         query: Annotated[str, Field(min_length=1, max_length=5_000, description="What you want to know")],
@@ -164,10 +164,10 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
     ) -> FoundMemories:
         """Find what is remembered about something, by meaning and by words."""
         caller = find_caller(ctx)
-        found = await caller.send(requests.search(query, None, as_of=None, limit=limit, **caller.owner))
-        return FoundMemories(memories=fit_results(Found, found))
+        hits = await caller.send(requests.search(query, None, as_of=None, limit=limit, **caller.owner))
+        return FoundMemories(memories=fit_results(Found, hits))
 
-    @made.tool(title="Search conversations", annotations=_READS)
+    @mcp_server.tool(title="Search conversations", annotations=_READS)
     async def search_messages(
         ctx: Context[Any, Any],
         query: Annotated[str, Field(min_length=1, description="What you want to know")],
@@ -179,12 +179,12 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
     ) -> FoundMessages:
         """Find what was said in earlier conversations with the person, also imported ones."""
         caller = find_caller(ctx)
-        among = {"conversation": conversation, "since": since, "until": until}
-        filters = {name: _parse_optional(value) for name, value in among.items()}
-        found = await caller.send(recall.search_messages(query, limit=limit, **filters, **caller.owner))
-        return FoundMessages(messages=fit_results(FoundMessage, found), missing=found.missing)
+        raw_filters = {"conversation": conversation, "since": since, "until": until}
+        filters = {name: _parse_optional(value) for name, value in raw_filters.items()}
+        hits = await caller.send(recall.search_messages(query, limit=limit, **filters, **caller.owner))
+        return FoundMessages(messages=fit_results(FoundMessage, hits), missing=hits.missing)
 
-    @made.tool(title="List memories", annotations=_READS)
+    @mcp_server.tool(title="List memories", annotations=_READS)
     async def list_memories(
         ctx: Context[Any, Any],
         limit: Annotated[Limit, _default_if_empty(MAX_ITEMS)] = MAX_ITEMS,
@@ -194,11 +194,11 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
     ) -> Listed:
         """List all that is remembered."""
         caller = find_caller(ctx)
-        among = {"after": _parse_optional(after), "pinned": pinned or None}
-        found = await caller.send(requests.page(None, limit=limit, **among, **caller.owner))
-        return Listed(memories=fit_results(KeptMemory, found), next=found.next)
+        filters = {"after": _parse_optional(after), "pinned": pinned or None}
+        page = await caller.send(requests.page(None, limit=limit, **filters, **caller.owner))
+        return Listed(memories=fit_results(KeptMemory, page), next=page.next)
 
-    @made.tool(title="Correct a memory", annotations=_CHANGES)
+    @mcp_server.tool(title="Correct a memory", annotations=_CHANGES)
     async def update_memory(
         ctx: Context[Any, Any],
         id: Id,  # noqa: A002
@@ -212,7 +212,7 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         entry = await caller.send(requests.update(id, text, metadata, None, pinned=pinned))
         return fit_results(KeptMemory, [entry])[0]
 
-    @made.tool(title="Forget a memory", description=_RETIRES if retire else None, annotations=_CHANGES)
+    @mcp_server.tool(title="Forget a memory", description=_RETIRES if retire else None, annotations=_CHANGES)
     async def delete_memory(ctx: Context[Any, Any], id: Id) -> Deleted:  # noqa: A002
         """Erase a memory with its history, for ever."""
         caller = find_caller(ctx)
@@ -220,17 +220,17 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
         await (caller.send(requests.retire(id)) if retire else caller.send(requests.delete(id)))
         return Deleted(deleted=id)
 
-    @made.tool(title="History of a memory", annotations=_READS)
+    @mcp_server.tool(title="History of a memory", annotations=_READS)
     async def memory_history(ctx: Context[Any, Any], id: Id, start: Start = 0) -> History:  # noqa: A002
         """Tell who wrote a memory and when, and what it said before."""
         caller = find_caller(ctx)
         await caller.require_own(id)
-        found = await caller.send(requests.history(id))
+        versions = await caller.send(requests.history(id))
         return History(
-            versions=fit_results(MemoryVersion, found[-MAX_ITEMS:], start), omitted=max(0, len(found) - MAX_ITEMS)
+            versions=fit_results(MemoryVersion, versions[-MAX_ITEMS:], start), omitted=max(0, len(versions) - MAX_ITEMS)
         )
 
-    return made
+    return mcp_server
 
 
 @contextmanager
@@ -239,9 +239,9 @@ def _keep_logging() -> Iterator[None]:
 
     Its log would also contain each request, with the model's text.
     """
-    theirs = logging.getLogger("mcp")
+    library_logger = logging.getLogger("mcp")
     handler = logging.NullHandler()
-    theirs.setLevel(theirs.level or logging.WARNING)
+    library_logger.setLevel(library_logger.level or logging.WARNING)
     logging.getLogger().addHandler(handler)
     try:
         yield

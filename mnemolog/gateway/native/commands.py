@@ -26,7 +26,7 @@ from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import Problem, answer
 from mnemolog.service.errors import Failure, invalid
 
-_BODY = COMMAND_LIMIT + (64 << 10)
+_MAX_BODY_BYTES = COMMAND_LIMIT + (64 << 10)
 _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])', re.IGNORECASE)
 
 
@@ -70,39 +70,39 @@ async def publish(call: Call) -> Response:
 
 
 def _is_batch(call: Call) -> bool:
-    given = call.request.headers.get("content-type", "").partition(";")[0].strip().lower()
-    if given not in {cloud_event.STRUCTURED, cloud_event.BATCH}:
+    media_type = call.request.headers.get("content-type", "").partition(";")[0].strip().lower()
+    if media_type not in {cloud_event.STRUCTURED, cloud_event.BATCH}:
         detail = (
             f"send one CloudEvent as {cloud_event.STRUCTURED}, or an array of them as {cloud_event.BATCH}; the binary"
             " mode is not served"
         )
         raise Problem(Failure.MEDIA_TYPE, detail)
-    return given == cloud_event.BATCH
+    return media_type == cloud_event.BATCH
 
 
 async def _parse_documents(call: Call, *, batch: bool) -> Sequence[Any]:
-    raw = await parsing.body(call.request, _BODY)
+    raw = await parsing.body(call.request, _MAX_BODY_BYTES)
     call.context.request_bytes = len(raw)
     try:
-        value = canonical_json.loads(raw)
+        document = canonical_json.loads(raw)
     except ValueError as error:
         detail = f"the body is not valid JSON: {str(error)[:200]}"
         raise invalid(detail, "body", kind="json_invalid") from None
     if not batch:
-        return [value]
-    if not isinstance(value, list) or not 1 <= len(value) <= cloud_event.BATCH_MOST:
+        return [document]
+    if not isinstance(document, list) or not 1 <= len(document) <= cloud_event.BATCH_MOST:
         detail = f"a batch is an array of 1 to {cloud_event.BATCH_MOST} events"
         raise invalid(detail, "body", kind="list_type")
-    return value
+    return document
 
 
 def _parse_preferred_wait(call: Call) -> float:
     """Return the seconds to wait for outcomes: as `Prefer` says (RFC 7240 §4.3), up to the write wait; 0 without it."""
-    found = _WAIT.search(",".join(call.request.headers.getlist("prefer")))
-    if found is None:
+    match = _WAIT.search(",".join(call.request.headers.getlist("prefer")))
+    if match is None:
         return 0.0
-    most = call.gateway.settings.write_wait
-    return most if found[1] is None else min(float(found[1]), most)
+    max_seconds = call.gateway.settings.write_wait
+    return max_seconds if match[1] is None else min(float(match[1]), max_seconds)
 
 
 def _format_receipt(document: Any, envelope: Envelope, published: PublishResult) -> Receipt:

@@ -33,15 +33,15 @@ async def preview(call: Call) -> Response:
 
 async def preview_erasure(call: Call) -> Response:
     """Count what an erasure would delete now, without deleting it."""
-    found = await call.services.erasures.preview(call.context, take(ERASURE, await parsing.parse_body(call)))
-    return answer(found.model_dump(by_alias=True, exclude_unset=True))
+    counts = await call.services.erasures.preview(call.context, take(ERASURE, await parsing.parse_body(call)))
+    return answer(counts.model_dump(by_alias=True, exclude_unset=True))
 
 
 async def erase(call: Call) -> Response:
     """Hide data at once and erase it, now or in steps."""
     request = take(ERASURE, await parsing.parse_body(call))
-    erased = await call.services.erasures.erase(call.context, request, seconds=_TENANT_SECONDS)
-    return answer(erased.model_dump(by_alias=True, exclude_unset=True), 202)
+    erasure = await call.services.erasures.erase(call.context, request, seconds=_TENANT_SECONDS)
+    return answer(erasure.model_dump(by_alias=True, exclude_unset=True), 202)
 
 
 async def extractions(call: Call) -> Response:

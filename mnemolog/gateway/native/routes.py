@@ -33,7 +33,7 @@ def make_operation(name: str, route: Route) -> Operation:
     signature = find_signature(name)
     in_path = {field for field in signature.request.model_fields if f"{{{field}}}" in route.path}
     schema = describe_request(signature.request, without=in_path)
-    fields = {field: _simplify_schema(one) for field, one in schema["properties"].items()}
+    fields = {field: _simplify_schema(field_schema) for field, field_schema in schema["properties"].items()}
     parameters = [] if route.has_body else [_make_parameter(*field) for field in fields.items()]
     if route.stream == EVENTS:
         parameters.append(RESUME)
@@ -45,9 +45,9 @@ def make_operation(name: str, route: Route) -> Operation:
         if route.has_body or (fields and "json" in call.request.headers.get("content-type", "")):
             body = await parsing.parse_body(call)
         else:
-            stray = await parsing.parse_stray_body(call)
-            body = {field: value for field, value in stray.items() if field in fields or field in in_path}
-            unknown = {field: [str(value)] for field, value in stray.items() if value and field not in body}
+            stray_body = await parsing.parse_stray_body(call)
+            body = {field: value for field, value in stray_body.items() if field in fields or field in in_path}
+            unknown = {field: [str(value)] for field, value in stray_body.items() if value and field not in body}
             refuse_near_misses(operation, unknown)
         for field in arguments.keys() & body.keys():
             if body[field] is not None and str(body[field]) != str(arguments[field]):

@@ -44,30 +44,35 @@ async def _stream_progress(call: Call, operation: str, arguments: Mapping[str, A
     loop = asyncio.get_running_loop()
     reports = asyncio.Queue[Json | None]()
 
-    def report_progress(step: str, done: int, total: int) -> None:
+    def report_progress(step: str, completed: int, total: int) -> None:
         if step != "embedding" and total:  # The number of facts would reveal other tenants'.
-            done = 100 * done // total
+            completed = 100 * completed // total
             total = 100
-        loop.call_soon_threadsafe(reports.put_nowait, {"progress": {"what": step, "done": done, "of": total or None}})
+        # Progress may be reported from any thread, and the queue is not thread-safe.
+        loop.call_soon_threadsafe(
+            reports.put_nowait, {"progress": {"what": step, "done": completed, "of": total or None}}
+        )
 
     call.context.on_progress = report_progress
-    result = asyncio.ensure_future(call.services.call(call.context, operation, arguments))
-    result.add_done_callback(lambda _: reports.put_nowait(None))
+    task = asyncio.ensure_future(call.services.call(call.context, operation, arguments))
+    task.add_done_callback(lambda _: reports.put_nowait(None))
     try:
         while (report := await reports.get()) is not None:
             yield canonical_json.dumps(report) + b"\n"
         try:
-            yield b'{"result":%b}\n' % dump_result(result.result())
+            yield b'{"result":%b}\n' % dump_result(task.result())
         except ServiceError as error:
             yield canonical_json.dumps({"error": {"code": str(STATUS[error.reason]), "message": error.detail}}) + b"\n"
     finally:
-        result.cancel()
+        # If the client has gone, nobody waits for the result any more.
+        task.cancel()
 
 
 async def _answer_with_events(call: Call, operation: str, arguments: Mapping[str, Any]) -> Response:
     del operation
     query = parse_request(ChangesQuery, arguments)
     first, feed = await call.services.audit.follow_changes(call.context, query, call.request.headers.get(RESUME.name))
+    # `X-Accel-Buffering` keeps nginx from holding events back in its buffer.
     return StreamingResponse(_stream_events(first, feed), media_type=EVENTS, headers={"x-accel-buffering": "no"})
 
 

@@ -44,13 +44,13 @@ class SearchRequest(BaseModel):
 
 _MEMORY: Final = "memory"
 _MESSAGE: Final = "message"
-_WHO = {"agentID": "agent", "invokerID": "invoker"}
-OWNER = Shape(memory.Owner, _WHO)
+_OWNER_FIELDS = {"agentID": "agent", "invokerID": "invoker"}
+OWNER = Shape(memory.Owner, _OWNER_FIELDS)
 NEW_MEMORY = Shape(memory.NewMemory, {"content": "content", "metadata": "metadata"})
 MEMORY_CHANGE = Shape(memory.MemoryChange, {"content": "content", "metadata": "metadata"})
-CONVERSATION = Shape(message.Conversation, {**_WHO, "messageGroup": "group"})
+CONVERSATION = Shape(message.Conversation, {**_OWNER_FIELDS, "messageGroup": "group"})
 NEW_MESSAGE = Shape(message.NewMessage, {"role": "role", "content": "content", "metadata": "metadata"})
-SEARCH = Shape(SearchRequest, {**_WHO, "query": "query", "threshold": "threshold", "top": "top"})
+SEARCH = Shape(SearchRequest, {**_OWNER_FIELDS, "query": "query", "threshold": "threshold", "top": "top"})
 RETENTION = Shape(
     policy.RetentionChange,
     {"messageDays": "message_days", "memoryDays": "memory_days", "usageLogDays": "usage_log_days"},
@@ -61,8 +61,8 @@ RETENTION = Shape(
 
 async def create_memory(call: Call) -> Response:
     """Add a memory."""
-    owner, new = take_both(OWNER, NEW_MEMORY, await parsing.parse_body(call))
-    row = await call.services.memories.add_row(call.context, memory.AddMemory(target=owner, parts=(new,)))
+    owner, new_memory = take_both(OWNER, NEW_MEMORY, await parsing.parse_body(call))
+    row = await call.services.memories.add_row(call.context, memory.AddMemory(target=owner, parts=(new_memory,)))
     return answer(memory_of(row), 201)
 
 
@@ -86,18 +86,18 @@ async def delete_memory(call: Call) -> Response:
 
 async def list_memories(call: Call) -> Response:
     """List memories by time of creation."""
-    part = parse_listing(parsing.query(call.request), MEMORY_FIELDS)
-    rows, total = await call.services.memories.slice_rows(call.context, part)
+    listing = parse_listing(parsing.query(call.request), MEMORY_FIELDS)
+    rows, total = await call.services.memories.slice_rows(call.context, listing)
     return _render_list([memory_of(row) for row in rows], total)
 
 
 async def search_memories(call: Call) -> Response:
     """Search by meaning within the memories of one agent and invoker."""
-    asked = take(SEARCH, await parsing.parse_body(call))
-    found = await call.services.memories.search_rows(
-        call.context, asked.agent, asked.invoker, asked.query, asked.threshold, asked.top
+    search = take(SEARCH, await parsing.parse_body(call))
+    hits = await call.services.memories.search_rows(
+        call.context, search.agent, search.invoker, search.query, search.threshold, search.top
     )
-    return _render_list([{**memory_of(hit.memory), "similarity": hit.similarity} for hit in found])
+    return _render_list([{**memory_of(hit.memory), "similarity": hit.similarity} for hit in hits])
 
 
 # ---- messages --------------------------------------------------------------------------------------------------------
@@ -105,9 +105,9 @@ async def search_memories(call: Call) -> Response:
 
 async def create_message(call: Call) -> Response:
     """Add a message to its conversation."""
-    conversation, new = take_both(CONVERSATION, NEW_MESSAGE, await parsing.parse_body(call))
+    conversation, new_message = take_both(CONVERSATION, NEW_MESSAGE, await parsing.parse_body(call))
     rows = await call.services.conversations.add_rows(
-        call.context, message.AddMessage(target=conversation, parts=(new,))
+        call.context, message.AddMessage(target=conversation, parts=(new_message,))
     )
     if not rows:
         raise not_found_error(_MESSAGE)
@@ -127,8 +127,8 @@ async def delete_message(call: Call) -> Response:
 
 async def list_messages(call: Call) -> Response:
     """List messages by time of creation."""
-    part = parse_listing(parsing.query(call.request), MESSAGE_FIELDS)
-    rows, total = await call.services.conversations.slice_rows(call.context, part)
+    listing = parse_listing(parsing.query(call.request), MESSAGE_FIELDS)
+    rows, total = await call.services.conversations.slice_rows(call.context, listing)
     return _render_list([message_of(row) for row in rows], total)
 
 
@@ -185,5 +185,5 @@ def _unquote_id(call: Call) -> str:
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == "'" else text
 
 
-def _render_policy(kept: RetentionPolicy) -> Response:
-    return answer(kept.model_dump(by_alias=True))
+def _render_policy(retention: RetentionPolicy) -> Response:
+    return answer(retention.model_dump(by_alias=True))

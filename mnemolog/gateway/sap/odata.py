@@ -27,7 +27,7 @@ _SEARCHABLE = ("content", "metadata")
 _TOKEN = re.compile(r"(?P<word>[A-Za-z_][A-Za-z0-9_]*)|(?P<text>'[^']*(?:''[^']*)*')|(?P<mark>[(),])")
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _OPTIONS = ("$filter", "$top", "$skip", "$count")
-_MOST = (1 << 53) - 1
+_MAX_ROWS = (1 << 53) - 1
 _MOST_CONDITIONS = 50
 
 
@@ -48,14 +48,14 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
         if name in _OPTIONS and len(values) > 1:
             message = "is given more than once"
             raise invalid(message, "query", name)
-    given = {name: parameters[name][0] for name in _OPTIONS if name in parameters}
-    wanted = parse_filter(given["$filter"], fields) if "$filter" in given else Filter()
-    count = given.get("$count", "false")
+    options = {name: parameters[name][0] for name in _OPTIONS if name in parameters}
+    row_filter = parse_filter(options["$filter"], fields) if "$filter" in options else Filter()
+    count = options.get("$count", "false")
     if count not in {"true", "false"}:
         message = "must be true or false"
         raise invalid(message, "query", "$count")
-    top = _parse_count("$top", given["$top"]) if "$top" in given else None
-    return Slice(wanted, _parse_count("$skip", given.get("$skip", "0")), top, count == "true")
+    top = _parse_count("$top", options["$top"]) if "$top" in options else None
+    return Slice(row_filter, _parse_count("$skip", options.get("$skip", "0")), top, count == "true")
 
 
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
@@ -64,59 +64,64 @@ def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
     equal: dict[str, Any] = {}
     contains: list[Match] = []
     possible = True
-    at = 0
+    index = 0
     conditions = 1
     while True:
-        first = _expect(tokens, at, "word", "a condition")
-        if first.value == "contains" and tokens[at + 1].value == "(":
-            field = _expect(tokens, at + 2, "word", " or ".join(_SEARCHABLE), _SEARCHABLE)
-            _expect(tokens, at + 3, "mark", "a comma", (",",))
-            literal = _expect(tokens, at + 4, "text", "a text in single quotes")
-            _expect(tokens, at + 5, "mark", "a closing bracket", (")",))
+        first = _expect(tokens, index, "word", "a condition")
+        if first.value == "contains" and tokens[index + 1].value == "(":
+            field = _expect(tokens, index + 2, "word", " or ".join(_SEARCHABLE), _SEARCHABLE)
+            _expect(tokens, index + 3, "mark", "a comma", (",",))
+            literal = _expect(tokens, index + 4, "text", "a text in single quotes")
+            _expect(tokens, index + 5, "mark", "a closing bracket", (")",))
             contains.append(Match(field.value, _unquote_token(literal)))
-            at += 6
+            index += 6
         else:
-            name = _expect(tokens, at, "word", f"contains(…) or one of {', '.join(fields)}", tuple(fields))
-            _expect(tokens, at + 1, "word", "eq", ("eq",))
-            value = _unquote_token(_expect(tokens, at + 2, "text", "a text in single quotes"))
+            name = _expect(tokens, index, "word", f"contains(…) or one of {', '.join(fields)}", tuple(fields))
+            _expect(tokens, index + 1, "word", "eq", ("eq",))
+            value = _unquote_token(_expect(tokens, index + 2, "text", "a text in single quotes"))
             possible = possible and equal.setdefault(fields[name.value], value) == value
-            at += 3
-        if tokens[at].kind == "end":
+            index += 3
+        if tokens[index].kind == "end":
             return Filter(**equal, contains=tuple(contains)) if possible else None
-        _expect(tokens, at, "word", "and", ("and",))
+        _expect(tokens, index, "word", "and", ("and",))
         conditions += 1
         if conditions > _MOST_CONDITIONS:
-            _fail(f"the filter's end: it has more than {_MOST_CONDITIONS} conditions", tokens[at].at)
-        at += 1
+            _fail(f"the filter's end: it has more than {_MOST_CONDITIONS} conditions", tokens[index].at)
+        index += 1
 
 
 def _tokenize(text: str) -> Iterator[FilterToken]:
-    at = _skip(text, 0)
-    while at < len(text):
-        found = _TOKEN.match(text, at)
-        if found is None or found.lastgroup is None:
-            _fail("a text in single quotes that ends" if text[at] == "'" else "a name, a text or a bracket", at + 1)
-        yield FilterToken(found.lastgroup, found.group(), at + 1)
-        at = _skip(text, found.end())
+    offset = _skip_blanks(text, 0)
+    while offset < len(text):
+        match = _TOKEN.match(text, offset)
+        if match is None or match.lastgroup is None:
+            _fail(
+                "a text in single quotes that ends" if text[offset] == "'" else "a name, a text or a bracket",
+                offset + 1,
+            )
+        yield FilterToken(match.lastgroup, match.group(), offset + 1)
+        offset = _skip_blanks(text, match.end())
     yield FilterToken("end", "", len(text) + 1)
     # Further end tokens, so that the parser can look ahead without checking the length.
     yield from (FilterToken("end", "", len(text) + 1) for _ in range(6))
 
 
-def _skip(text: str, at: int) -> int:
-    blanks = _BLANKS.match(text, at)
-    return blanks.end() if blanks else at
+def _skip_blanks(text: str, offset: int) -> int:
+    blanks = _BLANKS.match(text, offset)
+    return blanks.end() if blanks else offset
 
 
-def _expect(tokens: list[FilterToken], at: int, kind: str, wanted: str, values: tuple[str, ...] = ()) -> FilterToken:
-    token = tokens[at]
+def _expect(
+    tokens: list[FilterToken], index: int, kind: str, expected: str, values: tuple[str, ...] = ()
+) -> FilterToken:
+    token = tokens[index]
     if token.kind != kind or (values and token.value not in values):
-        _fail(wanted, token.at)
+        _fail(expected, token.at)
     return token
 
 
-def _fail(wanted: str, at: int) -> NoReturn:
-    message = f"expected {wanted} at position {at}"
+def _fail(expected: str, position: int) -> NoReturn:
+    message = f"expected {expected} at position {position}"
     raise invalid(message, "query", "$filter")
 
 
@@ -128,4 +133,4 @@ def _parse_count(name: str, text: str) -> int:
     if not (text.isascii() and text.isdigit()):
         message = "must be a whole number, 0 or more"
         raise invalid(message, "query", name)
-    return int(text) if len(text) < len(str(_MOST)) else _MOST
+    return int(text) if len(text) < len(str(_MAX_ROWS)) else _MAX_ROWS

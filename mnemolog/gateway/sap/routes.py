@@ -17,7 +17,7 @@ _LIST = (
     Parameter("$skip", "how many to skip", _UNBOUND),
     Parameter("$count", "`true` adds `@odata.count`, counted before paging", {"type": "boolean"}),
 )
-_WHO = {"agentID": "planner", "invokerID": "ada"}
+_EXAMPLE_OWNER = {"agentID": "planner", "invokerID": "ada"}
 
 SAP = (
     Operation(
@@ -44,7 +44,7 @@ SAP = (
         effect="write",
         status=201,
         body=schema_of(handlers.OWNER, handlers.NEW_MEMORY),
-        example={**_WHO, "content": "Ada prefers dark mode.", "metadata": {"source": "chat"}},
+        example={**_EXAMPLE_OWNER, "content": "Ada prefers dark mode.", "metadata": {"source": "chat"}},
         answer=formats.Memory,
         errors=(400,),
     ),
@@ -71,7 +71,7 @@ SAP = (
         entrance="client",
         effect="read",
         body=schema_of(handlers.SEARCH),
-        example={**_WHO, "query": "display preferences", "threshold": 0.3, "top": 10},
+        example={**_EXAMPLE_OWNER, "query": "display preferences", "threshold": 0.3, "top": 10},
         answer=formats.SearchResults,
         errors=(400,),
     ),
@@ -124,7 +124,7 @@ SAP = (
         effect="write",
         status=201,
         body=schema_of(handlers.CONVERSATION, handlers.NEW_MESSAGE),
-        example={**_WHO, "messageGroup": "monday", "role": "USER", "content": "Good morning"},
+        example={**_EXAMPLE_OWNER, "messageGroup": "monday", "role": "USER", "content": "Good morning"},
         answer=formats.Message,
         errors=(400,),
     ),
