@@ -35,10 +35,11 @@ _OPTIONS = {"identity_zone": "identityzone", "roles": "role", "ends": "expires"}
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
     """Run `create`, `revoke` or `list` for clients, tokens or keys."""
-    known = settings.runtime == "kafka" or (settings.data / "mnemolog.db").is_file()
-    served = None if settings.runtime == "kafka" else address(settings.data)
+    # This is noted first, because `create` makes the folder.
+    folder_existed = settings.runtime == "kafka" or (settings.data / "mnemolog.db").is_file()
+    server_url = None if settings.runtime == "kafka" else address(settings.data)
     if options.verb == "create" and options.kind != "keys":
-        options.url = getattr(options, "url", None) or served or f"http://127.0.0.1:{settings.port}"
+        options.url = getattr(options, "url", None) or server_url or f"http://127.0.0.1:{settings.port}"
     try:
         async with connect(settings, new=options.verb == "create") as connection:
             calls = TenantCalls(connection, getattr(options, "tenant", None) or "")
@@ -57,8 +58,8 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
         message = "a name on the command line is not UTF-8"
         raise BadConfiguration(message) from None
     sys.stdout.write(text)
-    if options.verb == "create" and settings.runtime != "kafka" and served is None:
-        _warn_if_unused(settings.data.resolve(), known=known, as_json=options.json)
+    if options.verb == "create" and settings.runtime != "kafka" and server_url is None:
+        _warn_if_unused(settings.data.resolve(), folder_existed=folder_existed, as_json=options.json)
     return 0
 
 
@@ -89,9 +90,9 @@ def _describe_mistakes(error: ServiceError) -> str:
     return "\n".join(lines)
 
 
-def _warn_if_unused(folder: Path, *, known: bool, as_json: bool) -> None:
+def _warn_if_unused(folder: Path, *, folder_existed: bool, as_json: bool) -> None:
     """Warn that no server uses this folder: its path may be mistyped, or the server has not been started yet."""
-    if not known:
+    if not folder_existed:
         sys.stderr.write(
             f"mnemolog: {folder} was no data folder until now, and no server runs on it. If your server has another"
             " folder, make the credential there: name it with --data\n"
@@ -104,8 +105,8 @@ async def _create_token(call: _CallUseCase, options: argparse.Namespace) -> str:
     token = await call("create_token", {"name": options.name, "user": options.user, **_read_limits(options)})
     if token["user"] is None:
         del token["user"]
-    paste = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={token['token']}\n"
-    return _format_credential(token, as_json=options.json) + paste
+    exports = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={token['token']}\n"
+    return _format_credential(token, as_json=options.json) + exports
 
 
 async def _create_client(call: _CallUseCase, options: argparse.Namespace) -> str:
@@ -117,8 +118,8 @@ async def _create_client(call: _CallUseCase, options: argparse.Namespace) -> str
             raise BadConfiguration(message)
         arguments["subscribers"] = [label.strip() for label in options.subscribers.split(",") if label.strip()]
     client = await call("create_client", arguments)
-    paste = "" if options.json else _format_sap_environment(options, client["id"], client["secret"])
-    return _format_credential(client, as_json=options.json) + paste
+    exports = "" if options.json else _format_sap_environment(options, client["id"], client["secret"])
+    return _format_credential(client, as_json=options.json) + exports
 
 
 async def _create_key(call: _CallUseCase, settings: Settings, options: argparse.Namespace) -> dict[str, str]:
@@ -149,11 +150,11 @@ def _compute_expiry(text: str | None) -> int | None:
         return None
     now = time.time_ns() // 1_000
     days = int(text[:-1]) if text[:-1].isdecimal() and text[-1] == "d" else None
-    ends = instant("--expires", text, until=True) if days is None else now + days * DAY
-    if ends <= now:
+    expiry = instant("--expires", text, until=True) if days is None else now + days * DAY
+    if expiry <= now:
         message = "--expires must be a number of days such as 90d, or a time to come such as 2027-06-30T00:00:00Z"
         raise BadConfiguration(message)
-    return ends
+    return expiry
 
 
 def _format_sap_environment(options: argparse.Namespace, identifier: str, secret: str) -> str:
@@ -206,16 +207,16 @@ def _format_list(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
     return "".join(f"{line}\n" for line in lines) or "none yet\n"
 
 
-def _format_credential(made: Mapping[str, str], *, as_json: bool) -> str:
+def _format_credential(credential: Mapping[str, str], *, as_json: bool) -> str:
     if as_json:
-        return json.dumps(made) + "\n"
-    return "".join(f"{name:<7} {value}\n" for name, value in made.items())
+        return json.dumps(credential) + "\n"
+    return "".join(f"{name:<7} {value}\n" for name, value in credential.items())
 
 
-def add_role_option(create: argparse.ArgumentParser, roles: Sequence[str], beside: str) -> None:
+def add_role_option(create: argparse.ArgumentParser, roles: Sequence[str], base_right: str) -> None:
     """Add `--role`."""
-    said = f"a right besides {beside}; may be repeated"
-    create.add_argument("--role", choices=roles, action="append", help=said)
+    help_text = f"a right besides {base_right}; may be repeated"
+    create.add_argument("--role", choices=roles, action="append", help=help_text)
 
 
 def add_credential_verbs(

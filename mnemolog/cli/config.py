@@ -83,11 +83,11 @@ def _show(settings: Settings, options: argparse.Namespace) -> int:
 def _find_sources(settings: Settings, named: NamedSettings) -> dict[str, str]:
     """Return where each value comes from that is not the default."""
     sources = dict(named.sources)
-    for name, kept in (read_kept(settings.data) if settings.runtime == "embedded" else {}).items():
+    for name, stored in (read_kept(settings.data) if settings.runtime == "embedded" else {}).items():
         if name not in named:
-            sources[name] = f"the folder {settings.data}, named by {kept.by} on {kept.since}"
-        elif kept.value != named[name]:
-            sources[name] += f"; the folder keeps {kept.value} until it is opened with this"
+            sources[name] = f"the folder {settings.data}, named by {stored.by} on {stored.since}"
+        elif stored.value != named[name]:
+            sources[name] += f"; the folder keeps {stored.value} until it is opened with this"
     return sources
 
 
@@ -105,6 +105,6 @@ def _check(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.monitoring.tracing import create_tracing
 
     create_tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
-    said = list(hints(settings))
-    sys.stdout.write("".join(f"note: {hint}\n" for hint in said) + "the settings can be used\n")
+    notes = list(hints(settings))
+    sys.stdout.write("".join(f"note: {hint}\n" for hint in notes) + "the settings can be used\n")
     return 0

@@ -19,7 +19,7 @@ from mnemolog.cli.terminal.options import parse_count
 from mnemolog.domain.text_files import text_of
 from mnemolog.settings.settings import Settings
 
-_PASSED_ON = ("budget", "threshold", "where", "since", "until", "include", "also")
+_FORWARDED_OPTIONS = ("budget", "threshold", "where", "since", "until", "include", "also")
 
 
 def add_context(parser: argparse.ArgumentParser) -> None:
@@ -49,7 +49,7 @@ def add_context(parser: argparse.ArgumentParser) -> None:
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Print the context."""
     query = text_of(sys.stdin.buffer.read()) if options.query == "-" else options.query
-    arguments = {name: getattr(options, name) for name in _PASSED_ON}
+    arguments = {name: getattr(options, name) for name in _FORWARDED_OPTIONS}
     arguments["now"] = options.now or datetime.now().astimezone()
     with open_existing(settings, options) as memory:
         if options.conversation is None:

@@ -35,24 +35,34 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _list_conversations(memory: Memory, options: argparse.Namespace) -> None:
-    talks = memory.conversations(**find_owner(options))[: options.last]
+    conversations = memory.conversations(**find_owner(options))[: options.last]
     if options.json:
-        print_json(talks)
+        print_json(conversations)
         return
-    for talk in talks:
-        print_row(talk.name, _format_time(talk.updated), talk.agent, talk.messages, talk.title or talk.first_line or "")
+    for conversation in conversations:
+        print_row(
+            conversation.name,
+            _format_time(conversation.updated),
+            conversation.agent,
+            conversation.messages,
+            conversation.title or conversation.first_line or "",
+        )
 
 
 def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:
-    talks = [talk for talk in memory.conversations(**find_owner(options)) if talk.name == options.name]
-    if not talks:
+    conversations = [
+        conversation
+        for conversation in memory.conversations(**find_owner(options))
+        if conversation.name == options.name
+    ]
+    if not conversations:
         message = f"there is no conversation {options.name!r}; without a name, the command lists those of --user"
         raise NotFound(message)
-    if len(talks) > 1:
-        agents = ", ".join(repr(talk.agent) for talk in talks)
+    if len(conversations) > 1:
+        agents = ", ".join(repr(conversation.agent) for conversation in conversations)
         message = f"several agents have a conversation of this name; choose one with --agent: {agents}"
         raise Invalid(message)
-    messages = memory.conversation(options.name, user=talks[0].user, agent=talks[0].agent).messages()
+    messages = memory.conversation(options.name, user=conversations[0].user, agent=conversations[0].agent).messages()
     messages = messages[-options.last :] if options.last else messages
     if options.json:
         print_json(messages)

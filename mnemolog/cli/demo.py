@@ -36,24 +36,24 @@ _TEXT_WIDTH = 90
 def demo() -> int:
     """Run the whole story on an embedded server; return 0 if every step succeeded."""
     sdks = _import_sdks()
-    with tempfile.TemporaryDirectory(prefix="mnemolog-demo-") as folder, ExitStack() as stopping:
+    with tempfile.TemporaryDirectory(prefix="mnemolog-demo-") as folder, ExitStack() as cleanup:
         data = Path(folder) / "data"
         _say("1. One command is the whole service: mnemolog serve --data DIR")
-        server = _start_server(stopping, data)
+        server = _start_server(cleanup, data)
         _note(f"listening on {server.url}; no other server is needed")
         _show_recall(server)
         _show_sessions(sdks, server)
         client = _show_search(sdks, server)
-        _show_kill(stopping, server, client)
+        _show_kill(cleanup, server, client)
         _show_erasure(client, data)
     _say("That was all of it. Next: docs/tutorial.md for your own chat, docs/integrations.md for MCP and frameworks.")
     return 0
 
 
-def _start_server(stopping: ExitStack, data: Path, port: int = 0) -> ServerProcess:
+def _start_server(cleanup: ExitStack, data: Path, port: int = 0) -> ServerProcess:
     """Start a server that is stopped at the end, also if the demo is interrupted while it starts."""
     server = ServerProcess(data, port=port)
-    stopping.callback(server.stop)
+    cleanup.callback(server.stop)
     return server.wait_ready()
 
 
@@ -102,9 +102,9 @@ def _show_recall(server: DemoServer | ServerProcess) -> None:
     with Memory(server.url, token=token) as memory:
         allergy = memory.add("Ann's daughter is allergic to peanuts.", user="ann")
         memory.conversation("monday", user="ann").add("user", "My daughter is called Mia, and she loves lemon cake.")
-        talk = memory.conversation("friday", user="ann")
+        conversation = memory.conversation("friday", user="ann")
         question = "What should I bake for my daughter?"
-        turn = talk.begin_turn(question, budget=200)
+        turn = conversation.begin_turn(question, budget=200)
         context = turn.context
         _note(f"in a new conversation Ann asks {question!r}; one call gives {context.tokens} tokens for the prompt:")
         for line in context.text.splitlines():
@@ -122,15 +122,15 @@ def _show_sessions(sdks: _Sdks, server: DemoServer | ServerProcess) -> None:
     datarobot.Client(endpoint=f"{server.url}/api/v2", token=token["token"])
     space = spaces.MemorySpace.create(description="Customer support", llm_model_name="gpt-4o")
     session = spaces.Session.create(memory_space_id=space.id, participants=["ann"], description="Order status inquiry")
-    ask = session.post_event(body={"content": "Where is my order?"}, emitter={"type": "user", "id": "ann"})
+    question = session.post_event(body={"content": "Where is my order?"}, emitter={"type": "user", "id": "ann"})
     answer = session.post_event(body={"content": "Let me check that."}, emitter={"type": "agent", "id": "agent-001"})
-    _note(f"events are numbered by the service: {ask.sequence_id}, {answer.sequence_id}")
-    seen = answer.created_at
+    _note(f"events are numbered by the service: {question.sequence_id}, {answer.sequence_id}")
+    version = answer.created_at
     body = {"content": "It has shipped and arrives within two days."}
-    session.update_event(sequence_id=1, body=body, created_at=seen)
+    session.update_event(sequence_id=1, body=body, created_at=version)
     _note("the agent corrected its answer, proving which version it had seen")
     try:
-        session.update_event(sequence_id=1, body={"content": "It is lost."}, created_at=seen)
+        session.update_event(sequence_id=1, body={"content": "It is lost."}, created_at=version)
     except datarobot.errors.ClientError as error:
         _note(f"a second writer with the same, now stale, version was refused: {error.json['detail']}")
     for event in session.events(last_n=10):
@@ -140,33 +140,33 @@ def _show_sessions(sdks: _Sdks, server: DemoServer | ServerProcess) -> None:
 def _show_search(sdks: _Sdks, server: DemoServer | ServerProcess) -> Any:
     sap = sdks.sap
     _say("4. Memories, and a search by meaning, through SAP's SDK")
-    made = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
+    credential = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))
     config = sap.AgentMemoryConfig(
         base_url=server.url,
         token_url=f"{server.url}/oauth/token",
-        client_id=made["id"],
-        client_secret=made["secret"],
+        client_id=credential["id"],
+        client_secret=credential["secret"],
     )
     client = sap.create_client(config=config, access_strategy=sap.AccessStrategy.PROVIDER)
     for text in _CORPUS:
         client.add_memory(agent_id="geographer", invoker_id="ann", content=text)
     _note(f"kept {client.count_memories(agent_id='geographer', invoker_id='ann')} memories")
     for threshold in (0.6, 0.3):
-        found = client.search_memories(
+        hits = client.search_memories(
             agent_id="geographer", invoker_id="ann", query="Sky illumination", threshold=threshold
         )
-        shown = ", ".join(f"{hit.content!r} ({hit.similarity:.2f})" for hit in found) or "nothing"
-        _note(f"search 'Sky illumination' with threshold {threshold}: {shown}")
+        hit_text = ", ".join(f"{hit.content!r} ({hit.similarity:.2f})" for hit in hits) or "nothing"
+        _note(f"search 'Sky illumination' with threshold {threshold}: {hit_text}")
     _note("the similarity is the model's plain cosine: related texts of few words lie near 0.5, so 0.6, the SDK's")
     _note("default, asks for near-paraphrases with this model; 0.3 is a fitting start for it")
     return client
 
 
-def _show_kill(stopping: ExitStack, server: ServerProcess, client: Any) -> None:
+def _show_kill(cleanup: ExitStack, server: ServerProcess, client: Any) -> None:
     _say("5. kill -9, and start again")
     port = int(server.url.rsplit(":", 1)[1])
     server.kill()
-    _start_server(stopping, server.data, port)
+    _start_server(cleanup, server.data, port)
     count = client.count_memories(agent_id="geographer", invoker_id="ann")
     _note(f"all {count} memories are there: what was acknowledged was on disk")
 
@@ -190,9 +190,9 @@ def _format_fact(record: dict[str, Any]) -> str:
     if record["value"] is None:
         return f"{record['offset']:>3}  null record: the fact {record['key'][-38:]} is gone"
     headers = record["headers"]
-    said = json.dumps(record["value"]["body"], ensure_ascii=False)
-    cut = said if len(said) <= _TEXT_WIDTH else said[: _TEXT_WIDTH - 1] + "…"
-    return f"{record['offset']:>3}  {headers['ce_type']:<25} by {headers['actor']}  {cut}"
+    body = json.dumps(record["value"]["body"], ensure_ascii=False)
+    excerpt = body if len(body) <= _TEXT_WIDTH else body[: _TEXT_WIDTH - 1] + "…"
+    return f"{record['offset']:>3}  {headers['ce_type']:<25} by {headers['actor']}  {excerpt}"
 
 
 def _say(text: str) -> None:

@@ -26,25 +26,28 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
     requests = _parse_requests(options)
     async with connect(settings) as connection:
         calls = TenantCalls(connection, options.tenant)
-        along = {
+        dependent_ids = {
             request["id"]: (await calls.fetch(TakenAlong, "erasures.list_taken_along", request)).ids
             for request in requests
         }
-        learned_ids = {identifier for ids in along.values() for identifier in ids}
+        learned_ids = {identifier for ids in dependent_ids.values() for identifier in ids}
+        # A memory that goes with another named thing needs no erasure of its own.
         requests = [request for request in requests if request["id"] not in learned_ids]
         if options.dry_run:
-            await _print_preview(calls, options, requests, along)
+            await _print_preview(calls, options, requests, dependent_ids)
             return 0
-        last = await _erase_each(calls, requests)
+        last_erasure = await _erase_each(calls, requests)
     learned = {"learned memories": len(learned_ids)} if learned_ids else {}
-    counts = _count_tenant(last) if options.kind == "tenant" else {options.kind: len(requests)} | learned
-    _print_counts(options, "erased", counts, **last.model_dump(include={"reason", "left", "held"}, exclude_unset=True))
-    if last.reason == "hold":
-        names = escape_controls(", ".join(last.held))
+    counts = _count_tenant(last_erasure) if options.kind == "tenant" else {options.kind: len(requests)} | learned
+    _print_counts(
+        options, "erased", counts, **last_erasure.model_dump(include={"reason", "left", "held"}, exclude_unset=True)
+    )
+    if last_erasure.reason == "hold":
+        names = escape_controls(", ".join(last_erasure.held))
         sys.stderr.write(f"not all: the legal hold of {names} keeps the rest; run this again when it is released\n")
-    elif not last.done:
+    elif not last_erasure.done:
         sys.stderr.write("not all: the routers, sequencers or projectors are behind; run this again\n")
-    return 0 if last.done else 1
+    return 0 if last_erasure.done else 1
 
 
 async def wait_for_eraser(calls: TenantCalls) -> None:
@@ -74,58 +77,61 @@ async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
     if erasures:
         await wait_for_eraser(calls)
     if refusals:
-        others = f" ({len(erasures)} of {len(requests)} were erased)" if erasures else ""
-        raise ServiceError(refusals[0].reason, refusals[0].detail + others)
+        remark = f" ({len(erasures)} of {len(requests)} were erased)" if erasures else ""
+        raise ServiceError(refusals[0].reason, refusals[0].detail + remark)
     return erasures[-1]
 
 
 async def _print_preview(
-    calls: TenantCalls, options: argparse.Namespace, requests: Sequence[Json], along: Mapping[str, Sequence[str]]
+    calls: TenantCalls,
+    options: argparse.Namespace,
+    requests: Sequence[Json],
+    dependent_ids: Mapping[str, Sequence[str]],
 ) -> None:
     first, *_ = previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
     if first.kind in {"owner", "tenant"}:
         spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}
         counts = {"memories": first.memories, "messages": first.messages, **spaces, "usage records": first.usage_logs}
     else:
-        going = [
+        erasable_ids = [
             request["id"]
             for request, preview in zip(requests, previews, strict=True)
             if preview.memories or preview.messages or preview.sessions or preview.spaces
         ]
-        learned = {memory for identifier in going for memory in along[identifier]}
-        counts = {first.kind: len(going)} | ({"learned memories": len(learned)} if learned else {})
+        learned = {memory for identifier in erasable_ids for memory in dependent_ids[identifier]}
+        counts = {first.kind: len(erasable_ids)} | ({"learned memories": len(learned)} if learned else {})
     held = sorted({user for preview in previews for user in preview.held})
     _print_counts(options, "would go", counts, **({"held": held} if held else {}))
     if held:
         sys.stderr.write(f"not counted: what the legal hold of {escape_controls(', '.join(held))} keeps\n")
 
 
-def _count_tenant(erased: Erasure) -> dict[str, int]:
-    counts = {"owners": erased.owners, "spaces": erased.spaces}
-    counts |= {"usage records": erased.usage_logs, "hidden before": erased.hidden_before}
-    if erased.done and not any(counts.values()):
+def _count_tenant(erasure: Erasure) -> dict[str, int]:
+    counts = {"owners": erasure.owners, "spaces": erasure.spaces}
+    counts |= {"usage records": erasure.usage_logs, "hidden before": erasure.hidden_before}
+    if erasure.done and not any(counts.values()):
         raise ServiceError(Reason.NOT_FOUND, "there is nothing of this tenant")
     return counts
 
 
-def _print_counts(options: argparse.Namespace, verb: str, counts: dict[str, int], **more: object) -> None:
+def _print_counts(options: argparse.Namespace, verb: str, counts: dict[str, int], **extra_fields: object) -> None:
     if options.json:
-        document = {"tenant": options.tenant, verb.replace(" ", "_"): counts, **more}
+        document = {"tenant": options.tenant, verb.replace(" ", "_"): counts, **extra_fields}
         sys.stdout.write(json.dumps(document, indent=2) + "\n")
     else:
-        sys.stdout.writelines(f"{count} {what} {verb}\n" for what, count in counts.items())
+        sys.stdout.writelines(f"{count} {noun} {verb}\n" for noun, count in counts.items())
 
 
 def add_erase(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog erase`."""
     group = add_verbs(parser, "WHAT")
-    for kind, what in (
+    for kind, summary in (
         ("memory", "memories by their ids"),
         ("message", "messages by their ids"),
         ("session", "sessions by their ids, with their events"),
         ("space", "memory spaces by their ids, with their sessions"),
     ):
-        command = add_subcommand(group, kind, what)
+        command = add_subcommand(group, kind, summary)
         command.add_argument("ids", nargs="+", metavar="ID", type=str.lower, help="what to erase")
         add_tenant_option(command, "the tenant of the data")
         _add_erase_options(command, kind)

@@ -24,13 +24,19 @@ from mnemolog.settings.settings import Settings
 async def write_list(settings: Settings, options: argparse.Namespace) -> int:
     """Write the list of a log's erasures."""
     created = to_text(now())
-    in_folder = read_kept(settings.data) if settings.runtime == "embedded" else {}
-    kept = {name: entry.value for name, entry in in_folder.items()}
+    stored_settings = read_kept(settings.data) if settings.runtime == "embedded" else {}
+    stored_values = {name: entry.value for name, entry in stored_settings.items()}
     with ProgressBar(terminal_only=True) as bar:
-        async with open_audit_log(settings) as here:
+        async with open_audit_log(settings) as audit_log:
             try:
                 count = await write(
-                    here.log, here.partitions, options.file, created, bar.update, settings=kept, force=options.force
+                    audit_log.log,
+                    audit_log.partitions,
+                    options.file,
+                    created,
+                    bar.update,
+                    settings=stored_values,
+                    force=options.force,
                 )
             except OSError as error:
                 message = f"the list of erasures {options.file} cannot be written: {error.strerror}"
@@ -43,10 +49,14 @@ async def apply_list(settings: Settings, options: argparse.Namespace) -> int:
     """Apply a list to the log of these settings."""
     erasures = read(options.file)
     with ProgressBar() as bar:
-        async with connect(settings) as connection, open_audit_log(settings) as here, open_store(settings) as store:
-            done = await apply(here, connection.propose, store, erasures, bar.update, force=options.force)
-    sys.stdout.write(f"{done.erased:,} things had come back and are erased again\n{done.describe()}")
-    sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
+        async with (
+            connect(settings) as connection,
+            open_audit_log(settings) as audit_log,
+            open_store(settings) as store,
+        ):
+            changes = await apply(audit_log, connection.propose, store, erasures, bar.update, force=options.force)
+    sys.stdout.write(f"{changes.erased:,} things had come back and are erased again\n{changes.describe()}")
+    sys.stderr.writelines(f"warning: {warning}\n" for warning in changes.warnings)
     return 0
 
 

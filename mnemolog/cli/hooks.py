@@ -55,11 +55,14 @@ def _install(_: Settings, options: argparse.Namespace) -> int:
 
 def _warn_of_second_hook(options: argparse.Namespace, path: Path) -> None:
     """Say if the user's and the project's settings both have hooks, because the agent runs those of both."""
-    other = CODING_AGENTS[options.program].locate_settings(None if options.project else find_project_root(Path.cwd()))
-    if other.resolve() != path.resolve() and has_hooks(other):
+    other_path = CODING_AGENTS[options.program].locate_settings(
+        None if options.project else find_project_root(Path.cwd())
+    )
+    if other_path.resolve() != path.resolve() and has_hooks(other_path):
         command = f"mnemolog hooks uninstall {options.program}{'' if options.project else ' --project'}"
         sys.stderr.write(
-            f"mnemolog: {other} has hooks, too, so the agent may get each context twice; `{command}` removes them\n"
+            f"mnemolog: {other_path} has hooks, too, so the agent may get each context twice;"
+            f" `{command}` removes them\n"
         )
 
 

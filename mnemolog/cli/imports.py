@@ -20,8 +20,8 @@ from mnemolog.client.importer.writer import AGENT
 from mnemolog.settings.settings import Settings
 
 _DAY_FIRST = {"day-first": True, "month-first": False}
-_SMALL = 100_000
-_QUICKLY_EMBEDDED = 64
+_PROGRESS_FROM_BYTES = 100_000
+_QUICKLY_EMBEDDED_TEXTS = 64
 
 
 def add_import(parser: argparse.ArgumentParser) -> None:
@@ -40,9 +40,9 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     """Import the files, or show what would be added. Return 1 if something had to be left out."""
     with ExitStack() as stack:
         items = read_exports(options.files, day_first=_DAY_FIRST.get(options.dates), on_progress=_start_bar(stack))
-        opens = not options.dry_run or memory_exists(settings, options)
+        needs_memory = not options.dry_run or memory_exists(settings, options)
         report = import_items(
-            (lambda: stack.enter_context(open_memory(settings, options))) if opens else None,
+            (lambda: stack.enter_context(open_memory(settings, options))) if needs_memory else None,
             items,
             user=options.user,
             from_user=options.from_user,
@@ -54,14 +54,14 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     sys.stderr.writelines(f"mnemolog: {escape_controls(problem)}\n" for problem in report.notices + report.problems)
     if unlisted := report.failed - len(report.problems):
         sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
-    if report.new_messages + report.new_memories > _QUICKLY_EMBEDDED and not (options.dry_run or options.json):
+    if report.new_messages + report.new_memories > _QUICKLY_EMBEDDED_TEXTS and not (options.dry_run or options.json):
         sys.stdout.write(f"to search them by meaning at once, run: {escape_controls(_name_index_command(options))}\n")
     return int(report.failed > 0)
 
 
 def _name_index_command(options: argparse.Namespace) -> str:
-    named = {name: getattr(options, name, None) for name in ("user", "agent", "data", "to", "tenant")}
-    return shlex.join(["mnemolog", "index", *(f"--{name}={value}" for name, value in named.items() if value)])
+    values = {name: getattr(options, name, None) for name in ("user", "agent", "data", "to", "tenant")}
+    return shlex.join(["mnemolog", "index", *(f"--{name}={value}" for name, value in values.items() if value)])
 
 
 def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:
@@ -70,7 +70,9 @@ def _start_bar(stack: ExitStack) -> Callable[[int, int], None] | None:
     from mnemolog.process.progress_bar import ProgressBar
 
     bar = stack.enter_context(ProgressBar())
-    return lambda done, total: bar.update("importing kB", done // 1_000, total // 1_000) if total > _SMALL else None
+    return lambda done, total: (
+        bar.update("importing kB", done // 1_000, total // 1_000) if total > _PROGRESS_FROM_BYTES else None
+    )
 
 
 def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:

@@ -28,9 +28,9 @@ def authority(settings: Settings, options: argparse.Namespace) -> int:
     """Create a new authority; print its key, and the setting with its public half."""
     del settings
     seed = new_seed()
-    made = {"authority_key": seed, "authorities": SigningKey(bytes.fromhex(seed)).public}
-    lines = "".join(f"MNEMOLOG_{name.upper()}={value}\n" for name, value in made.items())
-    sys.stdout.write(json.dumps(made) + "\n" if options.json else lines)
+    key_pair = {"authority_key": seed, "authorities": SigningKey(bytes.fromhex(seed)).public}
+    lines = "".join(f"MNEMOLOG_{name.upper()}={value}\n" for name, value in key_pair.items())
+    sys.stdout.write(json.dumps(key_pair) + "\n" if options.json else lines)
     return 0
 
 
@@ -44,9 +44,9 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
         raise BadConfiguration(message)
     document = key.document | {"grant": renewed(key, url)}
     Signer(KeyFile(document))  # checks that the new file can be used
-    beside = Path(f"{options.file}.new")
-    beside.write_text(json.dumps(document) + "\n", "utf-8")
-    os.replace(beside, options.file)  # noqa: PTH105 -- replaces the file atomically
+    temporary = Path(f"{options.file}.new")
+    temporary.write_text(json.dumps(document) + "\n", "utf-8")
+    os.replace(temporary, options.file)  # noqa: PTH105 -- replaces the file atomically
     sys.stdout.write(f"{key.id}: renewed until {json.loads(document['grant'])['ends']}\n")
     return 0
 

@@ -52,26 +52,28 @@ def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
     users = [options.user] if options.user else [person.user for person in memory.people() if person.messages]
     plan = []
     for user in users:
-        for talk in sorted(memory.conversations(user=user, agent=options.agent), key=lambda talk: talk.created):
-            if options.conversation in {None, talk.name}:
-                conversation = memory.conversation(talk.name, user=talk.user, agent=talk.agent)
+        for summary in sorted(
+            memory.conversations(user=user, agent=options.agent), key=lambda summary: summary.created
+        ):
+            if options.conversation in {None, summary.name}:
+                conversation = memory.conversation(summary.name, user=summary.user, agent=summary.agent)
                 estimate = conversation.estimate_learning(failed=options.failed, instructions=options.instructions)
-                plan.append((talk, estimate))
+                plan.append((summary, estimate))
     if options.conversation and not plan:
         message = f"there is no conversation named {options.conversation!r}"
         raise NotFound(message)
-    return [(talk, estimate) for talk, estimate in plan if estimate.messages]
+    return [(summary, estimate) for summary, estimate in plan if estimate.messages]
 
 
 def _learn(memory: Memory, plan: _Plan, options: argparse.Namespace, total: Learned) -> None:
     messages = sum(estimate.messages for _, estimate in plan)
     with _open_bar(messages) as show_progress:
         show_progress(0)
-        for talk, _ in plan:
-            whose = {"user": talk.user, "agent": talk.agent}
+        for summary, _ in plan:
+            owner = {"user": summary.user, "agent": summary.agent}
             arguments = {"failed": options.failed, "instructions": options.instructions, "after": None}
             while True:
-                arguments["after"] = memory.send(learning.learn(talk.name, whose, total, **arguments))
+                arguments["after"] = memory.send(learning.learn(summary.name, owner, total, **arguments))
                 show_progress(min(total.messages, messages))
                 if arguments["after"] is None:
                     break
@@ -95,9 +97,11 @@ def _describe_plan(plan: _Plan) -> Iterator[str]:
     messages = _count(sum(estimate.messages for _, estimate in plan), "message", "messages")
     tokens = sum(estimate.tokens for _, estimate in plan)
     yield f"To read: {messages} in {_count(len(plan), 'conversation', 'conversations')}, for about {tokens:,} tokens."
-    left = plan[-1][1].tokens_left
-    if left is not None and left < tokens:
-        yield f"Only {left:,} tokens are left today (MNEMOLOG_LEARN_TOKENS). Repeat the command tomorrow to go on."
+    tokens_left = plan[-1][1].tokens_left
+    if tokens_left is not None and tokens_left < tokens:
+        yield (
+            f"Only {tokens_left:,} tokens are left today (MNEMOLOG_LEARN_TOKENS). Repeat the command tomorrow to go on."
+        )
 
 
 def _describe_result(plan: _Plan, total: Learned, options: argparse.Namespace) -> Iterator[str]:

@@ -24,7 +24,7 @@ from mnemolog.workers.log.sqlite import SqliteLog
 
 _POLL_SECONDS = 0.2
 _PAGE_FACTS = 1_000
-_WIDTH = 160
+_WIDTH_CHARACTERS = 160
 
 
 async def show(settings: Settings, stream: str | None, *, last: int, follow: bool, as_json: bool) -> int:
@@ -33,23 +33,27 @@ async def show(settings: Settings, stream: str | None, *, last: int, follow: boo
         message = "`log show` reads a data folder; on Kafka use `mnemolog audit show` or `mnemolog outcomes tail`"
         raise BadConfiguration(message)
     log = require_folder(settings).log()
-    seen: Counter[str] = Counter()
+    counts_by_tenant: Counter[str] = Counter()
     try:
         records = await _select_facts(log, stream, last)
         if not records and not follow:
             sys.stderr.write("there is no such fact yet\n" if stream else "the log is empty\n")
             return 1 if stream else 0
-        _print(records, as_json=as_json, seen=seen)
-        at = await log.end(0)
+        _print_records(records, as_json=as_json, counts_by_tenant=counts_by_tenant)
+        offset = await log.end(0)
         while follow:
-            fresh = await log.facts(0, at, _PAGE_FACTS)
-            _print([record for record in fresh if _is_of_stream(record, stream)], as_json=as_json, seen=seen)
-            at = fresh[-1].offset + 1 if fresh else at
-            if not fresh:
+            new_records = await log.facts(0, offset, _PAGE_FACTS)
+            _print_records(
+                [record for record in new_records if _is_of_stream(record, stream)],
+                as_json=as_json,
+                counts_by_tenant=counts_by_tenant,
+            )
+            offset = new_records[-1].offset + 1 if new_records else offset
+            if not new_records:
                 await asyncio.sleep(_POLL_SECONDS)
     finally:
         await log.close()
-        await record_reads(settings, seen, UsageScope(stream=stream))
+        await record_reads(settings, counts_by_tenant, UsageScope(stream=stream))
     return 0
 
 
@@ -57,16 +61,17 @@ async def _select_facts(log: SqliteLog, stream: str | None, last: int) -> Sequen
     if stream is not None:
         return await log.stream(stream)
     end = await log.end(0)
-    shown: list[FactRecord] = []
-    reach = max(last, 1)
-    while end > 0 and len(shown) < last:
-        start = max(0, end - reach)
-        read = [record async for page in pages(log, 0, start) for record in page]
-        shown = [record for record in read if record.key != CONTROL_KEY][-last:]
+    facts: list[FactRecord] = []
+    window = max(last, 1)
+    # Control records take offsets but are not shown, so the window doubles until it has enough facts.
+    while end > 0 and len(facts) < last:
+        start = max(0, end - window)
+        records = [record async for page in pages(log, 0, start) for record in page]
+        facts = [record for record in records if record.key != CONTROL_KEY][-last:]
         if start == 0:
             break
-        reach *= 2
-    return shown
+        window *= 2
+    return facts
 
 
 def _is_of_stream(record: FactRecord, stream: str | None) -> bool:
@@ -75,11 +80,11 @@ def _is_of_stream(record: FactRecord, stream: str | None) -> bool:
     return stream is None or record.headers.get("stream", "").endswith(stream)
 
 
-def _print(records: Sequence[FactRecord], *, as_json: bool, seen: Counter[str]) -> None:
-    watched = not as_json and read_by_a_person()
-    seen.update(record.headers["tenant"] for record in records if record.value is not None)
+def _print_records(records: Sequence[FactRecord], *, as_json: bool, counts_by_tenant: Counter[str]) -> None:
+    is_terminal = not as_json and read_by_a_person()
+    counts_by_tenant.update(record.headers["tenant"] for record in records if record.value is not None)
     for record in records:
-        if watched:
+        if is_terminal:
             _print_fact(record)
         else:
             text = json.dumps(_record_to_json(record), ensure_ascii=False) if as_json else line(record)
@@ -89,14 +94,16 @@ def _print(records: Sequence[FactRecord], *, as_json: bool, seen: Counter[str]) 
 
 def _print_fact(record: FactRecord) -> None:
     """Print a fact for a person in two lines, cut to the terminal's width: what happened, and the content."""
-    at = (f"{record.offset:>6}", "dim")
+    offset_cell = (f"{record.offset:>6}", "dim")
     if record.value is None:
-        tables.line(at, ("erased", "red"), (record.key, ""), ("only this null record is left", "dim"))
+        tables.line(offset_cell, ("erased", "red"), (record.key, ""), ("only this null record is left", "dim"))
         return
     headers = record.headers
-    what = headers["ce_type"].split(".")[1]
+    fact_type = headers["ce_type"].split(".")[1]
     time = headers["ce_time"][:19].replace("T", " ") + "Z"
-    tables.line(at, (time, "cyan"), (what, "bold"), (f"by {headers['actor']}", ""), (headers["stream"], "dim"))
+    tables.line(
+        offset_cell, (time, "cyan"), (fact_type, "bold"), (f"by {headers['actor']}", ""), (headers["stream"], "dim")
+    )
     tables.line((" " * 6, ""), (canonical_json.text(canonical_json.loads(record.value)["body"]), ""))
 
 
@@ -106,13 +113,13 @@ def line(record: FactRecord) -> str:
     if record.value is None:
         return f"{record.offset:>6}  {'':27}  {record.key}  (erased: only this null record is left)"
     body = canonical_json.text(canonical_json.loads(record.value)["body"])
-    shown = body if len(body) <= _WIDTH else body[: _WIDTH - 1] + "…"
-    what = headers["ce_type"].split(".")[1]
+    excerpt = body if len(body) <= _WIDTH_CHARACTERS else body[: _WIDTH_CHARACTERS - 1] + "…"
+    fact_type = headers["ce_type"].split(".")[1]
     subject = headers["ce_subject"]
     entry = f" {subject}" if "/" in subject else ""
     return (
         f"{record.offset:>6}  {headers['ce_time']}  {headers['stream']}@{headers['version']}"
-        f"  {what}{entry}  by {headers['actor']}  {shown}"
+        f"  {fact_type}{entry}  by {headers['actor']}  {excerpt}"
     )
 
 

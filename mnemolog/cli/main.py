@@ -81,13 +81,15 @@ A first session:
 `mnemolog help COMMAND` shows a command's options. Settings come from options, MNEMOLOG_* variables and a TOML file
 (--config); `mnemolog config show` lists them.
 """
-_INTERRUPTED = 130
+_EXIT_INTERRUPTED = 130
 _SETTINGS = (
     *("data", "host", "port", "no_auth", "runtime", "kafka", "partitions", "models"),
     *("audit_key", "audit_heads", "audit_also"),
 )
 """Options that override settings."""
-_KEEPING = frozenset({"serve", "console", "people", "erase", "erasures", "retention", "tokens", "clients", "publish"})
+_COMMANDS_KEEPING_SETTINGS = frozenset(
+    {"serve", "console", "people", "erase", "erasures", "retention", "tokens", "clients", "publish"}
+)
 """Commands whose grace and retention settings are kept in the folder. `Memory` does that for those that use it."""
 _CREATING_TENANTS = frozenset({"add", "import", "mcp", "publish", "hook", "hooks"})
 
@@ -97,12 +99,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     Without `arguments`, use the process's own, and possibly end it here.
     """
-    given = normalize_arguments(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
-    configure_streams(as_json="--json" in given)
+    argv = normalize_arguments(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
+    configure_streams(as_json="--json" in argv)
     try:
-        code = _run_command(given)
+        code = _run_command(argv)
     except ModuleNotFoundError as error:
-        missing = explain_missing_module(error, worker=not {"topics", "worker"}.isdisjoint(given))
+        missing = explain_missing_module(error, worker=not {"topics", "worker"}.isdisjoint(argv))
         if missing is None:
             raise
         sys.stderr.write(f"mnemolog: {missing}\n")
@@ -110,9 +112,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return threads.leave(code) if arguments is None else code
 
 
-def _run_command(given: Sequence[str]) -> int:
+def _run_command(argv: Sequence[str]) -> int:
     setup.set_up()  # first, as the command's imports would keep the garbage collector busy
-    options = parser(given).parse_args(given)
+    options = parser(argv).parse_args(argv)
     for name, value in vars(options).items():
         if isinstance(value, Path):
             setattr(options, name, expand_home(value))
@@ -138,7 +140,7 @@ def _run_command(given: Sequence[str]) -> int:
         sys.stderr.close()  # the reader of the pipe has ended, so there is nobody to tell
         return 0
     except KeyboardInterrupt:
-        return _INTERRUPTED
+        return _EXIT_INTERRUPTED
 
 
 def _explain_database_error(error: sqlite3.DatabaseError) -> str:
@@ -159,20 +161,20 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
     )
     top.add_argument("--version", action="version", version=f"mnemolog {read_version()}")
     commands = top.add_subparsers(title="commands", required=True, metavar="COMMAND")
-    named = next((argument for argument in arguments or () if argument in _COMMANDS), None)
+    command_name = next((argument for argument in arguments or () if argument in _COMMANDS), None)
     # The other commands are needed only for the help, or to suggest one.
-    for name in [named] if named and arguments and arguments[0] == named else _COMMANDS:
+    for name in [command_name] if command_name and arguments and arguments[0] == command_name else _COMMANDS:
         command = add_subcommand(commands, name, _COMMANDS[name])
         command.set_defaults(command_name=name)
-        if arguments is None or name == named:
-            add = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
-            add(command)
+        if arguments is None or name == command_name:
+            add_options = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
+            add_options(command)
     return top
 
 
 def _load_settings(options: argparse.Namespace) -> Settings:
-    given = {name: getattr(options, name, None) for name in _SETTINGS}
-    options.named = read_named(given, getattr(options, "config", None))
+    overrides = {name: getattr(options, name, None) for name in _SETTINGS}
+    options.named = read_named(overrides, getattr(options, "config", None))
     if options.command_name == "repair":  # the folder's own settings may be what is damaged
         return check_settings(options.named)
     return apply_kept(check_settings(options.named), except_for=options.named)
@@ -184,15 +186,15 @@ def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> 
     writes = not getattr(options, "dry_run", False)
     verb = getattr(options, "verb", None)
     creates = options.command_name in _CREATING_TENANTS or (writes and verb in {"create", "set"})
-    says_so = writes and getattr(options, "kind", None) == "tenant"  # `erase tenant`
+    reports_itself = writes and getattr(options, "kind", None) == "tenant"  # `erase tenant`
     server = hasattr(options, "to") and (options.to or (not options.data and read_server_variables().url))
-    if tenant and not (creates or says_so or server) and (warning := describe_unknown_tenant(settings, tenant)):
+    if tenant and not (creates or reports_itself or server) and (warning := describe_unknown_tenant(settings, tenant)):
         sys.stderr.write(f"mnemolog: {warning}\n")
 
 
 def _keep_named_settings(settings: Settings, options: argparse.Namespace) -> None:
     """Write the grace and retention settings to the folder, if the command works on it. A preview changes nothing."""
-    if settings.runtime != "embedded" or options.command_name not in _KEEPING:
+    if settings.runtime != "embedded" or options.command_name not in _COMMANDS_KEEPING_SETTINGS:
         return
     if getattr(options, "dry_run", False) or getattr(options, "to", None):
         return

@@ -17,7 +17,7 @@ from mnemolog.client import AsyncMemory
 from mnemolog.client.requests import ClientRequest
 from mnemolog.settings.settings import Settings
 
-_AGENT, _SOMEBODY = "assistant", "local"
+_AGENT, _LOCAL_USER = "assistant", "local"
 T = TypeVar("T")
 
 
@@ -41,7 +41,7 @@ async def _serve(settings: Settings, options: argparse.Namespace) -> None:
     from mnemolog.gateway.mcp.tools import Connection, server
 
     url = find_server(options)
-    user = options.user or (None if url else _SOMEBODY)
+    user = options.user or (None if url else _LOCAL_USER)
     if not url:
         import_module("mnemolog.folder.sharing.lease")  # a missing extra is reported at the start
     arguments = read_client_arguments(settings, options)

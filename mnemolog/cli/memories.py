@@ -26,8 +26,8 @@ def add_owner_options(parser: argparse.ArgumentParser) -> None:
 
 def find_owner(options: argparse.Namespace) -> dict[str, Any]:
     """Return the arguments `user` and `agent`."""
-    nobody = options.user is None and not find_server(options)
-    return {"user": "local" if nobody else options.user, "agent": options.agent}
+    is_anonymous = options.user is None and not find_server(options)
+    return {"user": "local" if is_anonymous else options.user, "agent": options.agent}
 
 
 def open_existing(settings: Settings, options: argparse.Namespace) -> AbstractContextManager[Memory]:
@@ -52,7 +52,7 @@ def parse_object(text: str) -> dict[str, Any]:
 
 def print_json(result: object) -> None:
     """Print results of the client as one line of JSON."""
-    text = json.dumps(result, default=lambda one: one.isoformat() if isinstance(one, datetime) else asdict(one))
+    text = json.dumps(result, default=lambda field: field.isoformat() if isinstance(field, datetime) else asdict(field))
     sys.stdout.write(f"{text}\n")
 
 

@@ -15,7 +15,7 @@ from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.providers.embedding_model import load_embedder, new_models
 from mnemolog.settings.settings import BadConfiguration, Settings
 
-_FOLDER = "the folder of prepared models (default: that of the settings)"
+_FOLDER_HELP = "the folder of prepared models (default: that of the settings)"
 
 
 def get(settings: Settings, options: argparse.Namespace) -> int:
@@ -79,5 +79,5 @@ def add_models(parser: argparse.ArgumentParser) -> None:
     export.set_defaults(run=run)
     for command in (download, export):
         command.add_argument("--model", help="the model, as MNEMOLOG_MODEL would name it (default: the one set)")
-        command.add_argument("--models", metavar="DIR", help=_FOLDER)
+        command.add_argument("--models", metavar="DIR", help=_FOLDER_HELP)
         add_common_options(command)

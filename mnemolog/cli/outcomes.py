@@ -29,8 +29,8 @@ async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) ->
     """Print the newest outcomes, oldest first; with `follow`, continue until interrupted."""
     async with aclosing(deployment(settings).outcomes(last)) as pages:
         async for page in pages:
-            for one in page:
-                text = json.dumps(_outcome_to_json(one), ensure_ascii=False) if as_json else line(one)
+            for outcome in page:
+                text = json.dumps(_outcome_to_json(outcome), ensure_ascii=False) if as_json else line(outcome)
                 sys.stdout.write(text + "\n")
             sys.stdout.flush()
             if not follow:
@@ -38,23 +38,26 @@ async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) ->
     return 0
 
 
-def line(heard: PartitionOutcome) -> str:
+def line(located: PartitionOutcome) -> str:
     """Return an outcome as one line: the command's place and id, and its result."""
-    outcome = heard.outcome
-    at = f"{heard.partition}@{outcome.source or outcome.position}"
+    outcome = located.outcome
+    position = f"{located.partition}@{outcome.source or outcome.position}"
     match outcome.result:
         case Accepted(facts=facts, repeated=repeated):
-            what = ", ".join(f"{fact.stream}@{fact.version}" for fact in facts[:3])
-            more = f" and {len(facts) - 3} more" if len(facts) > 3 else ""  # noqa: PLR2004 -- a line is short
-            when = to_text(facts[0].time) if facts else ""
-            return f"{at:>12}  {outcome.command}  {'repeated' if repeated else 'accepted'}  {when}  {what}{more}"
+            versions = ", ".join(f"{fact.stream}@{fact.version}" for fact in facts[:3])
+            remark = f" and {len(facts) - 3} more" if len(facts) > 3 else ""  # noqa: PLR2004 -- a line is short
+            time = to_text(facts[0].time) if facts else ""
+            return (
+                f"{position:>12}  {outcome.command}  {'repeated' if repeated else 'accepted'}"
+                f"  {time}  {versions}{remark}"
+            )
         case Rejected(reason=reason, detail=detail):
-            return f"{at:>12}  {outcome.command}  rejected  {reason}: {detail}"
+            return f"{position:>12}  {outcome.command}  rejected  {reason}: {detail}"
 
 
-def _outcome_to_json(heard: PartitionOutcome) -> dict[str, Any]:
-    value = json.loads(encode_outcome(heard.outcome).value)
-    return {"command": heard.outcome.command, "partition": heard.partition, **value}
+def _outcome_to_json(located: PartitionOutcome) -> dict[str, Any]:
+    value = json.loads(encode_outcome(located.outcome).value)
+    return {"command": located.outcome.command, "partition": located.partition, **value}
 
 
 def add_outcomes(parser: argparse.ArgumentParser) -> None:

@@ -35,42 +35,42 @@ _PAGE_PEOPLE = 1_000
 async def people(settings: Settings, options: argparse.Namespace) -> int:
     """Run the command; return the exit code."""
     user = getattr(options, "user", "")
-    who = {"user": user}
+    arguments = {"user": user}
     if options.verb == "erase" and not options.dry_run:
         return await _erase(settings, options)
     async with connect(settings) as connection:
         calls = TenantCalls(connection, options.tenant)
         match options.verb:
             case "list":
-                await _list(calls, in_json=options.json)
+                await _list_people(calls, in_json=options.json)
             case "show":
-                person = await calls.fetch(Person, "people.get", who)
-                _put(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
+                person = await calls.fetch(Person, "people.get", arguments)
+                _write_output(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
-                copy = (await calls.fetch(PersonCopy, "people.export", who)).model_dump()
+                copy = (await calls.fetch(PersonCopy, "people.export", arguments)).model_dump()
                 # The copy is handed over, and these may be other people.
                 _warn_of_similar(copy.pop("similar"), "exported", compared=copy.pop("compared"))
-                _put(options.out, page(copy) if options.text else _dump_json(copy))
+                _write_output(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
                 await calls.run("people.hold", {"user": user, "reason": options.reason})
-                _put(None, f"{user} is held: no data about this person is deleted until the hold is released")
+                _write_output(None, f"{user} is held: no data about this person is deleted until the hold is released")
             case "release":
-                await calls.run("people.release", who)
-                _put(None, f"{user} is released")
+                await calls.run("people.release", arguments)
+                _write_output(None, f"{user} is released")
             case _:
-                _print_preview(await calls.fetch(PersonPreview, "people.preview", who), in_json=options.json)
+                _print_preview(await calls.fetch(PersonPreview, "people.preview", arguments), in_json=options.json)
     return 0
 
 
-async def _list(calls: TenantCalls, *, in_json: bool) -> None:
+async def _list_people(calls: TenantCalls, *, in_json: bool) -> None:
     after: str | None = ""
     while after is not None:
-        found = await calls.fetch(PeoplePage, "people.page", {"after": after, "limit": _PAGE_PEOPLE})
-        for one in found.items:
-            counts = _describe_counts(one.model_dump(exclude={"user"}))
-            text = json.dumps(one.model_dump(), ensure_ascii=False) if in_json else f"{one.user}: {counts}"
+        people_page = await calls.fetch(PeoplePage, "people.page", {"after": after, "limit": _PAGE_PEOPLE})
+        for person in people_page.items:
+            counts = _describe_counts(person.model_dump(exclude={"user"}))
+            text = json.dumps(person.model_dump(), ensure_ascii=False) if in_json else f"{person.user}: {counts}"
             sys.stdout.write(f"{escape_controls(text)}\n")
-        after = found.next
+        after = people_page.next
 
 
 async def _erase(settings: Settings, options: argparse.Namespace) -> int:
@@ -82,35 +82,35 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
         load_key(settings)  # checks the key now, because afterwards it would be too late
     async with connect(settings) as connection:
         calls = TenantCalls(connection, options.tenant)
-        result = await calls.fetch(PersonErased, "people.erase", {"user": options.user}, key=options.idempotency_key)
+        erasure = await calls.fetch(PersonErased, "people.erase", {"user": options.user}, key=options.idempotency_key)
         await wait_for_eraser(calls)
-    counts = result.erased.model_dump()
+    counts = erasure.erased.model_dump()
     if options.json:
-        _put(None, json.dumps({"id": result.id, **counts, **result.model_dump(exclude={"erased"})}))
+        _write_output(None, json.dumps({"id": erasure.id, **counts, **erasure.model_dump(exclude={"erased"})}))
     else:
         erased = re.sub(r"\d+ agents?", r"the data of \g<0>", _describe_counts(counts))
-        _put(None, f"erased: {erased} (erasure {result.id})")
-    _warn_of_similar(result.similar, "erased", compared=result.compared)
-    _warn_of_speech(result.spoke_in, "erased")
-    if not result.done and not any(result.left.model_dump(exclude={"conversations"}).values()):
+        _write_output(None, f"erased: {erased} (erasure {erasure.id})")
+    _warn_of_similar(erasure.similar, "erased", compared=erasure.compared)
+    _warn_of_speech(erasure.spoke_in, "erased")
+    if not erasure.done and not any(erasure.left.model_dump(exclude={"conversations"}).values()):
         sys.stderr.write("not all: the erasure goes on when the inbox has caught up. There is no receipt before.\n")
         return 1
-    if not result.done:
-        kept = _describe_counts(result.left.model_dump(exclude={"conversations"}))
+    if not erasure.done:
+        held_counts = _describe_counts(erasure.left.model_dump(exclude={"conversations"}))
         sys.stderr.write(
-            f"not all: the legal hold of {escape_controls(', '.join(result.held))} keeps"
-            f" {kept} until it is released. There is no receipt before.\n"
+            f"not all: the legal hold of {escape_controls(', '.join(erasure.held))} keeps"
+            f" {held_counts} until it is released. There is no receipt before.\n"
         )
         return 1
     if options.receipt is None:
         return 0
-    named = argparse.Namespace(stream=f"{options.tenant}/person/{result.id}", event=None, out=options.receipt)
-    return await prove(settings, named)
+    proof_options = argparse.Namespace(stream=f"{options.tenant}/person/{erasure.id}", event=None, out=options.receipt)
+    return await prove(settings, proof_options)
 
 
 def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
     counts = {"memories": preview.memories, "messages": preview.messages, **preview.found.model_dump()}
-    _put(None, _dump_json(preview.model_dump()) if in_json else f"would go: {_describe_counts(counts)}")
+    _write_output(None, _dump_json(preview.model_dump()) if in_json else f"would go: {_describe_counts(counts)}")
     _warn_of_similar(preview.similar, "included")
     _warn_of_speech(preview.spoke_in, "included")
     if preview.held:
@@ -142,11 +142,14 @@ def _describe_person(person: Person) -> str:
     lines = [person.user]
     if person.hold is not None:
         lines.append(f"  held since {person.hold.created}" + (f": {person.hold.reason}" if person.hold.reason else ""))
-    lines += [f"  {one.agent}: {_describe_counts(one.model_dump(exclude={'agent'}))}" for one in person.agents]
+    lines += [f"  {agent.agent}: {_describe_counts(agent.model_dump(exclude={'agent'}))}" for agent in person.agents]
     lines += [f"  memory space {space.id} {space.description or ''}".rstrip() for space in person.spaces]
-    for one in person.sessions:
-        lines.append(f"  session {one.id} of {one.owner}, {one.said} events" + ("" if one.own else " of this person"))
-    lines += [f"  {one.kind} {one.id}" for one in person.credentials]
+    for session in person.sessions:
+        lines.append(
+            f"  session {session.id} of {session.owner}, {session.said} events"
+            + ("" if session.own else " of this person")
+        )
+    lines += [f"  {credential.kind} {credential.id}" for credential in person.credentials]
     return "\n".join(lines)
 
 
@@ -164,7 +167,7 @@ def _dump_json(document: object) -> str:
     return json.dumps(document, ensure_ascii=False, indent=2) + "\n"
 
 
-def _put(out: Path | None, text: str) -> None:
+def _write_output(out: Path | None, text: str) -> None:
     if out is None:
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.removesuffix("\n").split("\n"))
         return
@@ -178,7 +181,7 @@ def _put(out: Path | None, text: str) -> None:
 def add_people(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog people`."""
     group = add_verbs(parser)
-    for verb, what in (
+    for verb, summary in (
         ("list", "list everybody about whom data is stored, and how much"),
         ("show", "show what is stored about a person: agents, memory spaces, sessions, credentials"),
         ("export", "export everything that is stored about a person, to hand over"),
@@ -186,7 +189,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
         ("release", "end a person's legal hold"),
         ("erase", "erase everything about a person, and revoke the person's credentials"),
     ):
-        command = add_subcommand(group, verb, what)
+        command = add_subcommand(group, verb, summary)
         if verb != "list":
             command.add_argument("user", help="the person's name, as agents and memory spaces use it")
         add_tenant_option(command, "the person's tenant")

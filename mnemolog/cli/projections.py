@@ -30,12 +30,12 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
     """Run a verb; return the exit code. Raises BadConfiguration, Unavailable."""
     if options.verb == "drop-old":
         return await _drop_earlier_views(settings)
-    where = deployment(settings)
+    target = deployment(settings)
     if options.verb == "status":
-        live, partitions = await where.read_view_status()
+        live, partitions = await target.read_view_status()
         return _print_status(partitions, live, as_json=options.json)
     with ProgressBar() as bar:
-        return await where.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
+        return await target.rebuild_views(bar, options.jobs or os.cpu_count() or 1, accept=options.accept)
 
 
 async def _drop_earlier_views(settings: Settings) -> int:
@@ -53,9 +53,13 @@ def _print_status(partitions: Sequence[PartitionProgress], live: str, *, as_json
         sys.stdout.write(json.dumps({"live": live, "partitions": partitions}, indent=2) + "\n")
         return 0
     sys.stdout.write(f"version {live} is live\n")
-    for one in partitions:
-        at = "nothing is projected" if one["checkpoint"] is None else f"projected up to {one['checkpoint']}"
-        sys.stdout.write(f"partition {one['partition']}: {at} of {one['end']}, {one['behind']} behind\n")
+    for progress in partitions:
+        state = (
+            "nothing is projected" if progress["checkpoint"] is None else f"projected up to {progress['checkpoint']}"
+        )
+        sys.stdout.write(
+            f"partition {progress['partition']}: {state} of {progress['end']}, {progress['behind']} behind\n"
+        )
     return 0
 
 

@@ -39,9 +39,9 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.settings.tls import kafka_options
 
 _CHUNK_LINES = 500
-_AHEAD = 4
+_CHUNKS_AHEAD = 4
 _PATIENCE_SECONDS = 120.0
-_SHOWN = 20
+_MAX_COMPLAINTS = 20
 _ACTOR = "operator/publish"
 
 
@@ -62,7 +62,7 @@ class _Line:
     number: int
     following: int
     receipt: Receipt | None
-    why: str = ""
+    error: str = ""
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
@@ -73,28 +73,28 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     try:
         with ExitStack() as stack:
             lines = _open_input(options.file, stack)
-            whole = _count_lines(options.file)
+            line_count = _count_lines(options.file)
             publisher = stack.enter_context(_create_publisher(settings, options))
             bar = stack.enter_context(ProgressBar())
             name = options.name or ("-" if options.file == "-" else Path(options.file).name)
-            found = documents(lines_of(lines, options.encoding or ""))
-            for chunk in _await_outcomes(publisher, _publish_chunks(publisher, found, name, options.start)):
+            parsed_documents = documents(lines_of(lines, options.encoding or ""))
+            for chunk in _await_outcomes(publisher, _publish_chunks(publisher, parsed_documents, name, options.start)):
                 for line, outcome in chunk:
-                    _count(report, complaints, line, outcome)
-                if whole > _CHUNK_LINES:
-                    bar.update("published", report.following - options.start, max(0, whole - options.start + 1))
+                    _count_outcome(report, complaints, line, outcome)
+                if line_count > _CHUNK_LINES:
+                    bar.update("published", report.following - options.start, max(0, line_count - options.start + 1))
     except Malformed as error:
         message = f"{options.file} cannot be read: {error}"
         raise BadConfiguration(message) from None
     except (PublishError, KeyboardInterrupt) as error:
-        _print(report, complaints, as_json=options.json)
-        why = "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
+        _print_report(report, complaints, as_json=options.json)
+        reason = "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
         sys.stderr.write(
-            f"mnemolog: {why}\nmnemolog: every line before {report.following} is decided; to go on, run the same"
+            f"mnemolog: {reason}\nmnemolog: every line before {report.following} is decided; to go on, run the same"
             f" command with --from {report.following}\n"
         )
         return 130 if isinstance(error, KeyboardInterrupt) else 1
-    _print(report, complaints, as_json=options.json)
+    _print_report(report, complaints, as_json=options.json)
     if not report.lines:
         sys.stderr.write(f"mnemolog: there is no command in {options.file}\n")
     return 1 if report.rejected or report.invalid else 0
@@ -124,21 +124,21 @@ def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publis
 
 def _read_credentials(files: Sequence[Path]) -> dict[str, str]:
     """Return the credentials in files from `clients create --json` and `tokens create --json`."""
-    found: dict[str, str] = {}
+    credentials: dict[str, str] = {}
     for file in files:
         try:
-            made = json_of(file.read_bytes())
-            found |= (
-                {"token": made["token"]}
-                if "token" in made
-                else {"client_id": made["id"], "client_secret": made["secret"]}
+            document = json_of(file.read_bytes())
+            credentials |= (
+                {"token": document["token"]}
+                if "token" in document
+                else {"client_id": document["id"], "client_secret": document["secret"]}
             )
         except (OSError, Malformed, KeyError, TypeError) as error:  # without the text, which contains a secret
-            said = error.strerror if isinstance(error, OSError) else error
-            said = "it has neither id and secret nor a token" if isinstance(error, KeyError | TypeError) else said
-            message = f"--credentials {file} is not what `clients` or `tokens create --json` prints: {said}"
+            reason = error.strerror if isinstance(error, OSError) else error
+            reason = "it has neither id and secret nor a token" if isinstance(error, KeyError | TypeError) else reason
+            message = f"--credentials {file} is not what `clients` or `tokens create --json` prints: {reason}"
             raise BadConfiguration(message) from None
-    return found
+    return credentials
 
 
 def _open_input(file: str, stack: ExitStack) -> IO[bytes]:
@@ -159,16 +159,19 @@ def _count_lines(file: str) -> int:
         return sum(1 for _ in lines)
 
 
-def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, start: int) -> Iterator[list[_Line]]:
+def _publish_chunks(
+    publisher: Publisher, parsed_documents: Iterator[Document], name: str, start: int
+) -> Iterator[list[_Line]]:
     """Publish the documents and yield their lines in chunks."""
     chunk: list[_Line] = []
-    said = Counter[bytes]()
-    for document in found:
+    occurrences = Counter[bytes]()
+    for document in parsed_documents:
         text = b"" if document.why else canonical_json.canonical(document.value)
         digest = hashlib.sha256(text).digest()[:16]
-        said[digest] += 1
+        # Lines before `start` are counted, too, so that a resumed run makes the same keys.
+        occurrences[digest] += 1
         if document.line >= start:
-            key = hashlib.sha256(f"{name}:{said[digest]}:".encode() + text).hexdigest()
+            key = hashlib.sha256(f"{name}:{occurrences[digest]}:".encode() + text).hexdigest()
             chunk.append(_publish_line(publisher, document, key))
         if len(chunk) == _CHUNK_LINES:
             yield chunk
@@ -178,35 +181,35 @@ def _publish_chunks(publisher: Publisher, found: Iterator[Document], name: str, 
 
 
 def _publish_line(publisher: Publisher, document: Document, key: str) -> _Line:
-    at = document.line, document.line + (0 if document.whole else 1)
+    line_numbers = document.line, document.line + (0 if document.whole else 1)
     if document.why:
-        return _Line(*at, None, document.why)
+        return _Line(*line_numbers, None, document.why)
     try:
-        wish = parsed(document.value)
-        return _Line(*at, publisher.publish(wish.command, key=wish.key or key))
+        request = parsed(document.value)
+        return _Line(*line_numbers, publisher.publish(request.command, key=request.key or key))
     except (Invalid, TooLarge) as error:
-        return _Line(*at, None, str(error))
+        return _Line(*line_numbers, None, str(error))
 
 
 def _await_outcomes(
     publisher: Publisher, chunks: Iterator[list[_Line]]
 ) -> Iterator[list[tuple[_Line, Outcome | None]]]:
     """Yield chunks with their outcomes, while later chunks are being published."""
-    ahead: deque[list[_Line]] = deque()
+    pending: deque[list[_Line]] = deque()
     for chunk in chunks:
-        ahead.append(chunk)
-        if len(ahead) > _AHEAD:
-            yield _collect_outcomes(publisher, ahead.popleft())
-    while ahead:
-        yield _collect_outcomes(publisher, ahead.popleft())
+        pending.append(chunk)
+        if len(pending) > _CHUNKS_AHEAD:
+            yield _collect_outcomes(publisher, pending.popleft())
+    while pending:
+        yield _collect_outcomes(publisher, pending.popleft())
 
 
 def _collect_outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
-    found = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE_SECONDS))
-    return [(line, next(found) if line.receipt is not None else None) for line in chunk]
+    outcomes = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE_SECONDS))
+    return [(line, next(outcomes) if line.receipt is not None else None) for line in chunk]
 
 
-def _count(report: PublishReport, complaints: list[str], line: _Line, outcome: Outcome | None) -> None:
+def _count_outcome(report: PublishReport, complaints: list[str], line: _Line, outcome: Outcome | None) -> None:
     report.lines += 1
     report.following = line.following
     match outcome.result if outcome is not None else None:
@@ -219,15 +222,15 @@ def _count(report: PublishReport, complaints: list[str], line: _Line, outcome: O
             _complain(complaints, f"line {line.number}: rejected, {reason}: {detail}")
         case None:
             report.invalid += 1
-            _complain(complaints, f"line {line.number}: not sent: {line.why}")
+            _complain(complaints, f"line {line.number}: not sent: {line.error}")
 
 
 def _complain(complaints: list[str], text: str) -> None:
-    if len(complaints) < _SHOWN:
+    if len(complaints) < _MAX_COMPLAINTS:
         complaints.append(text)
 
 
-def _print(report: PublishReport, complaints: Sequence[str], *, as_json: bool) -> None:
+def _print_report(report: PublishReport, complaints: Sequence[str], *, as_json: bool) -> None:
     for text in complaints:
         sys.stderr.write(text + "\n")
     if (refused := report.rejected + report.invalid) > len(complaints):
@@ -240,8 +243,8 @@ def _print(report: PublishReport, complaints: Sequence[str], *, as_json: bool) -
         f" {report.rejected} rejected, {report.invalid} not valid\n"
     )
     if refused:
-        there = report.accepted + report.repeated
-        sys.stdout.write(f"{there} of {report.lines} are in the log; the others are named above\n")
+        stored_count = report.accepted + report.repeated
+        sys.stdout.write(f"{stored_count} of {report.lines} are in the log; the others are named above\n")
 
 
 def _parse_encoding(name: str) -> str:

@@ -90,9 +90,9 @@ def _describe_losses(report: RepairReport) -> Iterator[str]:
 
 def _describe_stream(loss: StreamLoss) -> str:
     kind = kind_of(loss.stream)
-    thing = _NOUNS[kind] if kind in SINGLETONS else f"{_NOUNS.get(kind, kind)} {own_id(loss.stream)}"
+    subject = _NOUNS[kind] if kind in SINGLETONS else f"{_NOUNS.get(kind, kind)} {own_id(loss.stream)}"
     facts = _format_numbers("fact", loss.versions) if loss.versions else "some facts"
-    line = _OUTCOMES[loss.outcome].format(thing=f"{thing} of tenant {tenant_of(loss.stream)}", facts=facts)
+    line = _OUTCOMES[loss.outcome].format(thing=f"{subject} of tenant {tenant_of(loss.stream)}", facts=facts)
     return f"{line}; {_CREDENTIALS}" if kind == "access" else line
 
 

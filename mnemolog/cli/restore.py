@@ -24,15 +24,15 @@ def add_restore(parser: argparse.ArgumentParser) -> None:
 def restore(settings: Settings, options: argparse.Namespace) -> int:
     """Restore a backup; return the exit code."""
     erasures = None if options.erasures is None else read(options.erasures)
-    manifest, done = restore_backup(settings, options.backup, erasures, force=options.force, named=options.named)
-    again = (
-        f"; {done.erased:,} things that were erased since are erased again"
+    manifest, changes = restore_backup(settings, options.backup, erasures, force=options.force, named=options.named)
+    erasure_remark = (
+        f"; {changes.erased:,} things that were erased since are erased again"
         if erasures
         else ", including data that was erased since, and without later legal holds, undos and retirements"
     )
     sys.stdout.write(
-        f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{again}\n{done.describe()}"
+        f"{manifest.facts:,} facts as of {manifest.created} in {settings.data}{erasure_remark}\n{changes.describe()}"
         "the first opening makes the search index again, and clients of a server fetch new access tokens\n"
     )
-    sys.stderr.writelines(f"warning: {warning}\n" for warning in done.warnings)
+    sys.stderr.writelines(f"warning: {warning}\n" for warning in changes.warnings)
     return 0

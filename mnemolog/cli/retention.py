@@ -26,7 +26,7 @@ from mnemolog.service.erasure.retention_models import OPEN_ERASURE, RetentionSta
 from mnemolog.service.errors import ServiceError
 from mnemolog.settings.settings import Settings
 
-_WORDS = {
+_PLACE_DESCRIPTIONS = {
     unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
     unpurged.REDIS: "server whose files may contain deleted rows until it rewrites them",
     "facts": "erased values that Kafka's cleaner has not removed yet",
@@ -55,23 +55,25 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
         elif row["tenant"]:
             sys.stdout.write(f"{row['tenant']}: {row['count']} {row['kind']}, the oldest hidden since {row['since']}\n")
         else:
-            sys.stdout.write(f"{row['kind']}: {row['count']} {_WORDS[row['kind']]}{since}\n")
+            sys.stdout.write(f"{row['kind']}: {row['count']} {_PLACE_DESCRIPTIONS[row['kind']]}{since}\n")
     return 0
 
 
 async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
-    async with open_audit_log(settings) as here:
+    async with open_audit_log(settings) as audit_log:
         with ProgressBar() as bar:
-            facts = [await find_uncleaned(here.log, partition, bar.update) for partition in range(here.partitions)]
-        kept = 0
-        oldest = []
-        for partition in range(here.partitions):
-            first, following = await here.log.bounds(partition)
-            kept += following - first
-            oldest += [command.time for command in await here.log.commands(partition, first, 1)]
-    values = sum(one.values for one in facts)
-    since = min((one.since for one in facts if one.since is not None), default=None)
-    return [NotPurged("facts", values, since), NotPurged("commands", kept, min(oldest, default=None))]
+            uncleaned = [
+                await find_uncleaned(audit_log.log, partition, bar.update) for partition in range(audit_log.partitions)
+            ]
+        command_count = 0
+        first_times = []
+        for partition in range(audit_log.partitions):
+            first, end = await audit_log.log.bounds(partition)
+            command_count += end - first
+            first_times += [command.time for command in await audit_log.log.commands(partition, first, 1)]
+    values = sum(scan.values for scan in uncleaned)
+    since = min((scan.since for scan in uncleaned if scan.since is not None), default=None)
+    return [NotPurged("facts", values, since), NotPurged("commands", command_count, min(first_times, default=None))]
 
 
 async def retention(settings: Settings, options: argparse.Namespace) -> int:

@@ -22,9 +22,9 @@ def add_search(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog search`."""
     parser.add_argument("query", metavar="QUERY", help="what to look for")
     parser.add_argument("--limit", type=parse_count, default=10, help="the most results (default 10)")
-    either = parser.add_mutually_exclusive_group()
-    either.add_argument("--messages", action="store_true", help="search conversations instead of memories")
-    either.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
+    exclusive = parser.add_mutually_exclusive_group()
+    exclusive.add_argument("--messages", action="store_true", help="search conversations instead of memories")
+    exclusive.add_argument("--where", type=parse_object, metavar="JSON", help="a condition on the metadata")
     add_owner_options(parser)
     parser.set_defaults(run=run)
 

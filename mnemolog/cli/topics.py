@@ -45,30 +45,30 @@ from mnemolog.workers.log.kafka_tail import tail_topic
 from mnemolog.workers.log.kafka_topics import ExistingTopic, describe_topics, inspect
 from mnemolog.workers.usage.kafka import KafkaUsage
 
-_EXISTS = 36
-_REFUSED = frozenset({40, 44})
+_TOPIC_EXISTS_CODE = 36
+_REFUSED_SETTING_CODES = frozenset({40, 44})
 """Kafka's error codes for an invalid setting, and for one that the service's policy forbids."""
 _WAIT_SECONDS, _PAUSE_SECONDS = 30.0, 0.1
 
 
-async def run(settings: Settings, options: argparse.Namespace, say: Callable[[str], object]) -> int:
+async def run(settings: Settings, options: argparse.Namespace, write: Callable[[str], object]) -> int:
     """Run `create`, `check` or `show`; return the exit code. Raises BadConfiguration, Unavailable."""
-    where = cluster(settings)
+    kafka = cluster(settings)
     accepted = getattr(options, "accept", None) or ()
-    declared = declare_topics(where, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
-    admin = AIOKafkaAdminClient(bootstrap_servers=where.servers, **where.options)
+    declared = declare_topics(kafka, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
+    admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers, **kafka.options)
     try:
         await admin.start()
-        there = await _describe_declared(admin, declared)
+        existing = await _describe_declared(admin, declared)
         match options.verb:
             case "create":
-                return await _create(admin, declared, there, say)
+                return await _create(admin, declared, existing, write)
             case "check":
-                return _check(declared, there, say, as_json=options.json)
+                return _check(declared, existing, write, as_json=options.json)
             case _:
-                return _show(declared, there, say, as_json=options.json)
+                return _show(declared, existing, write, as_json=options.json)
     except KafkaError as error:
-        message = f"Kafka at {where.servers} does not answer as it should: {error!r}"
+        message = f"Kafka at {kafka.servers} does not answer as it should: {error!r}"
         raise Unavailable(message) from error
     finally:
         await admin.close()
@@ -81,45 +81,46 @@ async def _describe_declared(admin: AIOKafkaAdminClient, declared: Sequence[Topi
 async def _create(
     admin: AIOKafkaAdminClient,
     declared: Sequence[TopicSpec],
-    there: Mapping[str, ExistingTopic],
-    say: Callable[[str], object],
+    existing: Mapping[str, ExistingTopic],
+    write: Callable[[str], object],
 ) -> int:
     """Create missing topics, wait until all brokers know them, and compare all."""
-    made = set()
-    missing = [topic for topic in declared if topic.name not in there]
+    created = set()
+    missing = [topic for topic in declared if topic.name not in existing]
     if missing:
         for name, code, text in (await admin.create_topics([_make_new_topic(topic) for topic in missing])).topic_errors:
-            if code not in {0, _EXISTS}:
+            # Somebody else may have created the topic meanwhile. It is compared below like any other.
+            if code not in {0, _TOPIC_EXISTS_CODE}:
                 message = f"the topic {name} could not be created: {text or for_code(code).__name__}"
-                if code in _REFUSED:
+                if code in _REFUSED_SETTING_CODES:
                     message += "; a setting that this service does not let you choose is left out with --accept SETTING"
                 raise Unavailable(message)
             if code == 0:
-                made.add(name)
-        there = await _wait_for_topics(admin, declared)
-    wrong = 0
+                created.add(name)
+        existing = await _wait_for_topics(admin, declared)
+    mismatch_count = 0
     for topic in declared:
-        said = differences(topic, there[topic.name])
-        if not said:
-            say(f"{topic.name}: {'created' if topic.name in made else 'is there, as declared'}\n")
-        for line in said:
-            say(f"{line}; it was not changed\n")
-        say("".join(f"{line}\n" for line in advice(topic, there[topic.name])))
-        wrong += len(said)
-    return 1 if wrong else 0
+        mismatches = differences(topic, existing[topic.name])
+        if not mismatches:
+            write(f"{topic.name}: {'created' if topic.name in created else 'is there, as declared'}\n")
+        for line in mismatches:
+            write(f"{line}; it was not changed\n")
+        write("".join(f"{line}\n" for line in advice(topic, existing[topic.name])))
+        mismatch_count += len(mismatches)
+    return 1 if mismatch_count else 0
 
 
 async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
     deadline = time.monotonic() + _WAIT_SECONDS
-    while len(there := await _describe_declared(admin, declared)) < len(declared):
+    while len(existing := await _describe_declared(admin, declared)) < len(declared):
         if time.monotonic() > deadline:
             message = (
-                f"of {len(declared)} topics, the cluster shows {len(there)} after {_WAIT_SECONDS:.0f} s; try again"
+                f"of {len(declared)} topics, the cluster shows {len(existing)} after {_WAIT_SECONDS:.0f} s; try again"
             )
             raise Unavailable(message)
         await asyncio.sleep(_PAUSE_SECONDS)
-    return there
+    return existing
 
 
 def _make_new_topic(topic: TopicSpec) -> NewTopic:
@@ -129,46 +130,54 @@ def _make_new_topic(topic: TopicSpec) -> NewTopic:
 
 
 def _check(
-    declared: Sequence[TopicSpec], there: Mapping[str, ExistingTopic], say: Callable[[str], object], *, as_json: bool
+    declared: Sequence[TopicSpec],
+    existing: Mapping[str, ExistingTopic],
+    write: Callable[[str], object],
+    *,
+    as_json: bool,
 ) -> int:
-    said = [line for topic in declared for line in differences(topic, there.get(topic.name))]
-    better = [line for topic in declared for line in advice(topic, there.get(topic.name))]
+    mismatches = [line for topic in declared for line in differences(topic, existing.get(topic.name))]
+    suggestions = [line for topic in declared for line in advice(topic, existing.get(topic.name))]
     if as_json:
-        say(json.dumps({"differences": said, "advice": better}, indent=2) + "\n")
+        write(json.dumps({"differences": mismatches, "advice": suggestions}, indent=2) + "\n")
     else:
-        say("".join(f"{line}\n" for line in said) or f"{len(there)} topics are as declared\n")
-        say("".join(f"{line}\n" for line in better))
-    return 1 if said else 0
+        write("".join(f"{line}\n" for line in mismatches) or f"{len(existing)} topics are as declared\n")
+        write("".join(f"{line}\n" for line in suggestions))
+    return 1 if mismatches else 0
 
 
 def _show(
-    declared: Sequence[TopicSpec], there: Mapping[str, ExistingTopic], say: Callable[[str], object], *, as_json: bool
+    declared: Sequence[TopicSpec],
+    existing: Mapping[str, ExistingTopic],
+    write: Callable[[str], object],
+    *,
+    as_json: bool,
 ) -> int:
-    shown = [_describe_topic(topic, there.get(topic.name)) for topic in declared]
+    descriptions = [_describe_topic(topic, existing.get(topic.name)) for topic in declared]
     if as_json:
-        say(json.dumps(shown, indent=2) + "\n")
+        write(json.dumps(descriptions, indent=2) + "\n")
         return 0
-    for topic in shown:
+    for topic in descriptions:
         size = f"{topic['partitions']} partitions, {topic['replication']} replicas" if topic["there"] else "is missing"
-        say(f"{topic['name']}: {size}\n")
-        say("".join(f"  {name}={value}\n" for name, value in topic["settings"].items()))
+        write(f"{topic['name']}: {size}\n")
+        write("".join(f"  {name}={value}\n" for name, value in topic["settings"].items()))
     return 0
 
 
-def _describe_topic(topic: TopicSpec, there: ExistingTopic | None) -> dict[str, Any]:
+def _describe_topic(topic: TopicSpec, existing: ExistingTopic | None) -> dict[str, Any]:
     names = dict.fromkeys([*topic.settings, *topic.advised, IN_SYNC])
     return {
         "name": topic.name,
-        "there": there is not None,
-        "partitions": there.partitions if there else 0,
-        "replication": there.replication if there else 0,
-        "settings": {name: there.settings.get(name, "") for name in names} if there else {},
+        "there": existing is not None,
+        "partitions": existing.partitions if existing else 0,
+        "replication": existing.replication if existing else 0,
+        "settings": {name: existing.settings.get(name, "") for name in names} if existing else {},
     }
 
 
-async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> int:
-    await inspect(where, frozenset({DEAD_LETTERS}))
-    async with aclosing(tail_topic(where, DEAD_LETTERS, options.last)) as pages:
+async def _print_dead_letters(kafka: Cluster, options: argparse.Namespace) -> int:
+    await inspect(kafka, frozenset({DEAD_LETTERS}))
+    async with aclosing(tail_topic(kafka, DEAD_LETTERS, options.last)) as pages:
         for record in await anext(pages):
             dead_letter = decode_dead_letter(record)
             if dead_letter is None:
@@ -186,20 +195,20 @@ async def _print_dead_letters(where: Cluster, options: argparse.Namespace) -> in
 
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
     """Copy the log to new topics; return the exit code."""
-    fresh = replace(settings, partitions=_parse_number(options.to_partitions), topic_prefix=options.to_prefix)
+    new_settings = replace(settings, partitions=_parse_number(options.to_partitions), topic_prefix=options.to_prefix)
     old = cluster(settings)
-    new = cluster(fresh)
+    new = cluster(new_settings)
     if old.prefix == new.prefix:
         message = "--to-prefix must be another prefix than MNEMOLOG_TOPIC_PREFIX: the old topics stay as they are"
         raise BadConfiguration(message)
-    made = argparse.Namespace(**vars(options) | {"verb": "create", "json": False})
-    if asyncio.run(run(fresh, made, lambda _: None)):
+    create_options = argparse.Namespace(**vars(options) | {"verb": "create", "json": False})
+    if asyncio.run(run(new_settings, create_options, lambda _: None)):
         message = f"there are topics under {new.prefix} already, with other settings: see mnemolog topics check"
         raise Unavailable(message)
-    facts, used = asyncio.run(_copy_topics(old, new))
+    facts, usage_count = asyncio.run(_copy_topics(old, new))
     sys.stdout.write(
-        f"{facts:,} facts and {used:,} usage records are under {new.prefix} in {new.partitions} partitions; the heads"
-        f" of all slots are equal\nstart everything with MNEMOLOG_TOPIC_PREFIX={new.prefix} and"
+        f"{facts:,} facts and {usage_count:,} usage records are under {new.prefix} in {new.partitions} partitions;"
+        f" the heads of all slots are equal\nstart everything with MNEMOLOG_TOPIC_PREFIX={new.prefix} and"
         f" MNEMOLOG_PARTITIONS={new.partitions}\n"
     )
     return 0
@@ -217,8 +226,8 @@ def _parse_number(text: str) -> int:
 async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
     source = KafkaLog(old)
     target = KafkaLog(new)
-    before = KafkaUsage(old)
-    after = KafkaUsage(new)
+    source_usage = KafkaUsage(old)
+    target_usage = KafkaUsage(new)
     try:
         with ProgressBar() as bar:
             await source.start()
@@ -227,13 +236,13 @@ async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
             facts = await move(
                 PartitionedLog(source, old.partitions), PartitionedLog(target, new.partitions), bar.update
             )
-            records = await before.records(UsageFilter())
-            await after.write(records)
-            await after.write_uses(await before.uses())
+            records = await source_usage.records(UsageFilter())
+            await target_usage.write(records)
+            await target_usage.write_uses(await source_usage.uses())
         return facts, len(records)
     finally:
-        for one in (source, target, before, after):
-            await one.close()
+        for client in (source, target, source_usage, target_usage):
+            await client.close()
 
 
 def add_topics(parser: argparse.ArgumentParser) -> None:

@@ -19,7 +19,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.settings.settings import Settings
 
 CHOICES_ADVICE = "To spare an echo, add: --leave-out ID. To take a possible one, add: --include ID."
-_WIDTH = 80
+_WIDTH_CHARACTERS = 80
 
 
 def add_undo(parser: argparse.ArgumentParser) -> None:
@@ -82,12 +82,12 @@ def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
     echoes = {change.id for change in undo.changes if change.echo}
     staying = [answer for answer in undo.answers if answer.id not in echoes]
     sections = {
-        "Changes": [format_item(one.action, one) for one in undo.changes if not one.echo],
-        "Answers that repeat it": [format_item(one.action, one) for one in undo.changes if one.echo],
-        "Possible echoes, which stay": [format_item("possible", one) for one in staying if one.possible],
-        "Left as they are": [format_item(one.reason, one) for one in undo.conflicts],
+        "Changes": [format_item(change.action, change) for change in undo.changes if not change.echo],
+        "Answers that repeat it": [format_item(change.action, change) for change in undo.changes if change.echo],
+        "Possible echoes, which stay": [format_item("possible", answer) for answer in staying if answer.possible],
+        "Left as they are": [format_item(conflict.reason, conflict) for conflict in undo.conflicts],
         "Answers that were given any of it": [
-            format_item(f"{one.created:%Y-%m-%d}", one) for one in staying if not one.possible
+            format_item(f"{answer.created:%Y-%m-%d}", answer) for answer in staying if not answer.possible
         ],
     }
     yield from (f"Warning: {warning}" for warning in undo.warnings)
@@ -113,7 +113,9 @@ def _repeat_options(options: argparse.Namespace) -> str:
 def format_item(label: str, item: UndoChange | UndoConflict | UndoAnswer | ErasureItem) -> str:
     """Return the line for an item of a plan."""
     text = " ".join(item.text.split())
-    where = "/".join(filter(None, (item.user, item.conversation)))
+    owner = "/".join(filter(None, (item.user, item.conversation)))
     words = [] if isinstance(item, UndoConflict) else item.words
     shared = f"  [shares: {', '.join(words)}]" if words else ""
-    return f"  {label:10}  {item.id}  {where}: {text[:_WIDTH]}{'…' * (len(text) > _WIDTH)}{shared}"
+    return (
+        f"  {label:10}  {item.id}  {owner}: {text[:_WIDTH_CHARACTERS]}{'…' * (len(text) > _WIDTH_CHARACTERS)}{shared}"
+    )

@@ -45,13 +45,13 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
     if options.drop:
         return _drop_in_folder(folder)
     embedder = load_embedder(replace(settings, model=options.model))
-    wanted = Identity(embedder.model, embedder.dimension)
-    if identity_in(folder.vectors) == wanted:
+    identity = Identity(embedder.model, embedder.dimension)
+    if identity_in(folder.vectors) == identity:
         sys.stdout.write(f"{embedder.model} is the current model already\n")
         return 0
     async with AsyncExitStack() as stack:
         vectors = EdgeVectors.open(
-            locate_other_index(folder.vectors, wanted), model=wanted.model, dimension=wanted.dimension
+            locate_other_index(folder.vectors, identity), model=identity.model, dimension=identity.dimension
         )
         stack.push_async_callback(vectors.close)
         store, log = await open_views(folder), folder.log()
@@ -59,23 +59,24 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
         stack.push_async_callback(store.close)
         old = await _open_current_index(settings, folder, stack)
         with ProgressBar() as bar:
-            work = Reindexer(log, store, 1, bar.update, 0)
+            reindexer = Reindexer(log, store, 1, bar.update, 0)
             new = Index(vectors, embedder)
-            await work.fill(new)
-            compared = await work.compare(new, old)
-            if compared.good or options.accept:
-                await work.fill(new)
-                mark_ready(locate_other_index(folder.vectors, wanted))
-    hand_over(locate_other_index(folder.vectors, wanted))
-    return _print_comparison(compared, options.model, ready=is_ready(folder.vectors, wanted))
+            await reindexer.fill(new)
+            comparison = await reindexer.compare(new, old)
+            if comparison.good or options.accept:
+                # A running server may have written more during the comparison.
+                await reindexer.fill(new)
+                mark_ready(locate_other_index(folder.vectors, identity))
+    hand_over(locate_other_index(folder.vectors, identity))
+    return _print_comparison(comparison, options.model, ready=is_ready(folder.vectors, identity))
 
 
 def _drop_in_folder(folder: FolderFiles) -> int:
-    left = list_pending_indexes(folder.vectors)
-    for made in left:
-        drop(made)
-        sys.stdout.write(f"{made} is dropped\n")
-    if not left:
+    unused = list_pending_indexes(folder.vectors)
+    for path in unused:
+        drop(path)
+        sys.stdout.write(f"{path} is dropped\n")
+    if not unused:
         sys.stdout.write("there is no unused index; a server deletes its old one when it starts to use the new one\n")
     return 0
 
@@ -83,14 +84,14 @@ def _drop_in_folder(folder: FolderFiles) -> int:
 async def _open_current_index(settings: Settings, folder: FolderFiles, stack: AsyncExitStack) -> Index | None:
     """Return the current index, if no server has it open and the settings name its model."""
     folder.dismiss_lingering()
-    held = identity_in(folder.vectors)
-    if held is None:
+    identity = identity_in(folder.vectors)
+    if identity is None:
         return None
     try:
-        embedder = load_indexed(settings, [held.model])
-        if Identity(embedder.model, embedder.dimension) != held:
+        embedder = load_indexed(settings, [identity.model])
+        if Identity(embedder.model, embedder.dimension) != identity:
             return None
-        vectors = EdgeVectors.open(folder.vectors, model=held.model, dimension=held.dimension)
+        vectors = EdgeVectors.open(folder.vectors, model=identity.model, dimension=identity.dimension)
     except Unavailable:
         sys.stderr.write("a server has the old index open, so the new one is only compared with the texts\n")
         return None
@@ -98,8 +99,8 @@ async def _open_current_index(settings: Settings, folder: FolderFiles, stack: As
     return Index(vectors, embedder)
 
 
-def _print_comparison(compared: IndexComparison, model: str, *, ready: bool) -> int:
-    sys.stdout.write(compared.text())
+def _print_comparison(comparison: IndexComparison, model: str, *, ready: bool) -> int:
+    sys.stdout.write(comparison.text())
     if not ready:
         sys.stderr.write(
             "the new index will not be used; run again with --accept to use it, or with --drop to delete it\n"

@@ -45,25 +45,25 @@ async def migrate(settings: Settings, options: argparse.Namespace) -> int:
         client = create_qdrant_client(settings)
         stack.push_async_callback(client.close)
         new = await _open_model(settings, options.model, client)
-        now = await resolve_alias(client, new.collection)
+        live_name = await resolve_alias(client, new.collection)
         if options.drop:
-            return await _drop(client, new.collection, now)
-        if now == new.collection.name:
+            return await _drop(client, new.collection, live_name)
+        if live_name == new.collection.name:
             sys.stdout.write(f"{new.embedder.model} is the current model already\n")
             return 0
-        used = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
-        old = await _open_model(settings, used, client)
+        current_model = pin_indexed_revision(settings.model, await models_in(client, app_name(settings)))
+        old = await _open_model(settings, current_model, client)
         log, views = await stack.enter_async_context(_open_sources(settings))
         with ProgressBar() as bar:
-            known = old if old.collection.name == now else None
-            migration = Migration(client, log, views, known, new, settings.partitions, bar.update)
+            live_model = old if old.collection.name == live_name else None
+            migration = Migration(client, log, views, live_model, new, settings.partitions, bar.update)
             return _print_migration(await migration.run(accept=options.accept), options.model)
 
 
 async def _open_model(settings: Settings, name: str, client: AsyncQdrantClient) -> IndexedModel:
     embedder = load_embedder(replace(settings, model=name))
-    wanted = describe_collection(settings, embedder)
-    return IndexedModel(embedder, await resolve_collection(client, wanted))
+    collection = describe_collection(settings, embedder)
+    return IndexedModel(embedder, await resolve_collection(client, collection))
 
 
 @asynccontextmanager
@@ -97,18 +97,18 @@ async def _wait_for_views(log: KafkaLog, views: RedisStore, partitions: range) -
             await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _drop(client: AsyncQdrantClient, wanted: Collection, now: str | None) -> int:
-    if now != wanted.name:
-        message = f"{wanted.model} is not the current model; run `mnemolog vectors migrate` without --drop first"
+async def _drop(client: AsyncQdrantClient, collection: Collection, live_name: str | None) -> int:
+    if live_name != collection.name:
+        message = f"{collection.model} is not the current model; run `mnemolog vectors migrate` without --drop first"
         raise Unavailable(message)
-    dropped = await drop_others(client, wanted)
+    dropped = await drop_others(client, collection)
     sys.stdout.write("".join(f"{name} is dropped\n" for name in dropped) or "nothing is left to drop\n")
     return 0
 
 
-def _print_migration(done: MigrationResult, model: str) -> int:
-    sys.stdout.write(done.compared.text())
-    if not done.moved:
+def _print_migration(migration: MigrationResult, model: str) -> int:
+    sys.stdout.write(migration.compared.text())
+    if not migration.moved:
         sys.stderr.write(
             "the new index will not be used; run again with --accept to use it, or with --drop and the current\n"
             "--model to delete it\n"
@@ -127,16 +127,20 @@ async def measure_recall(settings: Settings, options: argparse.Namespace) -> int
     try:
         embedder = load_indexed(settings, await models_in(client, app_name(settings)))
         collection = describe_collection(settings, embedder)
-        found = await measure_recalls(client, await resolve_collection(client, collection), samples=options.samples)
+        recalls = await measure_recalls(client, await resolve_collection(client, collection), samples=options.samples)
     finally:
         await client.close()
     if options.json:
-        sys.stdout.write(json.dumps([asdict(one) for one in found]) + "\n")
+        sys.stdout.write(json.dumps([asdict(recall) for recall in recalls]) + "\n")
         return 0
-    for one in found:
-        how = "searched exactly" if settings.search_exact or one.memories <= EXACT_UP_TO else "searched by the index"
+    for measurement in recalls:
+        method = (
+            "searched exactly"
+            if settings.search_exact or measurement.memories <= EXACT_UP_TO
+            else "searched by the index"
+        )
         sys.stdout.write(
-            f"{one.memories:>12,} memories, {how}: the index finds {one.near:.1%} near the data,"
-            f" {one.between:.1%} between\n"
+            f"{measurement.memories:>12,} memories, {method}: the index finds {measurement.near:.1%} near the data,"
+            f" {measurement.between:.1%} between\n"
         )
     return 0

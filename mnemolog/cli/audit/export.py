@@ -22,7 +22,7 @@ from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.server.ports import AuditLog
 from mnemolog.settings.settings import BadConfiguration, Settings
 
-_CHOICES = ("stream", "tenant", "agent", "invoker", "since", "until")
+_CRITERIA = ("stream", "tenant", "agent", "invoker", "since", "until")
 _LIMITS = {"since": since, "until": until}
 
 
@@ -30,35 +30,35 @@ async def write(settings: Settings, options: argparse.Namespace) -> int:
     """Export the facts that match the options."""
     if options.agent and options.invoker and options.tenant is None:
         options.tenant = find_only_tenant(settings)
-    chosen = {name: value for name in _CHOICES if (value := getattr(options, name)) is not None}
+    criteria = {name: value for name in _CRITERIA if (value := getattr(options, name)) is not None}
     folder = _create_empty_folder(options.folder)
     with ProgressBar() as bar:
-        async with open_audit_log(settings) as here:
-            wanted = await _resolve_selection(here, chosen)
-            manifest = ExportManifest(to_text(now()), chosen)
-            await export(here.log, here.partitions, folder, manifest, wanted, bar.update)
+        async with open_audit_log(settings) as audit_log:
+            is_selected = await _resolve_selection(audit_log, criteria)
+            manifest = ExportManifest(to_text(now()), criteria)
+            await export(audit_log.log, audit_log.partitions, folder, manifest, is_selected, bar.update)
     scope = UsageScope(options.agent, options.invoker, options.stream)
     await record_reads(settings, {options.tenant: manifest.facts} if options.tenant else None, scope)
-    part = "" if manifest.whole else ", a part of the log"
-    sys.stdout.write(f"{manifest.facts:,} facts in {folder}{part}\n")
+    remark = "" if manifest.whole else ", a part of the log"
+    sys.stdout.write(f"{manifest.facts:,} facts in {folder}{remark}\n")
     return 0
 
 
-async def _resolve_selection(here: AuditLog, chosen: dict[str, str]) -> Chosen:
-    about = AuditSubject(stream=chosen.get("stream"), tenant=chosen.get("tenant"))
-    wanted: Chosen = about.wants
-    if "agent" in chosen or "invoker" in chosen:
-        if not {"tenant", "agent", "invoker"} <= chosen.keys() or "stream" in chosen:
+async def _resolve_selection(audit_log: AuditLog, criteria: dict[str, str]) -> Chosen:
+    subject = AuditSubject(stream=criteria.get("stream"), tenant=criteria.get("tenant"))
+    is_selected: Chosen = subject.wants
+    if "agent" in criteria or "invoker" in criteria:
+        if not {"tenant", "agent", "invoker"} <= criteria.keys() or "stream" in criteria:
             message = "an owner is a --tenant, an --agent and an --invoker, without --stream"
             raise BadConfiguration(message)
-        about = AuditSubject(owner=(chosen["tenant"], chosen["agent"], chosen["invoker"]))
-        records = await collect_records(here.log, about.partitions(here.partitions), about.wants)
-        mine = {record.key for record in select_owned_facts(records, chosen["agent"], chosen["invoker"])[0]}
-        wanted = lambda record: record.key in mine  # noqa: E731 -- like `about.wants`
-    for name, limited in _LIMITS.items():
-        if name in chosen:
-            wanted = limited(moment(f"--{name}", chosen[name], until=name == "until"), wanted)
-    return wanted
+        subject = AuditSubject(owner=(criteria["tenant"], criteria["agent"], criteria["invoker"]))
+        records = await collect_records(audit_log.log, subject.partitions(audit_log.partitions), subject.wants)
+        owned_keys = {record.key for record in select_owned_facts(records, criteria["agent"], criteria["invoker"])[0]}
+        is_selected = lambda record: record.key in owned_keys  # noqa: E731 -- like `subject.wants`
+    for name, restrict in _LIMITS.items():
+        if name in criteria:
+            is_selected = restrict(moment(f"--{name}", criteria[name], until=name == "until"), is_selected)
+    return is_selected
 
 
 def _create_empty_folder(folder: Path) -> Path:
@@ -66,18 +66,18 @@ def _create_empty_folder(folder: Path) -> Path:
         folder.mkdir(parents=True, exist_ok=True)
         if not any(folder.iterdir()):
             return folder
-        why = "it is not empty"
+        reason = "it is not empty"
     except OSError as error:
-        why = error.strerror or "it cannot be made"
-    message = f"{folder} cannot take an export: {why}; name another folder"
+        reason = error.strerror or "it cannot be made"
+    message = f"{folder} cannot take an export: {reason}; name another folder"
     raise Unavailable(message)
 
 
 async def take_in(settings: Settings, options: argparse.Namespace) -> int:
     """Import an export into the instance of these settings, which must be empty."""
-    where = deployment(settings)
+    target = deployment(settings)
     with ProgressBar() as bar:
-        async with where.import_log() as log:
-            facts = await import_facts(log, where.partitions, options.folder, bar.update)
+        async with target.import_log() as log:
+            facts = await import_facts(log, target.partitions, options.folder, bar.update)
     sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
     return 0

@@ -42,10 +42,10 @@ _CLOSE_SECONDS = 3
 async def sign(settings: Settings, options: argparse.Namespace) -> int:
     """Sign one head, store it and send it."""
     key = load_key(settings, make=True)
-    old = read_key(options.old_key) if options.old_key else None
-    async with open_audit_log(settings) as here:
-        signer = HeadSigner(settings, key, here.partitions)
-        head = await signer.sign(here.log, old)
+    old_key = read_key(options.old_key) if options.old_key else None
+    async with open_audit_log(settings) as audit_log:
+        signer = HeadSigner(settings, key, audit_log.partitions)
+        head = await signer.sign(audit_log.log, old_key)
         await signer.send()
     sys.stdout.write(f"head {head['number']}: {len(head['slots'])} slots, signed by {key.public}\n")
     return 0
@@ -58,10 +58,10 @@ def work(settings: Settings) -> None:
     """
     from mnemolog.workers.hosting.faust_host import host
 
-    where = replace(settings, runtime="kafka" if settings.kafka else "embedded")
+    worker_settings = replace(settings, runtime="kafka" if settings.kafka else "embedded")
     folder = settings.data / "faust"
     folder.mkdir(parents=True, exist_ok=True)
-    host("mnemolog-audit", [Worker(where)], folder)
+    host("mnemolog-audit", [Worker(worker_settings)], folder)
 
 
 class Worker:
@@ -76,12 +76,12 @@ class Worker:
 
     async def run(self) -> None:
         """Sign on schedule. If something is unavailable, try again later; if the log is inconsistent, raise."""
-        async with open_audit_log(self._settings) as here:
-            signer = HeadSigner(self._settings, self._key, here.partitions)
+        async with open_audit_log(self._settings) as audit_log:
+            signer = HeadSigner(self._settings, self._key, audit_log.partitions)
             _log.info("the whole log is checked before the first head is signed")
             while not self._stopping.is_set():
                 try:
-                    head = await signer.sign(here.log)
+                    head = await signer.sign(audit_log.log)
                     _log.info("head %d signed by %s", head["number"], self._key.public)
                     await signer.send()
                 except Unavailable as error:
@@ -110,48 +110,53 @@ class HeadSigner:
         self._key = key
         self._folder = Path(settings.audit_heads)
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._also = [place.strip() for place in settings.audit_also.split(",") if place.strip()]
+        self._further_places = [place.strip() for place in settings.audit_also.split(",") if place.strip()]
         self._kafka = kafka_options(settings)
-        self._found = Differences()
-        self._before = self._read_newest_head()
-        self._wanted = [] if self._before is None else claims(self._before)
+        self._differences = Differences()
+        self._last_head = self._read_newest_head()
+        self._unchecked_claims = [] if self._last_head is None else claims(self._last_head)
         sizes: dict[int, list[int]] = {}
-        for claim in self._wanted:
+        for claim in self._unchecked_claims:
             sizes.setdefault(claim.slot, []).append(claim.facts)
-        self._walks = [ChainCheck(partition, partitions, self._found, sizes) for partition in range(partitions)]
+        self._chain_checks = [
+            ChainCheck(partition, partitions, self._differences, sizes) for partition in range(partitions)
+        ]
 
-    async def sign(self, log: Facts, old: HeadKey | None = None) -> Mapping[str, Any]:
+    async def sign(self, log: Facts, old_key: HeadKey | None = None) -> Mapping[str, Any]:
         """Read the new facts, sign a head and store it.
 
         Raises Corrupt if the log is inconsistent, or not as last signed.
         """
-        for walk in self._walks:
-            await continue_check(log, walk)
-        for claim in self._wanted:
-            if self._walks[claim.slot % len(self._walks)].root(claim.slot, claim.facts) != claim.root:
-                self._found.wrong(f"slot {claim.slot}: its facts do not match {claim.name}")
-        self._wanted = []
-        if self._found.count:
-            message = f"nothing was signed, because the log is inconsistent: {self._found.said[0]}"
+        for check in self._chain_checks:
+            await continue_check(log, check)
+        for claim in self._unchecked_claims:
+            if self._chain_checks[claim.slot % len(self._chain_checks)].root(claim.slot, claim.facts) != claim.root:
+                self._differences.wrong(f"slot {claim.slot}: its facts do not match {claim.name}")
+        self._unchecked_claims = []
+        if self._differences.count:
+            message = f"nothing was signed, because the log is inconsistent: {self._differences.said[0]}"
             raise Corrupt(message)
-        if self._before is not None and old is None and self._before["key"] != self._key.public:
+        if self._last_head is not None and old_key is None and self._last_head["key"] != self._key.public:
             message = "the last head was signed by another key; name it with --old-key, so that it names this one"
             raise BadConfiguration(message)
-        heads = {slot: (size, root.hex()) for walk in self._walks for slot, (size, root) in walk.heads().items()}
-        head = new_head(self._key, to_text(now()), heads, self._before, old)
-        _write(self._locate_head(head["number"]), verifier.canonical(head))
-        self._before = head
+        heads = {
+            slot: (size, root.hex()) for check in self._chain_checks for slot, (size, root) in check.heads().items()
+        }
+        head = new_head(self._key, to_text(now()), heads, self._last_head, old_key)
+        _write_head(self._locate_head(head["number"]), verifier.canonical(head))
+        self._last_head = head
         return head
 
     async def send(self) -> None:
         """Send each place the heads that it does not have yet. Raises Unavailable."""
-        last = 0 if self._before is None else int(self._before["number"])
-        for place in self._also:
-            mark = self._folder / f"sent-{hashlib.sha256(place.encode()).hexdigest()[:16]}"
-            done = int(mark.read_text()) if mark.exists() else 0
-            for number in range(done + 1, last + 1):
+        newest_number = 0 if self._last_head is None else int(self._last_head["number"])
+        for place in self._further_places:
+            progress_file = self._folder / f"sent-{hashlib.sha256(place.encode()).hexdigest()[:16]}"
+            sent_number = int(progress_file.read_text()) if progress_file.exists() else 0
+            for number in range(sent_number + 1, newest_number + 1):
+                # The number is stored after the head is sent, so a crash may repeat a head, but never skips one.
                 await _send_document(place, self._locate_head(number).read_bytes(), self._kafka)
-                mark.write_text(str(number))
+                progress_file.write_text(str(number))
 
     def _locate_head(self, number: int) -> Path:
         return self._folder / f"head-{number:08}.json"
@@ -171,25 +176,25 @@ class HeadSigner:
 # ---- places ----------------------------------------------------------------------------------------------------------
 
 
-def _write(file: Path, raw: bytes) -> None:
+def _write_head(file: Path, document: bytes) -> None:
     """Write a head atomically. Never overwrite one."""
     if file.exists():
         message = f"{file} is there already: another auditor signs into this folder"
         raise MnemologError(message)
-    fresh = file.with_suffix(".new")
-    with fresh.open("wb") as opened:
-        opened.write(raw + b"\n")
-        opened.flush()
-        os.fsync(opened.fileno())
-    fresh.replace(file)
+    temporary = file.with_suffix(".new")
+    with temporary.open("wb") as output:
+        output.write(document + b"\n")
+        output.flush()
+        os.fsync(output.fileno())
+    temporary.replace(file)
 
 
-async def _send_document(place: str, raw: bytes, kafka: Mapping[str, Any]) -> None:
+async def _send_document(place: str, document: bytes, kafka: Mapping[str, Any]) -> None:
     try:
         if place.startswith("kafka://"):
-            await _produce_document(place, raw, kafka)
+            await _produce_document(place, document, kafka)
         elif place.startswith(("http://", "https://")):
-            await _post_head(place, raw)
+            await _post_head(place, document)
         else:
             message = f"MNEMOLOG_AUDIT_ALSO must hold http(s) URLs or kafka://host:port/topic, not {place}"
             raise BadConfiguration(message)
@@ -213,7 +218,7 @@ async def _post_head(url: str, head: bytes) -> None:
         raise OSError(message)
 
 
-async def _produce_document(place: str, raw: bytes, options: Mapping[str, Any]) -> None:
+async def _produce_document(place: str, document: bytes, options: Mapping[str, Any]) -> None:
     from aiokafka import AIOKafkaProducer
     from aiokafka.errors import KafkaError
 
@@ -221,7 +226,7 @@ async def _produce_document(place: str, raw: bytes, options: Mapping[str, Any]) 
     producer = AIOKafkaProducer(bootstrap_servers=servers, acks="all", enable_idempotence=True, **options)
     try:
         await producer.start()
-        await producer.send_and_wait(topic, raw)
+        await producer.send_and_wait(topic, document)
     except KafkaError as error:
         message = f"{place} has not taken a head: {error!r}"
         raise Unavailable(message) from error
@@ -232,20 +237,23 @@ async def _produce_document(place: str, raw: bytes, options: Mapping[str, Any]) 
 async def prove(settings: Settings, options: argparse.Namespace) -> int:
     """Write the receipt; return 1 if any data is left, which the receipt then states."""
     key = load_key(settings)
-    where = deployment(settings)
-    begun = now()
-    async with where.views() as views:
+    target = deployment(settings)
+    start_time = now()
+    async with target.views() as views:
 
         async def count_rows(partition: int, keys: Sequence[str]) -> int:
             return len([row async for row in views.rows(partition, keys)])
 
-        found = await Inspector(where, count_rows, where.all_vectors).inspect(options.stream, options.event)
-    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in found.unseen]  # outsiders read it
-    text = verifier.canonical(key.sign_document(found._replace(unseen=unseen).make_receipt(begun))).decode() + "\n"
+        inspection = await Inspector(target, count_rows, target.all_vectors).inspect(options.stream, options.event)
+    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in inspection.unseen]  # outsiders read it
+    text = (
+        verifier.canonical(key.sign_document(inspection._replace(unseen=unseen).make_receipt(start_time))).decode()
+        + "\n"
+    )
     if options.out is None:
         sys.stdout.write(text)
     else:
         options.out.write_text(text, "utf-8")
-    sys.stderr.writelines(f"{verifier.describe_remainder(one)}\n" for one in found.explain())
-    sys.stderr.writelines(f"not looked at: {place}\n" for place in found.unseen)
-    return 1 if found.explain() else 0
+    sys.stderr.writelines(f"{verifier.describe_remainder(remainder)}\n" for remainder in inspection.explain())
+    sys.stderr.writelines(f"not looked at: {place}\n" for place in inspection.unseen)
+    return 1 if inspection.explain() else 0

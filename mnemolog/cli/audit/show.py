@@ -54,18 +54,18 @@ async def replay(settings: Settings, options: argparse.Namespace) -> int:
     """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
     if options.stream is None and options.tenant is None:
         options.tenant = find_only_tenant(settings)
-    about, moment = _parse_question(options)
+    subject, moment = _parse_question(options)
     with ProgressBar() as bar:
-        async with open_audit_log(settings) as here:
-            then = await replay_state(here.log, here.partitions, about, moment, project, bar.update)
-    whose = options.tenant or tenant_of(options.stream or "")
-    await record_reads(settings, {whose: len(then.rows)} if whose and then.rows else {}, _make_usage_scope(options))
+        async with open_audit_log(settings) as audit_log:
+            state = await replay_state(audit_log.log, audit_log.partitions, subject, moment, project, bar.update)
+    tenant = options.tenant or tenant_of(options.stream or "")
+    await record_reads(settings, {tenant: len(state.rows)} if tenant and state.rows else {}, _make_usage_scope(options))
     if options.json:
-        for plain in [*(row.to_json() for row in then.rows), *(lost.to_json() for lost in then.lost)]:
-            sys.stdout.write(escape_controls(json.dumps(plain, ensure_ascii=False)) + "\n")
+        for document in [*(row.to_json() for row in state.rows), *(lost.to_json() for lost in state.lost)]:
+            sys.stdout.write(escape_controls(json.dumps(document, ensure_ascii=False)) + "\n")
     else:
-        sys.stdout.write(_format_state(then))
-    return 0 if then.rows or then.lost else 1
+        sys.stdout.write(_format_state(state))
+    return 0 if state.rows or state.lost else 1
 
 
 def _make_usage_scope(options: argparse.Namespace) -> UsageScope:
@@ -73,56 +73,61 @@ def _make_usage_scope(options: argparse.Namespace) -> UsageScope:
 
 
 def _parse_question(options: argparse.Namespace) -> tuple[AuditSubject, Moment]:
-    then = moment("--as-of", options.as_of, until=True)
+    as_of = moment("--as-of", options.as_of, until=True)
     owner = (options.tenant, options.agent, options.invoker)
     if options.stream is not None and owner == (None, None, None):
-        return AuditSubject(stream=options.stream), then
+        return AuditSubject(stream=options.stream), as_of
     tenant, agent, invoker = owner
     if options.stream is None and tenant is not None and agent is None and invoker is None:
-        return AuditSubject(tenant=tenant), then
+        return AuditSubject(tenant=tenant), as_of
     if options.stream is None and tenant is not None and agent is not None and invoker is not None:
-        return AuditSubject(owner=(tenant, agent, invoker)), then
+        return AuditSubject(owner=(tenant, agent, invoker)), as_of
     message = "name a stream or an id, or --tenant, or an owner: --tenant with --agent and --invoker"
     raise BadConfiguration(message)
 
 
-def _format_state(then: PastState) -> str:
-    lines = [_format_row(row) for row in then.rows] + [_format_lost(lost) for lost in then.lost]
+def _format_state(state: PastState) -> str:
+    lines = [_format_row(row) for row in state.rows] + [_format_lost(lost) for lost in state.lost]
     return "".join(f"{escape_controls(line)}\n" for line in lines) or "there was nothing then\n"
 
 
 def _format_row(row: PastRow) -> str:
-    plain = row.to_json()
-    kind = plain.pop("kind")
-    identifier = plain.pop("id", row.key.rpartition("/")[2])
-    return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in plain.items() if v is not None})}"
+    document = row.to_json()
+    kind = document.pop("kind")
+    identifier = document.pop("id", row.key.rpartition("/")[2])
+    return f"{kind:<8} {identifier}  {canonical_json.text({k: v for k, v in document.items() if v is not None})}"
 
 
 def _format_lost(lost: LostEntry) -> str:
-    by = lost.erased
-    was = "was there" if lost.sure else "may have been there"
-    about = lost.subject if lost.subject in lost.stream else f"{lost.stream} {lost.subject}"
-    whose = "" if lost.owned else ", whose is not known any more"
-    return f"erased   {about}  {was}{whose}; erased {to_text(by.time)} by {by.actor} (command {by.command})"
+    erasure = lost.erased
+    presence = "was there" if lost.sure else "may have been there"
+    subject = lost.subject if lost.subject in lost.stream else f"{lost.stream} {lost.subject}"
+    owner_remark = "" if lost.owned else ", whose is not known any more"
+    return (
+        f"erased   {subject}  {presence}{owner_remark};"
+        f" erased {to_text(erasure.time)} by {erasure.actor} (command {erasure.command})"
+    )
 
 
-_ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
+_ERASURE_TYPES = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 
 async def show(settings: Settings, options: argparse.Namespace) -> int:
     """Print the matching entries, oldest first; return 1 if there are none."""
     if options.agent and options.invoker and options.tenant is None:
         options.tenant = find_only_tenant(settings)
-    about = parse_subject(options)
-    async with open_audit_log(settings) as here:
-        entries, unknown = await _read_entries(here, about)
+    subject = parse_subject(options)
+    async with open_audit_log(settings) as audit_log:
+        entries, ownerless_count = await _read_entries(audit_log, subject)
     await record_reads(settings, Counter(tenant_of(entry.stream) for entry in entries), _make_usage_scope(options))
     for entry in entries:
-        said = [json.dumps(entry.to_json(), ensure_ascii=False)] if options.json else lines(entry)
-        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in said)
-    if unknown:
-        plural = "streams" if unknown > 1 else "stream"
-        sys.stderr.write(f"{unknown} {plural} in this owner's slot erased to the end: whose is not known any more\n")
+        entry_lines = [json.dumps(entry.to_json(), ensure_ascii=False)] if options.json else lines(entry)
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in entry_lines)
+    if ownerless_count:
+        noun = "streams" if ownerless_count > 1 else "stream"
+        sys.stderr.write(
+            f"{ownerless_count} {noun} in this owner's slot erased to the end: whose is not known any more\n"
+        )
     if not entries:
         sys.stderr.write("the log has no facts about this\n")
         return 1
@@ -132,11 +137,11 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
 def parse_subject(options: argparse.Namespace) -> AuditSubject:
     """Return what the options ask about. Raises BadConfiguration unless it is exactly one thing."""
     owner = (options.tenant, options.agent, options.invoker)
-    given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
-    if sum(given) != 1:
+    is_given = [options.stream is not None, any(part is not None for part in owner), options.command is not None]
+    if sum(is_given) != 1:
         message = "name one thing: a stream or an id, --command, or --user with --agent"
         raise BadConfiguration(message)
-    if not given[1]:
+    if not is_given[1]:
         return AuditSubject(stream=options.stream, command=options.command)
     tenant, agent, invoker = owner
     if tenant is None or agent is None or invoker is None:
@@ -145,46 +150,46 @@ def parse_subject(options: argparse.Namespace) -> AuditSubject:
     return AuditSubject(owner=(tenant, agent, invoker))
 
 
-async def _read_entries(here: AuditLog, about: AuditSubject) -> tuple[Sequence[HistoryEntry], int]:
-    where = about.partitions(here.partitions)
-    if about.command is not None:
-        return await _read_command_entries(here, where, about.command), 0
-    if about.stream is not None and "/" in about.stream and isinstance(here.log, SqliteLog):
-        return await _read_stream_entries(here.log, about.stream), 0
-    hiding = HidingReader(here.log)
-    records = await collect_records(hiding, where, about.wants)
-    await hiding.caught_up(where)
-    if about.owner is not None:
-        mine, unknown = select_owned_facts(records, *about.owner[1:])
-        return history(mine, hiding), unknown
-    return [entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)], 0
+async def _read_entries(audit_log: AuditLog, subject: AuditSubject) -> tuple[Sequence[HistoryEntry], int]:
+    partitions = subject.partitions(audit_log.partitions)
+    if subject.command is not None:
+        return await _read_command_entries(audit_log, partitions, subject.command), 0
+    if subject.stream is not None and "/" in subject.stream and isinstance(audit_log.log, SqliteLog):
+        return await _read_stream_entries(audit_log.log, subject.stream), 0
+    reader = HidingReader(audit_log.log)
+    records = await collect_records(reader, partitions, subject.wants)
+    await reader.caught_up(partitions)
+    if subject.owner is not None:
+        owned_records, ownerless_count = select_owned_facts(records, *subject.owner[1:])
+        return history(owned_records, reader), ownerless_count
+    return [entry for entry in history(records, reader) if entry.took or subject.names(entry.stream, entry.subject)], 0
 
 
 async def _read_stream_entries(log: SqliteLog, name: str) -> Sequence[HistoryEntry]:
     """Return a stream's entries. Read only this stream, and the facts that may hide its entries."""
     records = _select_present(await log.stream(name))
-    hiding = HidingReader(log)
-    hiding.learn([*records, *await log.list_owner_erasures(tenant_of(name))])
+    reader = HidingReader(log)
+    reader.learn([*records, *await log.list_owner_erasures(tenant_of(name))])
     for fact in (decode_fact(record, linked=False) for record in records):
         if isinstance(fact.payload, SessionCreated):
-            hiding.learn(await log.stream(stream(fact.tenant, "space", fact.payload.space)))
-    return history(records, hiding)
+            reader.learn(await log.stream(stream(fact.tenant, "space", fact.payload.space)))
+    return history(records, reader)
 
 
-async def _read_command_entries(here: AuditLog, where: Sequence[int], command: str) -> Sequence[HistoryEntry]:
+async def _read_command_entries(audit_log: AuditLog, partitions: Sequence[int], command: str) -> Sequence[HistoryEntry]:
     """Return the changes by a command. Its streams are read whole, because a change also shows the earlier value."""
 
     def is_touched(record: FactRecord) -> bool:
         if not record.value or "stream" not in record.headers:
             return False
-        took = record.headers["ce_type"] in _ERASED and command.encode() in record.value
-        return took or record.headers["command"] == command
+        erased_by_command = record.headers["ce_type"] in _ERASURE_TYPES and command.encode() in record.value
+        return erased_by_command or record.headers["command"] == command
 
-    streams = {record.headers["stream"] for record in await collect_records(here.log, where, is_touched)}
-    hiding = HidingReader(here.log)
-    records = await collect_records(hiding, where, lambda record: record.headers.get("stream") in streams)
-    await hiding.caught_up(where)
-    return [entry for entry in history(_select_present(records), hiding) if entry.command == command]
+    streams = {record.headers["stream"] for record in await collect_records(audit_log.log, partitions, is_touched)}
+    reader = HidingReader(audit_log.log)
+    records = await collect_records(reader, partitions, lambda record: record.headers.get("stream") in streams)
+    await reader.caught_up(partitions)
+    return [entry for entry in history(_select_present(records), reader) if entry.command == command]
 
 
 def _select_present(records: Iterable[FactRecord]) -> list[FactRecord]:
@@ -196,7 +201,7 @@ _DEFAULT_LIMIT = 1_000
 
 async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
     """Print the newest matching records, oldest first; return 1 if there are none."""
-    wanted = UsageFilter(
+    selection = UsageFilter(
         options.tenant,
         options.agent,
         options.invoker,
@@ -210,13 +215,13 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
         message = f"--limit must be 1 or more, not {limit}"
         raise BadConfiguration(message)
     async with deployment(settings).usage() as usage:
-        records = await usage.records(wanted, limit)
-        more = await usage.count(wanted) - len(records) if len(records) == limit else 0
+        records = await usage.records(selection, limit)
+        omitted_count = await usage.count(selection) - len(records) if len(records) == limit else 0
     for record in records:
         text = json.dumps(record.to_json(), ensure_ascii=False) if options.json else _format_usage_line(record)
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
-    if more > 0:
-        sys.stderr.write(f"{more} older records are not shown; see --limit\n")
+    if omitted_count > 0:
+        sys.stderr.write(f"{omitted_count} older records are not shown; see --limit\n")
     if not records:
         sys.stderr.write("nobody has read anything of this kind\n")
         if settings.runtime == "embedded":
@@ -228,11 +233,11 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
 def _format_usage_line(record: UsageRecord) -> str:
     scope = record.scope
     parts = [("agent", scope.agent), ("invoker", scope.invoker), ("", scope.stream)]
-    where = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
+    scope_text = " ".join(f"{name} {text}".strip() for name, text in parts if text is not None) or "the whole tenant"
     times = to_text(record.first)[:19] + "Z" + ("" if record.calls == 1 else f" … {to_text(record.last)[11:19]}Z")
-    said = "".join(f"\n  {query}" for query in record.queries)
+    query_lines = "".join(f"\n  {query}" for query in record.queries)
     counts = f"{record.calls} calls, {record.found} found"
-    return f"{times}  {record.tenant}  {record.actor}  {record.action} of {where}: {counts}{said}"
+    return f"{times}  {record.tenant}  {record.actor}  {record.action} of {scope_text}: {counts}{query_lines}"
 
 
 def _parse_period_end(options: argparse.Namespace) -> int | None:
@@ -245,18 +250,18 @@ def _parse_period_end(options: argparse.Namespace) -> int | None:
 def add_audit(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog audit`."""
     group = add_verbs(parser)
-    _show(group)
-    _verify(group)
-    _replay(group)
-    _export(group)
-    _import(group)
-    _sign(group)
-    _prove(group)
+    _add_show_command(group)
+    _add_verify_command(group)
+    _add_replay_command(group)
+    _add_export_command(group)
+    _add_import_command(group)
+    _add_sign_command(group)
+    _add_prove_command(group)
     _add_usage_command(group)
 
 
-def _add_verb(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
-    command = add_subcommand(group, name, what)
+def _add_verb(group: Subcommands, name: str, summary: str) -> argparse.ArgumentParser:
+    command = add_subcommand(group, name, summary)
     add_common_options(command)
     add_runtime_option(command, "where the log is")
     return command
@@ -268,7 +273,7 @@ def _add_owner_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--invoker", metavar="USER", help="the person; also called --user")
 
 
-def _show(group: Subcommands) -> None:
+def _add_show_command(group: Subcommands) -> None:
     command = _add_verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
     command.add_argument(
         "stream",
@@ -287,7 +292,7 @@ def _run_show(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(show(settings, options))
 
 
-def _verify(group: Subcommands) -> None:
+def _add_verify_command(group: Subcommands) -> None:
     command = _add_verb(
         group, "verify", "check the log, decide its commands again, and compare views and vectors with it"
     )
@@ -313,7 +318,7 @@ def _run_verify(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(verify(settings, options))
 
 
-def _replay(group: Subcommands) -> None:
+def _add_replay_command(group: Subcommands) -> None:
     command = _add_verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
     command.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or the id of something in it")
     command.add_argument(
@@ -329,7 +334,7 @@ def _run_replay(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(replay(settings, options))
 
 
-def _export(group: Subcommands) -> None:
+def _add_export_command(group: Subcommands) -> None:
     command = _add_verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="where to write; created if missing")
     command.add_argument("--stream", metavar="STREAM", help="only this stream, by its name or the id at its end")
@@ -345,7 +350,7 @@ def _run_export(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(write(settings, options))
 
 
-def _import(group: Subcommands) -> None:
+def _add_import_command(group: Subcommands) -> None:
     command = _add_verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="the export")
     command.set_defaults(run=_run_import)
@@ -357,7 +362,7 @@ def _run_import(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(take_in(settings, options))
 
 
-def _sign(group: Subcommands) -> None:
+def _add_sign_command(group: Subcommands) -> None:
     command = _add_verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
     _add_signer_options(command)
     command.add_argument("--old-key", type=Path, metavar="FILE", help="the previous key, which confirms the new one")
@@ -376,7 +381,7 @@ def _run_sign(settings: Settings, options: argparse.Namespace) -> int:
     return asyncio.run(sign(settings, options))
 
 
-def _prove(group: Subcommands) -> None:
+def _add_prove_command(group: Subcommands) -> None:
     command = _add_verb(
         group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left"
     )

@@ -84,18 +84,20 @@ def _list_kept_rules(settings: Settings) -> Sequence[Rules]:
 
 
 def _parse_rules(line: str) -> Rules:
-    read: dict[str, Any] = json.loads(line)
-    said: dict[str, Any] = {name: tuple(value) if isinstance(value, list) else value for name, value in read.items()}
-    said.setdefault("unique_ids", False)  # a line from before this rule existed
-    said.setdefault("relearning", False)
-    for one in fields(Rules):
-        if type(said.get(one.name, one.default)) is not type(one.default):
-            message = f"{one.name} is of another type"
+    document: dict[str, Any] = json.loads(line)
+    arguments: dict[str, Any] = {
+        name: tuple(value) if isinstance(value, list) else value for name, value in document.items()
+    }
+    arguments.setdefault("unique_ids", False)  # a line from before this rule existed
+    arguments.setdefault("relearning", False)
+    for field in fields(Rules):
+        if type(arguments.get(field.name, field.default)) is not type(field.default):
+            message = f"{field.name} is of another type"
             raise TypeError(message)
-    return Rules(**said)
+    return Rules(**arguments)
 
 
-_Signed = Sequence[Mapping[str, Any]]
+_SignedHeads = Sequence[Mapping[str, Any]]
 """Signed heads as in their files, oldest first."""
 
 
@@ -103,41 +105,43 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
     """Verify everything; return 1 if anything differs."""
     partitions = deployment(settings).partitions
     jobs = options.jobs or os.cpu_count() or 1
-    signed, results = _load_progress(
+    signed, reports = _load_progress(
         options.resume, _read_signed_heads(options), partial(_identify_task, settings, partitions)
     )
     task, heads = _identify_task(settings, partitions, signed), _read_heads(signed)
-    left = [partition for partition in range(partitions) if partition not in results]
-    known: dict[int, Memories] = {}
+    pending = [partition for partition in range(partitions) if partition not in reports]
+    memories_by_partition: dict[int, Memories] = {}
 
-    def save_result(result: PartitionReport) -> None:
-        results[result.partition] = result
-        _save_progress(options.resume, task, results)
+    def save_result(report: PartitionReport) -> None:
+        reports[report.partition] = report
+        _save_progress(options.resume, task, reports)
 
     with ProgressBar() as bar:
-        if jobs > 1 and len(left) > 1:
-            with pool.processes(min(jobs, len(left)), bar.update) as several:
-                async for one in several.run(_verify_in_process, [(settings, partition, heads) for partition in left]):
-                    save_result(one)
+        if jobs > 1 and len(pending) > 1:
+            with pool.processes(min(jobs, len(pending)), bar.update) as processes:
+                async for finished_report in processes.run(
+                    _verify_in_process, [(settings, partition, heads) for partition in pending]
+                ):
+                    save_result(finished_report)
         else:
-            for partition in left:
-                result, folded = await _verify_one(settings, partition, heads, bar.update, jobs)
-                known[partition] = memories(folded)
-                save_result(result)
-        found = Differences()
-        for partition in sorted(results):
-            found.add(results[partition].found)
-        if any(one.rows is None for one in results.values()):
+            for partition in pending:
+                verified_report, folded = await _verify_one(settings, partition, heads, bar.update, jobs)
+                memories_by_partition[partition] = memories(folded)
+                save_result(verified_report)
+        differences = Differences()
+        for partition in sorted(reports):
+            differences.add(reports[partition].found)
+        if any(report.rows is None for report in reports.values()):
             vectors = "not compared: the log itself differs"
         else:
-            vectors = await _verify_vectors(settings, options, known, partitions, found)
+            vectors = await _verify_vectors(settings, options, memories_by_partition, partitions, differences)
     if options.resume is not None:
         options.resume.unlink(missing_ok=True)
-    _report(list(results.values()), vectors, found, as_json=options.json)
-    return 1 if found.count else 0
+    _print_report(list(reports.values()), vectors, differences, as_json=options.json)
+    return 1 if differences.count else 0
 
 
-def _read_signed_heads(options: argparse.Namespace) -> _Signed:
+def _read_signed_heads(options: argparse.Namespace) -> _SignedHeads:
     """Return the signed heads. Raises Corrupt if the heads themselves are invalid."""
     if options.heads is None:
         return ()
@@ -157,7 +161,7 @@ def _read_signed_heads(options: argparse.Namespace) -> _Signed:
     return heads
 
 
-def _read_heads(signed: _Signed) -> Sequence[SlotHead]:
+def _read_heads(signed: _SignedHeads) -> Sequence[SlotHead]:
     """Return the claims of signed heads, without duplicates."""
     if not signed:
         return ()
@@ -169,14 +173,20 @@ def _read_heads(signed: _Signed) -> Sequence[SlotHead]:
 async def _verify_one(
     settings: Settings, partition: int, heads: Sequence[SlotHead], on_progress: OnProgress, jobs: int = 1
 ) -> tuple[PartitionReport, FoldedViews]:
-    async with open_audit_log(settings) as here, deployment(settings).views() as views:
-        large = jobs > 1 and await here.log.end(partition) >= pool.SHARED_FROM
-        with start_verifiers(settings, here.partitions, jobs, on_progress) if large else nullcontext() as apart:
-            check = replace(_check(settings, here.partitions, on_progress), views=views, heads=heads, apart=apart)
-            return await verify_partition(here.log, partition, check)
+    async with open_audit_log(settings) as audit_log, deployment(settings).views() as views:
+        is_large = jobs > 1 and await audit_log.log.end(partition) >= pool.SHARED_FROM
+        with (
+            start_verifiers(settings, audit_log.partitions, jobs, on_progress)
+            if is_large
+            else nullcontext() as verifiers
+        ):
+            check = replace(
+                _build_check(settings, audit_log.partitions, on_progress), views=views, heads=heads, apart=verifiers
+            )
+            return await verify_partition(audit_log.log, partition, check)
 
 
-def _check(settings: Settings, partitions: int, on_progress: OnProgress) -> Check:
+def _build_check(settings: Settings, partitions: int, on_progress: OnProgress) -> Check:
     rules = settings.rules()
     return Check(
         partitions,
@@ -200,8 +210,8 @@ def start_verifiers(
     settings: Settings, partitions: int, jobs: int, on_progress: OnProgress
 ) -> Iterator[ParallelVerifier]:
     """Provide `jobs` processes that verify one partition together. They are started at once."""
-    with pool.processes(jobs, on_progress) as several:
-        yield _PoolVerifier(settings, partitions, jobs, several)
+    with pool.processes(jobs, on_progress) as processes:
+        yield _PoolVerifier(settings, partitions, jobs, processes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,37 +221,49 @@ class _PoolVerifier:
     settings: Settings
     partitions: int
     jobs: int
-    several: pool.Processes
+    processes: pool.Processes
 
     async def walk_chains(self, partition: int, heads: Sequence[SlotHead]) -> tuple[PartitionReport, ChainSummary]:
         """Read through a partition in one process."""
-        (one,) = [one async for one in self.several.run(_walk, [(self.settings, partition, heads)])]
-        return one
+        (chain_result,) = [
+            chain_result
+            async for chain_result in self.processes.run(_walk_in_process, [(self.settings, partition, heads)])
+        ]
+        return chain_result
 
     async def rederive_facts(self, partition: int, to: ChainSummary) -> Sequence[tuple[DerivationCounts, Differences]]:
         """Decide a partition's commands again, in all processes."""
-        mine = shares(partition, self.partitions, to, self.jobs)
-        return [one async for one in self.several.run(_derive, [(self.settings, share, to) for share in mine])]
+        slot_shares = shares(partition, self.partitions, to, self.jobs)
+        return [
+            derivation
+            async for derivation in self.processes.run(
+                _derive_in_process, [(self.settings, share, to) for share in slot_shares]
+            )
+        ]
 
 
-def _walk(
+def _walk_in_process(
     settings: Settings, partition: int, heads: Sequence[SlotHead], on_progress: OnProgress
 ) -> tuple[PartitionReport, ChainSummary]:
     async def walk() -> tuple[PartitionReport, ChainSummary]:
-        async with open_audit_log(settings) as here:
+        async with open_audit_log(settings) as audit_log:
             return await walk_chains(
-                here.log, partition, replace(_check(settings, here.partitions, on_progress), heads=heads)
+                audit_log.log,
+                partition,
+                replace(_build_check(settings, audit_log.partitions, on_progress), heads=heads),
             )
 
     return asyncio.run(walk())
 
 
-def _derive(
-    settings: Settings, share: SlotShare, to: ChainSummary, on_progress: OnProgress
+def _derive_in_process(
+    settings: Settings, share: SlotShare, summary: ChainSummary, on_progress: OnProgress
 ) -> tuple[DerivationCounts, Differences]:
     async def derive() -> tuple[DerivationCounts, Differences]:
-        async with open_audit_log(settings) as here:
-            return await rederive_facts(here.log, share, _check(settings, here.partitions, on_progress), to)
+        async with open_audit_log(settings) as audit_log:
+            return await rederive_facts(
+                audit_log.log, share, _build_check(settings, audit_log.partitions, on_progress), summary
+            )
 
     return asyncio.run(derive())
 
@@ -256,7 +278,11 @@ def _verify_in_process(
 
 
 async def _verify_vectors(
-    settings: Settings, options: argparse.Namespace, known: dict[int, Memories], partitions: int, found: Differences
+    settings: Settings,
+    options: argparse.Namespace,
+    memories_by_partition: dict[int, Memories],
+    partitions: int,
+    differences: Differences,
 ) -> str:
     """Compare the vector index; return a sentence about the result."""
     try:
@@ -264,15 +290,15 @@ async def _verify_vectors(
     except Unavailable as error:
         return f"not compared: {error}"
     except Corrupt as error:
-        found.wrong(str(error))
+        differences.wrong(str(error))
         return "not readable"
     try:
         embed = load_embedder(settings).embed if options.embed else None
-        async with open_audit_log(settings) as here, deployment(settings).views() as views:
+        async with open_audit_log(settings) as audit_log, deployment(settings).views() as views:
             for partition in range(partitions):
-                if partition not in known:
-                    known[partition] = await _fold_memories(here.log, views, partition)
-            count = await compare_vectors(here.log, index, known, found, embed)
+                if partition not in memories_by_partition:
+                    memories_by_partition[partition] = await _fold_memories(audit_log.log, views, partition)
+            count = await compare_vectors(audit_log.log, index, memories_by_partition, differences, embed)
     except Unavailable as error:
         return f"not compared: {error}"
     finally:
@@ -283,18 +309,18 @@ async def _verify_vectors(
 async def _fold_memories(log: Facts, views: StoredViews, partition: int) -> Memories:
     """Fold the memories of a partition that was verified in another process, or before an interruption."""
     folded = FoldedViews(project)
-    at = await views.checkpoint(partition)
-    end = at.offset if at else 0
+    checkpoint = await views.checkpoint(partition)
+    end = checkpoint.offset if checkpoint else 0
     async for page in pages(log, partition, below=end):
         folded.take_records([record for record in page if "/memory/" in record.key])
     folded.offset = end
     return memories(folded)
 
 
-# ---- what is kept and said -------------------------------------------------------------------------------------------
+# ---- progress and report ---------------------------------------------------------------------------------------------
 
 
-def _identify_task(settings: Settings, partitions: int, signed: _Signed) -> str:
+def _identify_task(settings: Settings, partitions: int, signed: _SignedHeads) -> str:
     """Return a hash that identifies the log and the heads. The last head confirms all earlier ones."""
     log = deployment(settings).address
     last = signed[-1]["signature"] if signed else None
@@ -302,62 +328,74 @@ def _identify_task(settings: Settings, partitions: int, signed: _Signed) -> str:
 
 
 def _load_progress(
-    file: Path | None, signed: _Signed, task: Callable[[_Signed], str]
-) -> tuple[_Signed, dict[int, PartitionReport]]:
+    file: Path | None, signed: _SignedHeads, identify_task: Callable[[_SignedHeads], str]
+) -> tuple[_SignedHeads, dict[int, PartitionReport]]:
     """Return the heads to verify with, and the stored results. A new verification uses all heads."""
     if file is None or not file.exists():
         return signed, {}
     try:
-        said = json.loads(file.read_text("utf-8"))
-        done = {int(p): _parse_report(one) for p, one in said["done"].items()}
-        begun = str(said["task"])
+        progress = json.loads(file.read_text("utf-8"))
+        reports = {int(partition): _parse_report(document) for partition, document in progress["done"].items()}
+        saved_task = str(progress["task"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         message = f"{file} was not written by `mnemolog audit verify --resume`; name another file"
         raise BadConfiguration(message) from error
-    for newer in range(max(1, len(signed))):
-        before = signed[: len(signed) - newer]
-        if task(before) == begun:
-            if newer:
-                sys.stderr.write(f"{file} goes on with the heads that it was begun with: {newer} newer not compared\n")
-            return before, done
+    for newer_count in range(max(1, len(signed))):
+        earlier_heads = signed[: len(signed) - newer_count]
+        if identify_task(earlier_heads) == saved_task:
+            if newer_count:
+                sys.stderr.write(
+                    f"{file} goes on with the heads that it was begun with: {newer_count} newer not compared\n"
+                )
+            return earlier_heads, reports
     sys.stderr.write(f"{file} is of another log or of other heads: all is verified anew\n")
     return signed, {}
 
 
-def _parse_report(one: dict[str, Any]) -> PartitionReport:
-    found = Differences(**one.pop("found"))
-    heads = {int(slot): (int(size), str(root)) for slot, (size, root) in one.pop("heads").items()}
-    return PartitionReport(**one, found=found, heads=heads)
+def _parse_report(document: dict[str, Any]) -> PartitionReport:
+    differences = Differences(**document.pop("found"))
+    heads = {int(slot): (int(size), str(root)) for slot, (size, root) in document.pop("heads").items()}
+    return PartitionReport(**document, found=differences, heads=heads)
 
 
-def _save_progress(file: Path | None, task: str, results: dict[int, PartitionReport]) -> None:
+def _save_progress(file: Path | None, task: str, reports: dict[int, PartitionReport]) -> None:
     if file is not None:
-        fresh = file.with_name(f"{file.name}.new")
-        text = json.dumps({"task": task, "done": {str(p): asdict(one) for p, one in results.items()}})
-        fresh.write_text(text, "utf-8")
-        fresh.replace(file)
+        temporary = file.with_name(f"{file.name}.new")
+        text = json.dumps(
+            {"task": task, "done": {str(partition): asdict(report) for partition, report in reports.items()}}
+        )
+        temporary.write_text(text, "utf-8")
+        temporary.replace(file)
 
 
-def _report(results: Sequence[PartitionReport], vectors: str, found: Differences, *, as_json: bool) -> None:
-    facts, derived, folded = (sum(getattr(one, name) for one in results) for name in ("facts", "derived", "folded"))
-    rows = sum(one.rows or 0 for one in results)
-    strays = sorted((one.partition, offset) for one in results for offset in one.strays)
+def _print_report(reports: Sequence[PartitionReport], vectors: str, differences: Differences, *, as_json: bool) -> None:
+    facts, derived, folded = (
+        sum(getattr(report, name) for report in reports) for name in ("facts", "derived", "folded")
+    )
+    rows = sum(report.rows or 0 for report in reports)
+    strays = sorted((report.partition, offset) for report in reports for offset in report.strays)
     if as_json:
-        told: dict[str, Any] = {"facts": facts, "derived": derived, "folded": folded, "rows": rows, "vectors": vectors}
-        told |= {"differences": found.count, "first": found.said}
+        summary: dict[str, Any] = {
+            "facts": facts,
+            "derived": derived,
+            "folded": folded,
+            "rows": rows,
+            "vectors": vectors,
+        }
+        summary |= {"differences": differences.count, "first": differences.said}
         if strays:
-            told["strays"] = [f"{partition}@{offset}" for partition, offset in strays]
-        sys.stdout.write(json.dumps(told, ensure_ascii=False) + "\n")
+            summary["strays"] = [f"{partition}@{offset}" for partition, offset in strays]
+        sys.stdout.write(json.dumps(summary, ensure_ascii=False) + "\n")
         return
     for partition, offset in strays:
         sys.stdout.write(f"PASSED OVER  partition {partition}, offset {offset}: no fact, or in MNEMOLOG_SKIP_FACTS\n")
-    for text in found.said:
+    for text in differences.said:
         sys.stdout.write(f"DIFFERS  {text}\n")
-    if found.count > len(found.said):
-        sys.stdout.write(f"… and {found.count - len(found.said):,} more\n")
+    if differences.count > len(differences.said):
+        sys.stdout.write(f"… and {differences.count - len(differences.said):,} more\n")
     sys.stdout.write(
         f"{facts:,} facts walked: chains, versions, ordinals\n"
         f"{derived:,} decided again from kept commands, {folded:,} folded as they stand\n"
         f"{rows:,} rows compared; vectors: {vectors}\n"
-        f"{f'{found.count:,} differences' if found.count else 'nothing differs'}\n"
+        f"{f'{differences.count:,} differences' if differences.count else 'nothing differs'}\n"
     )

@@ -67,11 +67,11 @@ class TenantCalls:
         self, result: type[_Result], operation: str, arguments: Mapping[str, Any], **options: Any
     ) -> _Result:
         """Run a use case that returns a `result`. Raises TypeError if it returns anything else."""
-        returned = await self.run(operation, arguments, **options)
-        if not isinstance(returned, result):
-            message = f"{operation} returns {type(returned).__name__}, not {result.__name__}"
+        response = await self.run(operation, arguments, **options)
+        if not isinstance(response, result):
+            message = f"{operation} returns {type(response).__name__}, not {result.__name__}"
             raise TypeError(message)
-        return returned
+        return response
 
 
 @asynccontextmanager

@@ -34,6 +34,6 @@ def serve(settings: Settings) -> int:
 @asynccontextmanager
 async def open_audit_log(settings: Settings) -> AsyncIterator[AuditLog]:
     """Open the log of the settings for reading. Raises Unavailable if there is none."""
-    where = deployment(settings)
-    async with where.log() as log:
-        yield AuditLog(log, where.partitions)
+    target = deployment(settings)
+    async with target.log() as log:
+        yield AuditLog(log, target.partitions)

@@ -29,20 +29,22 @@ from mnemolog.settings.settings import Settings
 _PATIENCE_SECONDS = 5.0
 
 
-async def record_reads(settings: Settings, found: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
+async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
     """Record how many things of each tenant an operator was shown; None means a copy of everything.
 
     A copy is recorded for all tenants that have credentials.
     """
     if settings.usage == "off":
         return
-    at = now()
+    read_time = now()
     scope = scope or UsageScope()
     try:
-        found = dict.fromkeys(await _list_tenants(settings), 0) if found is None else found
+        counts = dict.fromkeys(await _list_tenants(settings), 0) if counts is None else counts
         records = [
-            UsageRecord(_make_key(at, tenant, scope), tenant, OPERATOR, "audit", scope, at, at, 1, count)
-            for tenant, count in found.items()
+            UsageRecord(
+                _make_key(read_time, tenant, scope), tenant, OPERATOR, "audit", scope, read_time, read_time, 1, count
+            )
+            for tenant, count in counts.items()
         ]
         if records:
             await (_write if settings.runtime == "kafka" else _write_to_folder)(settings, records)
@@ -59,13 +61,14 @@ async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -
     """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
     lock = SequencingLock(require_folder(settings))
     guest = Guest(settings.data, None)
-    since = time.monotonic()
+    start_time = time.monotonic()
     try:
         while not lock.acquire():
+            # The holder may end at any moment. Then the next round tries the lock again.
             with suppress(HolderGone):
                 require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _PATIENCE_SECONDS))
                 return
-            guest.pause(since, _PATIENCE_SECONDS)
+            guest.pause(start_time, _PATIENCE_SECONDS)
         await _write(settings, records)
     finally:
         lock.release()
@@ -79,5 +82,5 @@ async def _list_tenants(settings: Settings) -> Iterable[str]:
     return {row["tenant"] for row in rows}
 
 
-def _make_key(at: int, tenant: str, scope: UsageScope) -> str:
-    return make_id(at, slot_of_scope(tenant, scope), secrets.token_bytes(32), 0)
+def _make_key(read_time: int, tenant: str, scope: UsageScope) -> str:
+    return make_id(read_time, slot_of_scope(tenant, scope), secrets.token_bytes(32), 0)

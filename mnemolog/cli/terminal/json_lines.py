@@ -18,8 +18,8 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
 
-_ASIDE = ("#", "//", "```")
-_FROM_A_SHEET = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')
+_COMMENT_PREFIXES = ("#", "//", "```")
+_SPREADSHEET_LINE = re.compile(r'"(\{(?:[^"]|"")*\})"[,;\t]*')
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"[\s,]*")
 
@@ -40,8 +40,10 @@ def documents(lines: Iterator[str]) -> Iterator[Document]:
     if first is None:
         return
     following = next(numbered, None)
-    rest = chain([one for one in (first, following) if one is not None], numbered)
-    if first[1].lstrip().startswith("[") or (_begins(first[1]) and (following is None or not _is_whole(following[1]))):
+    rest = chain([entry for entry in (first, following) if entry is not None], numbered)
+    if first[1].lstrip().startswith("[") or (
+        _is_unfinished_object(first[1]) and (following is None or not _is_complete_object(following[1]))
+    ):
         yield from _parse_document(list(rest))
         return
     for number, line in rest:
@@ -50,15 +52,15 @@ def documents(lines: Iterator[str]) -> Iterator[Document]:
 
 def _is_comment(line: str) -> bool:
     text = line.strip()
-    return not text or text.startswith(_ASIDE)
+    return not text or text.startswith(_COMMENT_PREFIXES)
 
 
 def _parse_line(number: int, line: str) -> Document:
     """Parse the object in one line."""
     try:
         text = check_line(line, number).strip()
-        if found := _FROM_A_SHEET.fullmatch(text):
-            text = found[1].replace('""', '"')
+        if match := _SPREADSHEET_LINE.fullmatch(text):
+            text = match[1].replace('""', '"')
         return Document(number, canonical_json.loads(text.rstrip(",")))
     except Malformed as error:
         return Document(number, why=str(error).replace(f"line {number} is", "the line is", 1))
@@ -68,7 +70,7 @@ def _parse_line(number: int, line: str) -> Document:
         return Document(number, why=f"the line is not valid JSON: {str(error)[:200]}")
 
 
-def _begins(line: str) -> bool:
+def _is_unfinished_object(line: str) -> bool:
     """Return whether an object begins in a line and continues in the next."""
     text = line.strip()
     if not text.startswith("{"):
@@ -82,10 +84,10 @@ def _begins(line: str) -> bool:
     return False
 
 
-def _is_whole(line: str) -> bool:
+def _is_complete_object(line: str) -> bool:
     """Tell whether a line is a complete object, even if there is a mistake in it."""
     text = line.strip().rstrip(",")
-    if not text.startswith("{") or _begins(text):
+    if not text.startswith("{") or _is_unfinished_object(text):
         return False
     try:
         return _DECODER.raw_decode(text)[1] == len(text)  # else it also ends what an earlier line began
@@ -97,42 +99,42 @@ def _parse_document(numbered: list[tuple[int, str]]) -> Iterator[Document]:
     """Parse an array, or objects over several lines. If there is a mistake, yield only that."""
     try:
         text = "\n".join(check_line(line, number) for number, line in numbered)
-        found = list(_parse_values(text))
+        values = list(_parse_values(text))
     except Malformed as error:
         yield Document(numbered[0][0], why=f"{error}; nothing of the file was taken")
         return
     except json.JSONDecodeError as error:
         line = numbered[min(error.lineno, len(numbered)) - 1][0]
-        said = explain_json_error(error, line - error.lineno + 1)
-        yield Document(line, why=f"{said}; nothing of the file was taken", whole=True)
+        reason = explain_json_error(error, line - error.lineno + 1)
+        yield Document(line, why=f"{reason}; nothing of the file was taken", whole=True)
         return
     except (ValueError, RecursionError) as error:
         yield Document(numbered[0][0], why=f"the file is not valid JSON: {str(error)[:200]}; nothing of it was taken")
         return
-    at = line = 0
-    for begin, value in found:
-        line += text.count("\n", at, begin)
-        at = begin
+    position = line = 0
+    for begin, value in values:
+        line += text.count("\n", position, begin)
+        position = begin
         yield Document(numbered[line][0], value, whole=True)
 
 
 def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
     """Yield each object with its position. Raises ValueError for invalid JSON, or an array without an end."""
-    at = 0
-    inside = False
-    while (at := _skip_space(text, at)) < len(text):
-        if text[at] in "[]" and inside == (text[at] == "]"):
-            inside = not inside
-            at = at + 1
+    position = 0
+    in_array = False
+    while (position := _skip_space(text, position)) < len(text):
+        if text[position] in "[]" and in_array == (text[position] == "]"):
+            in_array = not in_array
+            position = position + 1
             continue
-        _, end = _DECODER.raw_decode(text, at)
-        yield at, canonical_json.loads(text[at:end])
-        at = end
-    if inside:
+        _, end = _DECODER.raw_decode(text, position)
+        yield position, canonical_json.loads(text[position:end])
+        position = end
+    if in_array:
         message = "The array does not end"
         raise json.JSONDecodeError(message, text, max(0, len(text) - 1))
 
 
-def _skip_space(text: str, at: int) -> int:
-    found = _SPACE.match(text, at)
-    return found.end() if found else at
+def _skip_space(text: str, position: int) -> int:
+    match = _SPACE.match(text, position)
+    return match.end() if match else position

@@ -24,7 +24,7 @@ from mnemolog.settings.settings import BadConfiguration
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _AGO = re.compile(r"(\d{1,6}|an?|one)\s*(s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?")
-_LENGTHS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d{2}))?(?::(\d{2})(?:[.,](\d{1,6}))?)?\s*(am|pm)?")
 _DATES = (
     re.compile(r"(?P<year>\d{4})[-/.](?P<month>\d{1,2})(?:[-/.](?P<day>\d{1,2}))?"),
@@ -33,9 +33,10 @@ _DATES = (
     re.compile(r"(?P<name>[a-z]{3,9})\.? (?P<day>\d{1,2}),? (?P<year>\d{4})"),
 )
 _AMBIGUOUS = re.compile(r"\d{1,2}/\d{1,2}/\d{2,4}.*")
-_SECONDS, _MILLISECONDS = 10, 13
+_SECONDS_DIGITS, _MILLISECONDS_DIGITS = 10, 13
 """Number of digits of a time in seconds, and in milliseconds, since 1970."""
 _NOON = 12
+_MONTHS_PER_YEAR = 12
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,17 +61,17 @@ def instant(option: str, text: str, *, until: bool = False) -> int:
     `until` says that the option names the end of a period.
     """
     try:
-        found = parse_moment(text, clock.time_ns() // 1_000, until=until)
+        parsed = parse_moment(text, clock.time_ns() // 1_000, until=until)
     except (ValueError, OverflowError) as error:
-        why = f": {error}" if str(error).startswith("write") else ""
+        advice = f": {error}" if str(error).startswith("write") else ""
         message = (
             f"{option} must be a time such as 2026-12-18, '2026-12-18 14:30', yesterday or 2026-12-18T14:30:00Z, not"
-            f" {text!r}{why}"
+            f" {text!r}{advice}"
         )
         raise BadConfiguration(message) from None
-    if found.said:
-        sys.stderr.write(f"{option} {text}: {found.said}\n")
-    return found.at
+    if parsed.said:
+        sys.stderr.write(f"{option} {text}: {parsed.said}\n")
+    return parsed.at
 
 
 def moment(option: str, text: str, *, until: bool = False) -> Moment:
@@ -85,35 +86,35 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
 
     Raises ValueError.
     """
-    written = " ".join(text.split())
-    if written.isdecimal() and len(written) in {_SECONDS, _MILLISECONDS}:
-        return _describe_time(int(written) * (1_000_000 if len(written) == _SECONDS else 1_000), zone)
-    exact = _parse_iso(written)
+    normalized = " ".join(text.split())
+    if normalized.isdecimal() and len(normalized) in {_SECONDS_DIGITS, _MILLISECONDS_DIGITS}:
+        return _describe_time(int(normalized) * (1_000_000 if len(normalized) == _SECONDS_DIGITS else 1_000), zone)
+    exact = _parse_iso(normalized)
     if exact is not None and exact.tzinfo is not None:
         return ParsedTime(from_datetime(exact))
-    said, zone = (written, zone) if exact is not None else _split_zone(written, zone)
-    here = _to_local_time(now, zone).replace(tzinfo=None)
-    if said.lower() in {"now", ""}:
+    local_text, zone = (normalized, zone) if exact is not None else _split_zone(normalized, zone)
+    local_now = _to_local_time(now, zone).replace(tzinfo=None)
+    if local_text.lower() in {"now", ""}:
         return _describe_time(now, zone)
-    span = _parse_span(said.lower(), here) if exact is None else _Span(exact)
-    at = _resolve_local_time(span.begin, zone, late=until)
+    span = _parse_span(local_text.lower(), local_now) if exact is None else _Span(exact)
+    timestamp = _resolve_local_time(span.begin, zone, late=until)
     if until and span.end is not None:
-        at = _resolve_local_time(span.end, zone, late=False) - 1
-        if _resolve_local_time(span.begin, zone, late=False) <= now <= at:
-            at = now
-    return _describe_time(at, zone)
+        timestamp = _resolve_local_time(span.end, zone, late=False) - 1
+        if _resolve_local_time(span.begin, zone, late=False) <= now <= timestamp:
+            timestamp = now
+    return _describe_time(timestamp, zone)
 
 
 def _parse_iso(text: str) -> datetime | None:
     """Return a date with a time in ISO 8601; None for anything else, even for a date alone."""
     if len(text) <= len("2026-12-18") or not text[:4].isdecimal():
         return None
-    second = re.fullmatch(r"(.*:\d{2}):60(.*)", text)  # a leap second, which Python does not support
+    leap = re.fullmatch(r"(.*:\d{2}):60(.*)", text)  # a leap second, which Python does not support
     try:
         return (
             datetime.fromisoformat(text)
-            if second is None
-            else datetime.fromisoformat(f"{second[1]}:59{second[2]}") + timedelta(seconds=1)
+            if leap is None
+            else datetime.fromisoformat(f"{leap[1]}:59{leap[2]}") + timedelta(seconds=1)
         )
     except ValueError:
         return None
@@ -133,16 +134,17 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
     return text, zone
 
 
-def _parse_span(text: str, here: datetime) -> _Span:
+def _parse_span(text: str, local_now: datetime) -> _Span:
     """Parse a day with or without a time, a month, or a time ago. Raises ValueError."""
-    if found := _AGO.fullmatch(text):
-        return _Span(_subtract_duration(here, 1 if found[1][0] in "ao" else int(found[1]), found[2]))
+    if match := _AGO.fullmatch(text):
+        return _Span(_subtract_duration(local_now, 1 if match[1][0] in "ao" else int(match[1]), match[2]))
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: which of the others is the month differs between countries"
         raise ValueError(message)
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
+    # The longest beginning that names a day wins, and the rest is the time. No words at all mean today.
     for count in range(len(words), -1, -1):
-        day = _parse_day(" ".join(words[:count]), here)
+        day = _parse_day(" ".join(words[:count]), local_now)
         if day is not None:
             begin, end = day
             rest = " ".join(words[count:])
@@ -154,17 +156,17 @@ def _parse_span(text: str, here: datetime) -> _Span:
     raise ValueError(text)
 
 
-def _parse_day(text: str, here: datetime) -> tuple[date, date] | None:
+def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
     """Return the first day of the named day or month, and the day after its end; None if the text names neither."""
-    today = here.date()
-    near = {"": 0, "today": 0, "yesterday": -1, "tomorrow": 1}.get(text)
-    if near is None and text in _DAYS:
-        near = -((today.weekday() - _DAYS.index(text) - 1) % 7 + 1)  # the last one before today
-    if near is not None:
-        return today + timedelta(days=near), today + timedelta(days=near + 1)
+    today = local_now.date()
+    day_offset = {"": 0, "today": 0, "yesterday": -1, "tomorrow": 1}.get(text)
+    if day_offset is None and text in _DAYS:
+        day_offset = -((today.weekday() - _DAYS.index(text) - 1) % 7 + 1)  # the last one before today
+    if day_offset is not None:
+        return today + timedelta(days=day_offset), today + timedelta(days=day_offset + 1)
     for pattern in _DATES:
-        if found := pattern.fullmatch(text):
-            parts = found.groupdict()
+        if match := pattern.fullmatch(text):
+            parts = match.groupdict()
             name = parts.get("name")
             if name is not None and name[:3] not in _MONTHS:
                 return None
@@ -174,59 +176,61 @@ def _parse_day(text: str, here: datetime) -> tuple[date, date] | None:
     return None
 
 
-def _subtract_duration(here: datetime, count: int, unit: str) -> datetime:
+def _subtract_duration(local_now: datetime, count: int, unit: str) -> datetime:
     """Subtract a duration in local time: a day ago is the same time of day, even if the clocks have changed."""
     if unit in {"month", "year"}:
-        return datetime.combine(_add_months(here.date(), -count * (1 if unit == "month" else _NOON)), here.time())
-    return here - timedelta(seconds=count * _LENGTHS[unit[0]])
+        return datetime.combine(
+            _add_months(local_now.date(), -count * (1 if unit == "month" else _MONTHS_PER_YEAR)), local_now.time()
+        )
+    return local_now - timedelta(seconds=count * _UNIT_SECONDS[unit[0]])
 
 
 def _add_months(day: date, count: int) -> date:
     """Return the same day some months later, or the last day of that month if it is shorter."""
-    year, month = divmod(day.year * _NOON + day.month - 1 + count, _NOON)
-    for last in range(day.day, 0, -1):
+    year, month = divmod(day.year * _MONTHS_PER_YEAR + day.month - 1 + count, _MONTHS_PER_YEAR)
+    for day_of_month in range(day.day, 0, -1):
         try:
-            return date(year, month + 1, last)
+            return date(year, month + 1, day_of_month)
         except ValueError:
-            if last == 1:
+            if day_of_month == 1:
                 raise
     raise ValueError(day)
 
 
 def _parse_clock(text: str) -> time:
     """Parse a time of day. Raises ValueError."""
-    found = _CLOCK.fullmatch({"noon": "12:00", "midnight": "0:00"}.get(text, text))
-    if found is None or (found[2] is None and found[5] is None):
+    match = _CLOCK.fullmatch({"noon": "12:00", "midnight": "0:00"}.get(text, text))
+    if match is None or (match[2] is None and match[5] is None):
         raise ValueError(text)
-    hour = int(found[1])
-    if found[5]:
+    hour = int(match[1])
+    if match[5]:
         if not 1 <= hour <= _NOON:
             raise ValueError(text)
-        hour = hour % _NOON + (_NOON if found[5] == "pm" else 0)
-    return time(hour, int(found[2] or 0), int(found[3] or 0), int((found[4] or "0").ljust(6, "0")))
+        hour = hour % _NOON + (_NOON if match[5] == "pm" else 0)
+    return time(hour, int(match[2] or 0), int(match[3] or 0), int((match[4] or "0").ljust(6, "0")))
 
 
 def _to_midnight(day: date) -> datetime:
     return datetime.combine(day, time())
 
 
-def _resolve_local_time(shown: datetime, zone: tzinfo | None, *, late: bool) -> int:
+def _resolve_local_time(local_time: datetime, zone: tzinfo | None, *, late: bool) -> int:
     """Return the time (µs) at which clocks show this. If they do so twice, `late` selects the second."""
-    first = _attach_zone(shown.replace(fold=0), zone)
-    second = _attach_zone(shown.replace(fold=1), zone)
-    twice = from_datetime(second) > from_datetime(first)  # if clocks are put forward, the order is reversed
-    return from_datetime(second if late and twice else first)
+    first = _attach_zone(local_time.replace(fold=0), zone)
+    second = _attach_zone(local_time.replace(fold=1), zone)
+    is_ambiguous = from_datetime(second) > from_datetime(first)  # if clocks are put forward, the order is reversed
+    return from_datetime(second if late and is_ambiguous else first)
 
 
-def _attach_zone(shown: datetime, zone: tzinfo | None) -> datetime:
-    return shown.astimezone() if zone is None else shown.replace(tzinfo=zone)
+def _attach_zone(local_time: datetime, zone: tzinfo | None) -> datetime:
+    return local_time.astimezone() if zone is None else local_time.replace(tzinfo=zone)
 
 
-def _to_local_time(at: int, zone: tzinfo | None) -> datetime:
+def _to_local_time(timestamp: int, zone: tzinfo | None) -> datetime:
     """Return the local time at a moment."""
-    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at)).astimezone(zone)
+    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=timestamp)).astimezone(zone)
 
 
-def _describe_time(at: int, zone: tzinfo | None) -> ParsedTime:
-    shown = _to_local_time(at, zone)
-    return ParsedTime(at, f"{shown:%Y-%m-%d %H:%M:%S} {shown.tzname()}, which is {to_text(at)}")
+def _describe_time(timestamp: int, zone: tzinfo | None) -> ParsedTime:
+    local_time = _to_local_time(timestamp, zone)
+    return ParsedTime(timestamp, f"{local_time:%Y-%m-%d %H:%M:%S} {local_time.tzname()}, which is {to_text(timestamp)}")

@@ -10,9 +10,9 @@ from typing import TypeAlias
 Subcommands: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 -- argparse has no other name
 
 
-def add_subcommand(group: Subcommands, name: str, what: str) -> argparse.ArgumentParser:
-    """Add a command; `what` says what it does, in lower case."""
-    return group.add_parser(name, help=what, description=f"{what[0].upper()}{what[1:]}.")
+def add_subcommand(group: Subcommands, name: str, summary: str) -> argparse.ArgumentParser:
+    """Add a command; `summary` says what it does, in lower case."""
+    return group.add_parser(name, help=summary, description=f"{summary[0].upper()}{summary[1:]}.")
 
 
 def add_verbs(parser: argparse.ArgumentParser, metavar: str = "COMMAND") -> Subcommands:
@@ -26,14 +26,14 @@ def add_common_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--config", metavar="FILE", type=Path, help="a TOML file of settings")
 
 
-def add_runtime_option(command: argparse.ArgumentParser, what: str) -> None:
-    """Add the option for the runtime. `what` is the beginning of its description."""
-    command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{what} (default embedded)")
+def add_runtime_option(command: argparse.ArgumentParser, summary: str) -> None:
+    """Add the option for the runtime. `summary` is the beginning of its description."""
+    command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{summary} (default embedded)")
 
 
-def add_json_option(command: argparse.ArgumentParser, what: str = "JSON") -> None:
+def add_json_option(command: argparse.ArgumentParser, format_name: str = "JSON") -> None:
     """Add the option `--json`."""
-    command.add_argument("--json", action="store_true", help=f"print {what}, for programs")
+    command.add_argument("--json", action="store_true", help=f"print {format_name}, for programs")
 
 
 def parse_count(text: str) -> int:

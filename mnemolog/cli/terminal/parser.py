@@ -17,7 +17,7 @@ from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 from typing import Any, ClassVar
 
-_SAME = (
+_OPTION_SYNONYMS = (
     {"--last", "--limit", "-n"},
     {"--user", "--invoker"},
     {"--follow", "-f"},
@@ -28,7 +28,7 @@ _SAME = (
     {"--jobs", "-j"},
 )
 """Names for the same option: released ones in different commands, and others that people try."""
-_MEANT = {
+_COMMAND_SYNONYMS = {
     "start": "serve",
     "run": "serve",
     "server": "serve",
@@ -39,7 +39,7 @@ _MEANT = {
     "messages": "conversations",
     "forget": "erase",
 }
-_ANYWHERE = {"--data", "--config"}
+_GLOBAL_OPTIONS = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
 _DASHED_TOKEN = re.compile(r"-[\w-]{42}")
@@ -49,33 +49,33 @@ _CHOICE = re.compile(r"invalid choice: '(.*?)' \(choose from (.*)\)", re.DOTALL)
 
 def normalize_arguments(arguments: Sequence[str], commands: Collection[str]) -> list[str]:
     """Return the arguments in their normal form."""
-    ended = arguments.index("--") if "--" in arguments else len(arguments)
-    given: list[str] = []
-    for one in arguments[:ended]:
-        if given[-1:] == ["--token"] and _DASHED_TOKEN.match(one):
-            given[-1] += f"={one}"
+    options_end = arguments.index("--") if "--" in arguments else len(arguments)
+    words: list[str] = []
+    for argument in arguments[:options_end]:
+        if words[-1:] == ["--token"] and _DASHED_TOKEN.match(argument):
+            words[-1] += f"={argument}"
         else:
-            given.append(_normalize_option(one))
-    before: list[str] = []
-    while given and given[0].partition("=")[0] in _ANYWHERE:
-        count = 1 if "=" in given[0] else 2
-        before = before + given[:count]
-        given = given[count:]
-    match given:
-        case [] if not before and ended == len(arguments):
-            given = ["--help"]
+            words.append(_normalize_option(argument))
+    leading_options: list[str] = []
+    while words and words[0].partition("=")[0] in _GLOBAL_OPTIONS:
+        count = 1 if "=" in words[0] else 2
+        leading_options = leading_options + words[:count]
+        words = words[count:]
+    match words:
+        case [] if not leading_options and options_end == len(arguments):
+            words = ["--help"]
         case ["help" | "-?", *rest]:
-            given = [*rest, "--help"]
+            words = [*rest, "--help"]
         case ["version" | "-V"]:
-            given = ["--version"]
+            words = ["--version"]
         case [command, "help"] if command in commands and command not in _TAKES_A_FILE:
-            given = [command, "--help"]
-    return [*given, *before, *arguments[ended:]]
+            words = [command, "--help"]
+    return [*words, *leading_options, *arguments[options_end:]]
 
 
 def _normalize_option(text: str) -> str:
-    found = _OPTION.fullmatch(text)
-    return text if found is None else f"--{found[2].replace('_', '-')}{found[3] or ''}"
+    match = _OPTION.fullmatch(text)
+    return text if match is None else f"--{match[2].replace('_', '-')}{match[3] or ''}"
 
 
 class Parser(argparse.ArgumentParser):
@@ -85,96 +85,105 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         """Start without other names."""
-        self._others: set[str] = set()
-        self._named: dict[argparse.Action, Any] = {}
+        self._aliases: set[str] = set()
+        self._named_positionals: dict[argparse.Action, Any] = {}
         super().__init__(*arguments, **options)
 
     def add_argument(self, *names: Any, **options: Any) -> argparse.Action:
         """Add an argument, also under the other names for it. Help only shows its own names."""
-        known = self._option_string_actions
-        for name in self._others.intersection(names):
-            self._others.discard(name)
-            del known[name]
+        actions = self._option_string_actions
+        for name in self._aliases.intersection(names):
+            self._aliases.discard(name)
+            del actions[name]
         action = super().add_argument(*names, **options)
-        for same in _SAME:
-            if same.intersection(action.option_strings):
-                for name in same.difference(known):
-                    self._others.add(name)
-                    known[name] = action
+        for synonyms in _OPTION_SYNONYMS:
+            if synonyms.intersection(action.option_strings):
+                for name in synonyms.difference(actions):
+                    self._aliases.add(name)
+                    actions[name] = action
         return action
 
     def _get_option_tuples(self, option_string: str) -> Any:
         """Return what an abbreviation may stand for. Other names are ignored, as they would make it ambiguous."""
-        found: Any = super()._get_option_tuples(option_string)
-        return [one for one in found if one[1] not in self._others or not one[1].startswith("--")]
+        candidates: Any = super()._get_option_tuples(option_string)
+        return [
+            candidate
+            for candidate in candidates
+            if candidate[1] not in self._aliases or not candidate[1].startswith("--")
+        ]
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse the arguments, and remember which parser did so last."""
         Parser._deepest = self
         rest = self._remove_named(list(sys.argv[1:] if args is None else args))
-        needed = [action for action in self._named if action.required]
-        for action in needed:
+        # argparse does not see the positional arguments that were given by name, and would report them as missing.
+        required_actions = [action for action in self._named_positionals if action.required]
+        for action in required_actions:
             action.required = False
         parsed, unknown = super().parse_known_args(rest, namespace)
-        for action in needed:
+        for action in required_actions:
             action.required = True
-        for action, value in self._named.items():
+        for action, value in self._named_positionals.items():
             setattr(parsed, action.dest, value)
-        self._named = {}
+        self._named_positionals = {}
         return parsed, unknown
 
-    def _remove_named(self, given: list[str]) -> list[str]:
+    def _remove_named(self, words: list[str]) -> list[str]:
         """Remove positional arguments that are given by name, and remember their values."""
-        places: dict[str, argparse.Action] = {}
+        positionals: dict[str, argparse.Action] = {}
         for action in self._get_positional_actions():
             if action.nargs != argparse.PARSER:
                 name = f"--{action.dest.removesuffix('s')}"
-                places |= dict.fromkeys({name}.union(*(same for same in _SAME if name in same)), action)
+                positionals |= dict.fromkeys(
+                    {name}.union(*(synonyms for synonyms in _OPTION_SYNONYMS if name in synonyms)), action
+                )
         rest: list[str] = []
-        while given and given[0] != "--":
-            name, joined, value = given.pop(0).partition("=")
-            if name not in places or name in self._option_string_actions:
-                rest.append(name + joined + value)
+        while words and words[0] != "--":
+            name, separator, value = words.pop(0).partition("=")
+            if name not in positionals or name in self._option_string_actions:
+                rest.append(name + separator + value)
                 continue
-            if not joined:
-                if not given or given[0].startswith("--"):
+            if not separator:
+                if not words or words[0].startswith("--"):
                     self.error(f"argument {name}: expected one argument")
-                value = given.pop(0)
-            found = self._get_values(places[name], [value])
-            before = self._named.get(places[name])
-            self._named[places[name]] = [*before, *found] if isinstance(before, list) else found
-        return rest + given
+                value = words.pop(0)
+            values = self._get_values(positionals[name], [value])
+            earlier_values = self._named_positionals.get(positionals[name])
+            self._named_positionals[positionals[name]] = (
+                [*earlier_values, *values] if isinstance(earlier_values, list) else values
+            )
+        return rest + words
 
     def _get_positional_actions(self) -> list[argparse.Action]:
         """Return the positional arguments that were not given by name."""
-        found: list[argparse.Action] = super()._get_positional_actions()
-        return [action for action in found if action not in self._named]
+        actions: list[argparse.Action] = super()._get_positional_actions()
+        return [action for action in actions if action not in self._named_positionals]
 
     def error(self, message: str) -> Any:
         """End with an error message, and a suggestion if possible."""
-        if found := _CHOICE.search(message):
-            choices = [choice.strip(" '") for choice in found[2].split(",")]
-            if meant := _suggest_name(found[1], choices):
-                message = f"{message[: found.start()]}invalid choice: '{found[1]}'; did you mean `{meant}`?"
+        if match := _CHOICE.search(message):
+            choices = [choice.strip(" '") for choice in match[2].split(",")]
+            if suggestion := _suggest_name(match[1], choices):
+                message = f"{message[: match.start()]}invalid choice: '{match[1]}'; did you mean `{suggestion}`?"
         elif message.startswith("unrecognized arguments: ") and Parser._deepest is not None:
             unknown = message.removeprefix("unrecognized arguments: ").split(" ")
             options = [name for name in Parser._deepest._option_string_actions if name.startswith("--")]  # noqa: SLF001
-            near = [
-                meant
-                for one in unknown
-                if one.startswith("-") and (meant := _suggest_name(one.partition("=")[0], options))
+            suggestions = [
+                suggestion
+                for argument in unknown
+                if argument.startswith("-") and (suggestion := _suggest_name(argument.partition("=")[0], options))
             ]
-            if near:
-                message += f"; did you mean {' and '.join(near)}?"
+            if suggestions:
+                message += f"; did you mean {' and '.join(suggestions)}?"
         super().error(message)
 
 
-def _suggest_name(typed: str, known: Sequence[str]) -> str | None:
+def _suggest_name(typed: str, names: Sequence[str]) -> str | None:
     """Return the most similar known name, or None."""
-    meant = _MEANT.get(typed.lower())
-    if meant in known:
-        return meant
-    return next(iter(get_close_matches(typed.lower(), known, 1, 0.6)), None)
+    synonym = _COMMAND_SYNONYMS.get(typed.lower())
+    if synonym in names:
+        return synonym
+    return next(iter(get_close_matches(typed.lower(), names, 1, 0.6)), None)
 
 
 def configure_streams(*, as_json: bool) -> None:

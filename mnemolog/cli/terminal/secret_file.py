@@ -16,8 +16,8 @@ from mnemolog.domain.values.errors import Unavailable
 
 def add_out_option(parser: argparse.ArgumentParser) -> None:
     """Add the option `--out`."""
-    said = "write it as JSON into this new file, which only you can read, instead of printing it"
-    parser.add_argument("--out", type=Path, metavar="FILE", help=said)
+    help_text = "write it as JSON into this new file, which only you can read, instead of printing it"
+    parser.add_argument("--out", type=Path, metavar="FILE", help=help_text)
 
 
 @contextmanager
@@ -36,7 +36,7 @@ def redirect_output(options: argparse.Namespace) -> Iterator[None]:
     except OSError as error:
         message = f"{file} cannot be made: {error.strerror}; name a new file"
         raise Unavailable(message) from None
-    with os.fdopen(descriptor, "w", encoding="utf-8") as written, redirect_stdout(written):
+    with os.fdopen(descriptor, "w", encoding="utf-8") as output, redirect_stdout(output):
         try:
             yield
         except BaseException:

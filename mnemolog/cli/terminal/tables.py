@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
 
-_JOINS = "\u200c\u200d"
+_JOINERS = "\u200c\u200d"
 """Invisible characters that are parts of words and emoji."""
 
 
@@ -22,10 +22,10 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     from rich.table import Table
     from rich.text import Text
 
-    shown = Table(*columns, box=None, header_style="bold", pad_edge=False, collapse_padding=True)
+    grid = Table(*columns, box=None, header_style="bold", pad_edge=False, collapse_padding=True)
     for row in rows:
-        shown.add_row(*(Text(strip_controls(cell), overflow="fold") for cell in row))
-    Console(highlight=False).print(shown)
+        grid.add_row(*(Text(strip_controls(cell), overflow="fold") for cell in row))
+    Console(highlight=False).print(grid)
 
 
 def line(*parts: tuple[str, str]) -> None:
@@ -33,17 +33,17 @@ def line(*parts: tuple[str, str]) -> None:
     from rich.console import Console
     from rich.text import Text
 
-    shown = Text("  ").join(Text(strip_controls(text), style) for text, style in parts if text)
-    Console(highlight=False).print(shown, no_wrap=True, overflow="ellipsis")
+    styled_line = Text("  ").join(Text(strip_controls(text), style) for text, style in parts if text)
+    Console(highlight=False).print(styled_line, no_wrap=True, overflow="ellipsis")
 
 
 def escape_controls(line: str) -> str:
     """Return a line with control characters escaped as in JSON, so that a line of JSON keeps its meaning."""
     if line.isprintable():
         return line
-    return "".join(c if c.isprintable() or c in _JOINS else json.dumps(c)[1:-1] for c in line)
+    return "".join(c if c.isprintable() or c in _JOINERS else json.dumps(c)[1:-1] for c in line)
 
 
 def strip_controls(text: str) -> str:
     """Return a text without control characters, which a terminal would obey. The text may come from anybody."""
-    return "".join(c if c.isprintable() or c in _JOINS else "\N{REPLACEMENT CHARACTER}" for c in text)
+    return "".join(c if c.isprintable() or c in _JOINERS else "\N{REPLACEMENT CHARACTER}" for c in text)

@@ -6,12 +6,12 @@ import argparse
 
 from mnemolog.settings.settings import BadConfiguration, Settings
 
-_NAMED = 10
+_MAX_LISTED_NAMES = 10
 
 
-def add_tenant_option(command: argparse.ArgumentParser, what: str) -> None:
+def add_tenant_option(command: argparse.ArgumentParser, summary: str) -> None:
     """Add `--tenant` to a command that needs a tenant. `main` fills it in if it is left out."""
-    command.add_argument("--tenant", help=f"{what} (default: the data folder's only tenant)")
+    command.add_argument("--tenant", help=f"{summary} (default: the data folder's only tenant)")
     command.set_defaults(needs_tenant=True)
 
 
@@ -25,7 +25,7 @@ def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
     tenants = list_tenants(FolderFiles(settings.data))
     if not tenants or tenant.partition("/")[0] in tenants:
         return ""
-    return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_NAMED])}"
+    return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_MAX_LISTED_NAMES])}"
 
 
 def find_only_tenant(settings: Settings) -> str:
@@ -40,6 +40,9 @@ def find_only_tenant(settings: Settings) -> str:
         return LOCAL
     folder = FolderFiles(settings.data)
     if len(tenants := list_tenants(folder)) > 1:
-        message = f"{settings.data} has {len(tenants)} tenants; name one with --tenant: {', '.join(tenants[:_NAMED])}"
+        message = (
+            f"{settings.data} has {len(tenants)} tenants; name one with --tenant:"
+            f" {', '.join(tenants[:_MAX_LISTED_NAMES])}"
+        )
         raise BadConfiguration(message)
     return choose_tenant(folder)
