@@ -27,7 +27,7 @@ def cluster(settings: Settings) -> Cluster:
         settings.topic_prefix,
         options=kafka_options(settings),
         session=settings.session_seconds,
-        skipped=frozenset((int(at[1]), int(at[2])) for at in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
+        skipped=frozenset((int(match[1]), int(match[2])) for match in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
     )
 
 
@@ -52,11 +52,11 @@ def redis_files(settings: Settings) -> RedisFiles:
 @asynccontextmanager
 async def open_earlier_views(settings: Settings) -> AsyncIterator[EarlierViews]:
     """Provide the views that earlier releases have left in this Redis. Raises BadConfiguration."""
-    wire = RedisTransport(redis(settings))
+    transport = RedisTransport(redis(settings))
     try:
-        yield EarlierViews(wire, app_name(settings), settings.partitions)
+        yield EarlierViews(transport, app_name(settings), settings.partitions)
     finally:
-        await wire.close()
+        await transport.close()
 
 
 class UpgradeWatch:

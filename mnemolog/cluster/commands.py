@@ -28,7 +28,7 @@ from mnemolog.domain.values.records import CommandRecord, Position
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 
-_SHARE = 8
+_PAUSE_DIVISOR = 8
 """The longer a caller has waited, the longer the pause: at most an eighth of the time so far."""
 _MIN_PAUSE_SECONDS = 0.001
 _MAX_PAUSE_SECONDS = 0.01
@@ -41,54 +41,56 @@ class CheckpointPoller:
     def __init__(self, store: Store) -> None:
         """Use it in one event loop only."""
         self._store = store
-        self._waiting: dict[int, list[tuple[Position, asyncio.Future[None]]]] = {}
-        self._looking: dict[int, asyncio.Task[None]] = {}
-        self._since: dict[int, float] = {}
+        self._waiters: dict[int, list[tuple[Position, asyncio.Future[None]]]] = {}
+        self._poll_tasks: dict[int, asyncio.Task[None]] = {}
+        self._last_request_at: dict[int, float] = {}
 
     async def wait(self, partition: int, position: Position) -> None:
         """Wait until the views include everything before a position. Has no timeout."""
         loop = asyncio.get_running_loop()
-        one = (position, loop.create_future())
-        self._waiting.setdefault(partition, []).append(one)
-        self._since[partition] = loop.time()
-        if partition not in self._looking:
-            self._looking[partition] = asyncio.create_task(self._look(partition), name=f"mnemolog-visible {partition}")
+        waiter = (position, loop.create_future())
+        self._waiters.setdefault(partition, []).append(waiter)
+        self._last_request_at[partition] = loop.time()
+        if partition not in self._poll_tasks:
+            self._poll_tasks[partition] = asyncio.create_task(
+                self._poll_checkpoint(partition), name=f"mnemolog-visible {partition}"
+            )
         try:
-            await one[1]
+            await waiter[1]
         finally:
-            self._waiting[partition].remove(one)
+            self._waiters[partition].remove(waiter)
 
     async def stop(self) -> None:
         """Stop polling."""
-        tasks = list(self._looking.values())
+        tasks = list(self._poll_tasks.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _look(self, partition: int) -> None:
+    async def _poll_checkpoint(self, partition: int) -> None:
         """Poll while somebody waits: often after a new request, then less often."""
         loop = asyncio.get_running_loop()
         try:
-            while any(not future.done() for _, future in self._waiting[partition]):
-                waited = loop.time() - self._since[partition]
-                pause = min(max(waited / _SHARE, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+            while any(not future.done() for _, future in self._waiters[partition]):
+                waited = loop.time() - self._last_request_at[partition]
+                pause = min(max(waited / _PAUSE_DIVISOR, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
                 try:
-                    found = await self._store.read_checkpoint(partition)
+                    checkpoint = await self._store.read_checkpoint(partition)
                 except Unavailable:  # unavailable or being rebuilt; callers have their own timeouts
                     pause = _AWAY_PAUSE_SECONDS
                 else:
-                    if found is not None:
-                        self._settle(partition, found.position)
+                    if checkpoint is not None:
+                        self._settle(partition, checkpoint.position)
                 await asyncio.sleep(pause)
         except Exception as error:  # noqa: BLE001 -- the store contradicts itself: callers must know
-            for _, future in self._waiting[partition]:
+            for _, future in self._waiters[partition]:
                 if not future.done():
                     future.set_exception(error)
         finally:
-            del self._looking[partition]
+            del self._poll_tasks[partition]
 
     def _settle(self, partition: int, reached: Position) -> None:
-        for position, future in self._waiting[partition]:
+        for position, future in self._waiters[partition]:
             if position <= reached and not future.done():
                 future.set_result(None)
 
@@ -107,7 +109,7 @@ class KafkaCommands:
         self._partitions = cluster.partitions
         self._log = log
         self._outcomes = Outcomes(cluster, self._read_first_checkpoint)
-        self._visible = CheckpointPoller(store)
+        self._checkpoints = CheckpointPoller(store)
         self._first_checkpoints: dict[int, asyncio.Task[None]] = {}
         self._write_wait = write_wait
         self._encode = encode
@@ -122,7 +124,7 @@ class KafkaCommands:
         for task in self._first_checkpoints.values():
             task.cancel()
         await asyncio.gather(*self._first_checkpoints.values(), return_exceptions=True)
-        await self._visible.stop()
+        await self._checkpoints.stop()
 
     @property
     def has_listened(self) -> bool:
@@ -139,7 +141,7 @@ class KafkaCommands:
         try:
             async with asyncio.timeout(self._write_wait):
                 outcome = await self._await_outcome(partition, self._encode(envelope))
-                await self._visible.wait(partition, outcome.position)
+                await self._checkpoints.wait(partition, outcome.position)
         except TimeoutError:
             message = (
                 f"the command {envelope.id} was not answered in time; it may still be accepted, and sending it again"
@@ -150,53 +152,59 @@ class KafkaCommands:
 
     async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Append commands; return their places, and the outcomes that reads show within `wait` seconds."""
-        placed = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
+        partitions = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
         with ExitStack() as listening:
             try:
                 async with asyncio.timeout(self._write_wait):
                     if wait:
                         await self._outcomes.wait_until_listening()
-                    awaited = [listening.enter_context(self._outcomes.expect_outcome(one.id)) for one in envelopes]
-                    offsets = await self._append_all(placed, [self._encode(one) for one in envelopes])
+                    pending_outcomes = [
+                        listening.enter_context(self._outcomes.expect_outcome(envelope.id)) for envelope in envelopes
+                    ]
+                    offsets = await self._append_all(partitions, [self._encode(envelope) for envelope in envelopes])
             except TimeoutError:
                 message = "the commands were not taken in time; sending them again with the same ids is safe"
                 raise Unavailable(message) from None
-            for one, offset in zip(awaited, offsets, strict=True):
-                one.set_offset(offset)
-            outcomes = await self._await_visible(placed, awaited, wait)
-        return [PublishResult(*one) for one in zip(placed, offsets, outcomes, strict=True)]
+            for pending, offset in zip(pending_outcomes, offsets, strict=True):
+                pending.set_offset(offset)
+            outcomes = await self._await_visible(partitions, pending_outcomes, wait)
+        return [PublishResult(*fields) for fields in zip(partitions, offsets, outcomes, strict=True)]
 
     def _read_first_checkpoint(self, partition: int) -> None:
         """Let the store see that a partition is in use: until then, it takes a lost one for an empty one."""
         if partition not in self._first_checkpoints:
-            self._first_checkpoints[partition] = asyncio.create_task(self._visible.wait(partition, Position(0, 0)))
+            self._first_checkpoints[partition] = asyncio.create_task(self._checkpoints.wait(partition, Position(0, 0)))
 
-    async def _append_all(self, placed: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
+    async def _append_all(self, partitions: Sequence[int], records: Sequence[CommandRecord]) -> Sequence[int]:
         """Append records to their partitions, keeping their order; return their offsets."""
         offsets: dict[int, int] = {}
 
         async def append(partition: int) -> None:
-            chosen = [index for index, one in enumerate(placed) if one == partition]
+            indexes = [index for index, target in enumerate(partitions) if target == partition]
             offsets.update(
-                zip(chosen, await self._append_with_retry(partition, [records[index] for index in chosen]), strict=True)
+                zip(
+                    indexes,
+                    await self._append_with_retry(partition, [records[index] for index in indexes]),
+                    strict=True,
+                )
             )
 
-        await asyncio.gather(*map(append, dict.fromkeys(placed)))
+        await asyncio.gather(*map(append, dict.fromkeys(partitions)))
         return [offsets[index] for index in range(len(records))]
 
     async def _await_visible(
-        self, placed: Sequence[int], awaited: Sequence[PendingOutcome], wait: float
+        self, partitions: Sequence[int], pending_outcomes: Sequence[PendingOutcome], wait: float
     ) -> Sequence[Outcome | None]:
         """Return the outcomes that reads show within `wait` seconds, and None for the others."""
         if not wait:
-            return [None] * len(awaited)
+            return [None] * len(pending_outcomes)
 
-        async def await_one(partition: int, one: PendingOutcome) -> Outcome:
-            outcome = await one.outcome()
-            await self._visible.wait(partition, outcome.position)
+        async def await_one(partition: int, pending: PendingOutcome) -> Outcome:
+            outcome = await pending.outcome()
+            await self._checkpoints.wait(partition, outcome.position)
             return outcome
 
-        tasks = [asyncio.create_task(await_one(*both)) for both in zip(placed, awaited, strict=True)]
+        tasks = [asyncio.create_task(await_one(*pair)) for pair in zip(partitions, pending_outcomes, strict=True)]
         try:
             await asyncio.wait(tasks, timeout=wait)
             return [task.result() if task.done() else None for task in tasks]
@@ -206,10 +214,11 @@ class KafkaCommands:
 
     async def _await_outcome(self, partition: int, record: CommandRecord) -> Outcome:
         await self._outcomes.wait_until_listening()
-        with self._outcomes.expect_outcome(record.headers["ce_id"]) as awaited:
+        # The outcome may arrive before the append returns, so it is expected first.
+        with self._outcomes.expect_outcome(record.headers["ce_id"]) as pending:
             (offset,) = await self._append_with_retry(partition, [record])
-            awaited.set_offset(offset)
-            return await awaited.outcome()
+            pending.set_offset(offset)
+            return await pending.outcome()
 
     async def _append_with_retry(self, partition: int, records: Sequence[CommandRecord]) -> Sequence[int]:
         while True:

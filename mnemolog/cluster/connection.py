@@ -27,17 +27,17 @@ class Connections:
 
     def __init__(self, settings: Settings) -> None:
         """Does not connect yet. Raises BadConfiguration."""
-        where = cluster(settings)
-        self.partitions = where.partitions
+        kafka = cluster(settings)
+        self.partitions = kafka.partitions
         self.connected = False
-        self._waits = "it has not been reached yet"
-        self._log = KafkaLog(where)
+        self._connect_error = "it has not been reached yet"
+        self._log = KafkaLog(kafka)
         self.store = store(settings, find_end=self._log.end)
         self.signatory = Signatory(settings)
         encode = self.signatory.encode
         wait = settings.write_wait
-        self.commands = KafkaCommands(where, self._log, self.store, write_wait=wait, encode=encode)
-        self.queries = StoreQueries(self.store, where.partitions)
+        self.commands = KafkaCommands(kafka, self._log, self.store, write_wait=wait, encode=encode)
+        self.queries = StoreQueries(self.store, kafka.partitions)
 
     async def __aenter__(self) -> Self:
         """Connect. If that fails, close everything and raise Unavailable."""
@@ -68,7 +68,7 @@ class Connections:
             try:
                 await self.start()
             except Unavailable as error:
-                self._waits = str(error)
+                self._connect_error = str(error)
                 _log.warning("waiting for Kafka: %s", error)
                 await self._log.close()
                 await asyncio.sleep(_RETRY_SECONDS)
@@ -89,10 +89,10 @@ class Connections:
         `WRITES` says that Kafka has gone away since the start. Reads do not need it.
         """
         if not self.connected:
-            return {"kafka": self._waits}
+            return {"kafka": self._connect_error}
         reasons = {}
-        if said := self.commands.check_health():
-            reasons[WRITES if self.commands.has_listened else "kafka"] = said
+        if trouble := self.commands.check_health():
+            reasons[WRITES if self.commands.has_listened else "kafka"] = trouble
         states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
         failures = [state for state in states if isinstance(state, str)]
         # All gateways share a partition's trouble: if it made them unready, nobody would serve the other partitions.

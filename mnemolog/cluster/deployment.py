@@ -136,13 +136,13 @@ class KafkaDeployment:
 
         log = KafkaLog(cluster(self._settings))
         views = store(self._settings)
-        wire = RedisTransport(redis(self._settings))
+        transport = RedisTransport(redis(self._settings))
         try:
             await log.start()
-            live = await RedisVersions(wire, app_name(self._settings)).live()
+            live = await RedisVersions(transport, app_name(self._settings)).live()
             return live, await progress(log, views, self.partitions)
         finally:
-            await wire.close()
+            await transport.close()
             await views.close()
             await log.close()
 

@@ -26,43 +26,45 @@ _COMPACTION = ("max.compaction.lag.ms", "segment.ms")
 
 
 async def find_remains(
-    settings: Settings, found: Footprint, commands: int | None, files: Sequence[NotPurged]
+    settings: Settings, footprint: Footprint, commands: int | None, files: Sequence[NotPurged]
 ) -> Sequence[Remainder]:
     """Return what each topic has, and which of `files` may have something. Raises Unavailable."""
-    where = cluster(settings)
-    topics = await fetch_topics(where, (COMMANDS, FACTS, INBOX, USAGE))
+    kafka = cluster(settings)
+    topics = await fetch_topics(kafka, (COMMANDS, FACTS, INBOX, USAGE))
 
-    def describe(place: str, topic: str, counts: Counter[int], what: str) -> Remainder:
-        there, deleted = topics.get(where.topic(topic)), topic in {COMMANDS, INBOX}
-        rule, delay = _read_delay(there.settings if there else {}, _DELETION if deleted else _COMPACTION)
-        if deleted and (hours := settings.command_hours):
+    def describe(place: str, topic: str, counts: Counter[int], contents: str) -> Remainder:
+        existing, is_expiring = topics.get(kafka.topic(topic)), topic in {COMMANDS, INBOX}
+        rule, delay = _read_delay(existing.settings if existing else {}, _DELETION if is_expiring else _COMPACTION)
+        if is_expiring and (hours := settings.command_hours):
             rule, delay = f"{rule}, MNEMOLOG_COMMAND_HOURS={hours:g}", min(delay, round(hours * HOUR))
-        until = found.time + delay if delay < _FOR_EVER else None
-        return Remainder(place, counts.total(), f"{what} in {topic} ({rule})", until, sorted(+counts))
+        until = footprint.time + delay if delay < _FOR_EVER else None
+        return Remainder(place, counts.total(), f"{contents} in {topic} ({rule})", until, sorted(+counts))
 
     async def describe_older(place: str, topic: str) -> Remainder:
-        counts = Counter(dict(enumerate(map(len, await fetch_ranges(where, topic, found.time)))))
+        counts = Counter(dict(enumerate(map(len, await fetch_ranges(kafka, topic, footprint.time)))))
         return describe(place, topic, counts, "records from before the erasure, of which any may have its data,")
 
-    remains = [describe("log", FACTS, found.values, "values that are not erased or not compacted away")]
+    remains = [describe("log", FACTS, footprint.values, "values that are not erased or not compacted away")]
     if commands is None:
         remains.append(await describe_older("commands", COMMANDS))
     else:
-        remains.append(describe("commands", COMMANDS, Counter(dict.fromkeys(found.values, commands)), "its commands"))
-    if where.topic(INBOX) in topics:
+        remains.append(
+            describe("commands", COMMANDS, Counter(dict.fromkeys(footprint.values, commands)), "its commands")
+        )
+    if kafka.topic(INBOX) in topics:
         remains.append(await describe_older("inbox", INBOX))
-    erased = UsageFilter(found.tenant, before=found.time) if found.wide else found.queries
-    if erased and not any(one.amount for one in remains):  # this reads the whole topic, so it comes last
-        counts = await KafkaUsage(where).count_uncompacted(erased)
+    erased = UsageFilter(footprint.tenant, before=footprint.time) if footprint.wide else footprint.queries
+    if erased and not any(remainder.amount for remainder in remains):  # this reads the whole topic, so it comes last
+        counts = await KafkaUsage(kafka).count_uncompacted(erased)
         remains.append(describe("usage", USAGE, counts, "removed records that are not compacted away"))
-    for one in files:
+    for unpurged in files:
         # Only the oldest removal that waits is known, and projectors may have been late with this one.
-        waits = one.since is not None and one.since <= found.time + HOUR
-        until = (one.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
-        remains.append(Remainder(one.place, int(waits), "Redis has not rewritten them since", until))
+        is_waiting = unpurged.since is not None and unpurged.since <= footprint.time + HOUR
+        until = (unpurged.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
+        remains.append(Remainder(unpurged.place, int(is_waiting), "Redis has not rewritten them since", until))
     if lagging := await _find_earlier_views(settings):
-        why = "views of an earlier release are behind the log; mnemolog projections drop-old deletes them"
-        remains.append(Remainder("earlier views", len(lagging), why, None, lagging))
+        reason = "views of an earlier release are behind the log; mnemolog projections drop-old deletes them"
+        remains.append(Remainder("earlier views", len(lagging), reason, None, lagging))
     return remains
 
 

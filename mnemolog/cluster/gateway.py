@@ -67,13 +67,13 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
     try:
         async with (
             _open_index(settings, folder, watch) as index,
-            _open_query_embedder(index.loading, settings) as asked,
+            _open_query_embedder(index.loading, settings) as query_embedder,
         ):
             models = index.loading
             search = ScopedSearch(
                 connections.store,
                 models,
-                asked,
+                query_embedder,
                 index.wait_indexed,
                 wait=settings.search_wait,
                 partitions=connections.partitions,
@@ -85,28 +85,28 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             async def ready() -> Mapping[str, str]:
                 return await connections.check_health() or index.check_health()  # that waits for the same servers
 
-            where = KafkaDeployment(settings)
-            counted = recorder(settings, now, secrets.token_bytes)
+            deployment = KafkaDeployment(settings)
+            usage_recorder = recorder(settings, now, secrets.token_bytes)
             roles = [LocalRole("vectors", index.conditions, connections.end)] if isinstance(index, IndexThread) else []
 
             async def render_metrics() -> bytes:
-                if counted is not None:
-                    show_usage(watch.metrics, counted)
+                if usage_recorder is not None:
+                    show_usage(watch.metrics, usage_recorder)
                 return await page(watch.metrics, roles)
 
-            own = None if settings.qdrant else models
+            own_index = None if settings.qdrant else models
             receipts = ErasureReceipts(
-                where, connections.store, own, lambda: receipt_key(settings, token_key), read_commands=False
+                deployment, connections.store, own_index, lambda: receipt_key(settings, token_key), read_commands=False
             )
             backend = Backend(
                 settings=settings,
-                deployment=where,
+                deployment=deployment,
                 store=connections.store,
                 propose=propose_each(connections.commands.submit),
                 search=WatchedSearch(search, watch.metrics),
                 embedder=models,
                 ready=ready,
-                recorder=counted,
+                recorder=usage_recorder,
                 is_upgrading=UpgradeWatch(settings).is_upgrading,
             )
             app = build_app(
@@ -119,8 +119,8 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
                 metrics=render_metrics,
             )
             bus = CommandBus(backend.propose, secrets.token_bytes)
-            people = ErasablePeople(bus, connections.store, connections.partitions, where.inbox)
-            flushing = None if counted is None else UsageFlusher(counted, where.usage)
+            people = ErasablePeople(bus, connections.store, connections.partitions, deployment.inbox)
+            flusher = None if usage_recorder is None else UsageFlusher(usage_recorder, deployment.usage)
             server = http_server(
                 allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: connections.connected), watch), settings)
             )
@@ -128,14 +128,14 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             with announce_search_ready(index.check_health):
                 async with asyncio.TaskGroup() as group:
                     connecting = group.create_task(connections.persist())
-                    following = group.create_task(follow_backlogs(where.inbox, people))
-                    if flushing is not None:
-                        group.create_task(flushing.run())
+                    following = group.create_task(follow_backlogs(deployment.inbox, people))
+                    if flusher is not None:
+                        group.create_task(flusher.run())
                     await server.serve(sockets=[listening])
                     connecting.cancel()
                     following.cancel()
-                    if flushing is not None:
-                        await flushing.stop()
+                    if flusher is not None:
+                        await flusher.stop()
     finally:
         await connections.close()
         watch.tracing.close()
@@ -155,11 +155,11 @@ def _open_index(
 @asynccontextmanager
 async def _open_query_embedder(loading: LazyIndex, settings: Settings) -> AsyncIterator[WaitingEmbedder]:
     """Provide an embedder for queries that waits for the model to load."""
-    asked = WaitingEmbedder(loading, settings.search_wait)
+    embedder = WaitingEmbedder(loading, settings.search_wait)
     try:
-        yield asked
+        yield embedder
     finally:
-        asked.stop()
+        embedder.stop()
 
 
 @asynccontextmanager
@@ -176,7 +176,11 @@ async def _run_own_index(settings: Settings, folder: FolderFiles, watch: Instrum
             await views.close()
 
     index = IndexThread(
-        open_sources, make_lazy_index(folder, settings), partitions=settings.partitions, watch=watch, begun=_expect
+        open_sources,
+        make_lazy_index(folder, settings),
+        partitions=settings.partitions,
+        watch=watch,
+        begun=_expect_log_end,
     )
     index.start()
     try:
@@ -185,7 +189,7 @@ async def _run_own_index(settings: Settings, folder: FolderFiles, watch: Instrum
         await asyncio.to_thread(index.stop)
 
 
-async def _expect(log: Log, views: Store, partition: int) -> None:
+async def _expect_log_end(log: Log, views: Store, partition: int) -> None:
     """Tell the store how long the log is, or it would report a partition without facts as lost."""
     if isinstance(views, RedisStore):
         views.expect(partition, await log.end(partition))

@@ -35,8 +35,8 @@ class KafkaInbox:
     def __init__(self, settings: Settings) -> None:
         """Does not connect yet."""
         self._settings = settings
-        self._waiting: Mapping[int, range] = {}
-        self._asked = -math.inf
+        self._unforwarded: Mapping[int, range] = {}
+        self._fetched_at = -math.inf
         self.backlog_seen = asyncio.Event()
 
     async def read_backlog(self) -> list[int]:
@@ -50,26 +50,28 @@ class KafkaInbox:
     async def count_waiting(self, ends: Sequence[int]) -> int:
         """Return how many offsets before these ends the routers have not passed."""
         # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
-        if time.monotonic() - self._asked < _FRESH_SECONDS and (count := self._count_before(ends)):
+        if time.monotonic() - self._fetched_at < _FRESH_SECONDS and (count := self._count_before(ends)):
             return count
-        self._waiting = await find_unforwarded(cluster(self._settings), 0)
-        self._asked = time.monotonic()
+        self._unforwarded = await find_unforwarded(cluster(self._settings), 0)
+        self._fetched_at = time.monotonic()
         return self._count_before(ends)
 
     async def command_ends(self) -> Sequence[int]:
         """Return the high watermarks of the commands, because some may lie behind an open transaction."""
-        return [kept.stop for kept in await fetch_ranges(cluster(self._settings), COMMANDS)]
+        return [offsets.stop for offsets in await fetch_ranges(cluster(self._settings), COMMANDS)]
 
     async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
         """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
         log = KafkaLog(cluster(self._settings))
         selected = set(offsets)
-        following = 0
+        next_offset = 0
         try:
             await log.bounds(partition)  # From now on, reads reach the end.
             for offset in sorted(offsets):
-                for command in await log.commands(partition, offset, _COMMANDS_AT_ONCE) if offset >= following else ():
-                    following = command.offset + 1
+                for command in (
+                    await log.commands(partition, offset, _COMMANDS_AT_ONCE) if offset >= next_offset else ()
+                ):
+                    next_offset = command.offset + 1
                     origin = parse_origin(command)
                     if origin is None or origin[0] >= len(ends) or origin[1] >= ends[origin[0]]:
                         selected.discard(command.offset)
@@ -83,14 +85,20 @@ class KafkaInbox:
         sources = set[int]()
         try:
             while offsets and (facts := await read_at(log, partition, offsets)):
-                sources.update(Position.parse(one.headers["source"]).packed for one in facts if one.value is not None)
+                sources.update(
+                    Position.parse(fact.headers["source"]).packed for fact in facts if fact.value is not None
+                )
                 offsets = offsets[bisect_right(offsets, facts[-1].offset) :]
         finally:
             await log.close()
         return sources
 
     def _count_before(self, ends: Sequence[int]) -> int:
-        return sum(len(range(self._waiting[at].start, end)) for at, end in enumerate(ends) if at in self._waiting)
+        return sum(
+            len(range(self._unforwarded[partition].start, end))
+            for partition, end in enumerate(ends)
+            if partition in self._unforwarded
+        )
 
 
 async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:

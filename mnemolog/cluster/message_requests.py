@@ -76,15 +76,15 @@ async def serve_requests(index: LazyIndex, indexer: MessageIndexer, partitions: 
 
 async def _take_requests(queue: RequestQueue, indexer: MessageIndexer, partitions: list[int]) -> None:
     """Start the requested work. A request stays while the views of its partition cannot be read."""
-    taken = []
+    accepted = []
     for request in await queue.read(partitions):
         try:
             await indexer.request(request, {})
         except Unavailable:
             continue
-        taken.append(request)
-    if taken:
-        await queue.delete(taken)
+        accepted.append(request)
+    if accepted:
+        await queue.delete(accepted)
 
 
 def _open_queue(index: LazyIndex) -> RequestQueue:

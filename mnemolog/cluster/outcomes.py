@@ -39,18 +39,18 @@ class PendingOutcome:
         """Neither offset nor outcome is known yet."""
         self._future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._offset: int | None = None
-        self._early: list[Outcome] = []
+        self._early_outcomes: list[Outcome] = []
 
     def set_offset(self, offset: int) -> None:
         """Set the command's offset in its partition."""
         self._offset = offset
-        for outcome in self._early:
+        for outcome in self._early_outcomes:
             self.receive(outcome)
 
     def receive(self, outcome: Outcome) -> None:
         """Receive an outcome with this command's id."""
         if self._offset is None:
-            self._early.append(outcome)
+            self._early_outcomes.append(outcome)
         elif outcome.source is not None and outcome.source.offset == self._offset and not self._future.done():
             self._future.set_result(outcome)
 
@@ -67,8 +67,8 @@ class Outcomes:
         self._on_decided = on_decided
         self._cluster = replace(cluster, fetch_wait=1_000)  # well below `_SILENCE_SECONDS`
         self._topic = cluster.topic(OUTCOMES)
-        self._next: dict[TopicPartition, int] = {}
-        self._awaited: dict[str, list[PendingOutcome]] = {}
+        self._next_offsets: dict[TopicPartition, int] = {}
+        self._waiters: dict[str, list[PendingOutcome]] = {}
         self._listening = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._consumer: AIOKafkaConsumer | None = None
@@ -97,22 +97,27 @@ class Outcomes:
         consumer = self._consumer
         if consumer is None or not self._listening.is_set():
             return "outcomes cannot be received yet: Kafka does not answer"
-        heard = [consumer.last_poll_timestamp(at) or 0 for at in self._next]
-        silent = time.time() - min(heard) / 1_000
-        return f"Kafka has not answered for {silent:.0f} s" if all(heard) and silent > _SILENCE_SECONDS else None
+        poll_times = [consumer.last_poll_timestamp(partition) or 0 for partition in self._next_offsets]
+        silent_seconds = time.time() - min(poll_times) / 1_000
+        # A time of 0 means that a partition has not been polled yet, which is no sign of an outage.
+        return (
+            f"Kafka has not answered for {silent_seconds:.0f} s"
+            if all(poll_times) and silent_seconds > _SILENCE_SECONDS
+            else None
+        )
 
     @contextlib.contextmanager
     def expect_outcome(self, command: str) -> Iterator[PendingOutcome]:
         """Receive the outcome of a command that will be published within the `with` block."""
-        one = PendingOutcome()
-        several = self._awaited.setdefault(command, [])
-        several.append(one)
+        pending = PendingOutcome()
+        waiters = self._waiters.setdefault(command, [])
+        waiters.append(pending)
         try:
-            yield one
+            yield pending
         finally:
-            several.remove(one)
-            if not several:
-                del self._awaited[command]
+            waiters.remove(pending)
+            if not waiters:
+                del self._waiters[command]
 
     async def _run(self) -> None:
         """Read until cancelled. After an error, a new consumer continues at the same place."""
@@ -136,37 +141,37 @@ class Outcomes:
         await consumer.start()
         partitions = [TopicPartition(self._topic, p) for p in range(self._cluster.partitions)]
         consumer.assign(partitions)
-        if not self._next:
-            self._next = dict(await consumer.end_offsets(partitions))
-        for at, offset in self._next.items():
-            consumer.seek(at, offset)
+        if not self._next_offsets:
+            self._next_offsets = dict(await consumer.end_offsets(partitions))
+        for partition, offset in self._next_offsets.items():
+            consumer.seek(partition, offset)
         self._consumer = consumer
         self._listening.set()
 
     async def _read(self, consumer: AIOKafkaConsumer) -> None:
         try:
-            found = await consumer.getmany(timeout_ms=_POLL_MS)
+            batches = await consumer.getmany(timeout_ms=_POLL_MS)
         except OffsetOutOfRangeError as error:  # deleted by retention, or the topic was created again
-            lost = [at for at in self._next if at in error.args[0]]
+            lost = [partition for partition in self._next_offsets if partition in error.args[0]]
             _log.warning("the next outcomes of %s were deleted; continuing with the oldest ones left", lost)
-            self._next |= await consumer.beginning_offsets(lost)
-            for at in lost:
-                consumer.seek(at, self._next[at])
+            self._next_offsets |= await consumer.beginning_offsets(lost)
+            for topic_partition in lost:
+                consumer.seek(topic_partition, self._next_offsets[topic_partition])
             return
-        for at, records in found.items():
+        for topic_partition, records in batches.items():
             for record in records:
                 self._deliver(record)
-            self._next[at] = records[-1].offset + 1
-            self._on_decided(at.partition)
+            self._next_offsets[topic_partition] = records[-1].offset + 1
+            self._on_decided(topic_partition.partition)
 
     def _deliver(self, record: FetchedRecord) -> None:
-        several = self._awaited.get((record.key or b"").decode("utf-8", "replace"))
-        if several is None:
+        waiters = self._waiters.get((record.key or b"").decode("utf-8", "replace"))
+        if waiters is None:
             return
         try:
             outcome = decode_outcome(outcome_of(record)[1])
         except (ValueError, KeyError, TypeError) as error:
             _log.error("the outcome at offset %s cannot be read: %r", record.offset, error)
             return
-        for one in list(several):
-            one.receive(outcome)
+        for pending in list(waiters):
+            pending.receive(outcome)

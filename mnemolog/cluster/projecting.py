@@ -82,13 +82,13 @@ async def drop_earlier_views(settings: Settings) -> int:
     files = redis_files(settings)
     try:
         async with open_earlier_views(settings) as views:
-            left = await views.read_offsets()
-            for names in left:
+            offsets = await views.read_offsets()
+            for names in offsets:
                 await views.drop(names)
                 await files.note_drop()
     finally:
         await files.close()
-    return len({names.partition for names in left})
+    return len({names.partition for names in offsets})
 
 
 async def _drop_abandoned(earlier: EarlierViews, files: RedisFiles, condition: PartitionHealth) -> None:

@@ -41,7 +41,7 @@ _log = logging.getLogger("mnemolog.runtime.distributed.qdrant")
 _RETRY_SECONDS = 0.5
 _PAUSE_SECONDS = 5.0
 _POLL_SECONDS = 0.02
-_LOOKS = 50
+_POLLS_PER_INDEX_CHECK = 50
 """How often the store is checked before the index is checked, too: it may have been deleted."""
 _FIRST_PAUSE_SECONDS = 0.005
 _MAX_PAUSE_SECONDS = 0.05
@@ -107,9 +107,10 @@ async def open_index_work(
     """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
     del assignment
     load = partial(load_indexed, settings, await models_used(settings))
-    # Waiting mends no model's files, so their errors end the worker. An endpoint is waited for beside the other roles.
-    loaded = await asyncio.to_thread(load) if has_files(settings.model) else None
-    lazy = LazyIndex(lambda: loaded or load(), partial(open_vectors, settings))
+    # A model with files is loaded now, so that its errors end the worker: waiting would not mend them.
+    # An endpoint is waited for on a thread, so that the other roles go on.
+    embedder = await asyncio.to_thread(load) if has_files(settings.model) else None
+    lazy = LazyIndex(lambda: embedder or load(), partial(open_vectors, settings))
     ended = threading.Event()
     DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
     views = store(settings)
@@ -150,12 +151,12 @@ async def open_index_work(
 
 
 async def index(
-    begun: Callable[[], Awaitable[Indexer]], views: Store, condition: PartitionHealth, metrics: Metrics
+    create_indexer: Callable[[], Awaitable[Indexer]], views: Store, condition: PartitionHealth, metrics: Metrics
 ) -> None:
     """Index a partition until cancelled. After an error, start again at the checkpoint."""
     while True:
         try:
-            await _follow(await begun(), views, condition, metrics)
+            await _follow(await create_indexer(), views, condition, metrics)
         except Unavailable as error:
             if condition.waiting != str(error):
                 _log.warning("partition %d: %s", condition.partition, error)
@@ -166,14 +167,14 @@ async def index(
 async def _follow(indexer: Indexer, views: Store, condition: PartitionHealth, metrics: Metrics) -> None:
     failed = 0
     while True:
-        read = await indexer.step()
+        record_count = await indexer.step()
         condition.report_progress(indexer.offset)
         metrics.unembedded.inc(indexer.failed - failed)
         failed = indexer.failed
-        if read:
+        if record_count:
             continue
         condition.report_caught_up()
-        for _ in range(_LOOKS):
+        for _ in range(_POLLS_PER_INDEX_CHECK):
             await asyncio.sleep(_POLL_SECONDS)
             projected = await views.read_checkpoint(condition.partition)
             if projected is not None and projected.offset > indexer.offset:
@@ -238,11 +239,11 @@ async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
     def load() -> Embedder:
         return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own
 
-    made = RemoteSearch(LazyIndex(load, open_index))
-    made.start()
-    probing = asyncio.create_task(made.probe(), name="mnemolog-qdrant-probe")
+    search = RemoteSearch(LazyIndex(load, open_index))
+    search.start()
+    probing = asyncio.create_task(search.probe(), name="mnemolog-qdrant-probe")
     try:
-        yield made
+        yield search
     finally:
         probing.cancel()
-        await made.loading.close()
+        await search.loading.close()

@@ -24,38 +24,38 @@ from mnemolog.workers.log.kafka import KafkaLog
 async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
     """Fill the next version and make it the live one; return the exit code."""
     log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
-    wire = RedisTransport(client)
-    versions = RedisVersions(wire, app)
+    transport = RedisTransport(client)
+    versions = RedisVersions(transport, app)
     try:
         await log.start()
         records = sum([await log.end(partition) for partition in range(settings.partitions)])
-        shared = jobs > 1 and records >= pool.SHARED_FROM
-        made = Rebuild(
+        is_parallel = jobs > 1 and records >= pool.SHARED_FROM
+        rebuilder = Rebuild(
             log,
             versions,
             lambda version: RedisStore(client, app=app, version=version),
             settings.partitions,
             bar.update,
-            filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if shared else None,
+            filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if is_parallel else None,
         )
-        done = await made.run(accept=accept)
+        report = await rebuilder.run(accept=accept)
     finally:
-        await wire.close()
+        await transport.close()
         await log.close()
-    for line in done.differences:
-        sys.stderr.write(f"version {done.version} differs from the live one: {line}\n")
-    if not done.flipped:
+    for line in report.differences:
+        sys.stderr.write(f"version {report.version} differs from the live one: {line}\n")
+    if not report.flipped:
         sys.stderr.write("the live version stays in use; if the new one is correct, run again with --accept\n")
         return 1
-    sys.stdout.write(f"version {done.version} is live; {done.compared} samples compared\n")
+    sys.stdout.write(f"version {report.version} is live; {report.compared} samples compared\n")
     return 0
 
 
 async def _fill_in_parallel(settings: Settings, rebuild: str, jobs: int, on_progress: OnProgress, version: str) -> None:
     """Fill the partitions of a version in parallel processes."""
-    each = [(settings, rebuild, version, number) for number in range(settings.partitions)]
-    with pool.processes(jobs, on_progress) as several:
-        async for _ in several.run(fill_in_process, each):
+    arguments = [(settings, rebuild, version, number) for number in range(settings.partitions)]
+    with pool.processes(jobs, on_progress) as processes:
+        async for _ in processes.run(fill_in_process, arguments):
             pass
 
 

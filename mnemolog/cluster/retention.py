@@ -49,22 +49,22 @@ class UsageFollower:
         """`usage` and `store` belong to the caller, who closes them."""
         self._store = store
         self._cluster = cluster(settings).for_followers()
-        self._places = FollowedOffsets(_locate_erasures_file(settings))
+        self._offsets = FollowedOffsets(_locate_erasures_file(settings))
         self._usage = usage
         self._pause = pause
 
     async def run(self) -> None:
         """Run until cancelled. If something is unavailable, try again later."""
         log = KafkaLog(self._cluster)
-        erasing = UsageEraser(log, self._usage, self._places, self._cluster.partitions, clock=now, store=self._store)
-        marked = time.monotonic()
+        eraser = UsageEraser(log, self._usage, self._offsets, self._cluster.partitions, clock=now, store=self._store)
+        marked_at = time.monotonic()
         try:
             while True:
                 try:
-                    await erasing.step()
-                    if time.monotonic() - marked > _MARK_SECONDS:
+                    await eraser.step()
+                    if time.monotonic() - marked_at > _MARK_SECONDS:
                         await self._usage.mark()
-                        marked = time.monotonic()
+                        marked_at = time.monotonic()
                 except MnemologError as error:  # A damaged fact must not end the process either.
                     _log.warning("usage records of what was erased wait: %s", error)
                 await asyncio.sleep(self._pause)
@@ -72,13 +72,18 @@ class UsageFollower:
             await log.close()
 
 
-async def expire_commands(where: Cluster, store: Store, until: int) -> None:
+async def expire_commands(kafka: Cluster, store: Store, until: int) -> None:
     """Delete what was published by a time (µs), as far as the views show that it is decided. Raises Unavailable."""
-    forwarded = await forwarded_offsets(where)
+    forwarded = await forwarded_offsets(kafka)
     if forwarded:  # first, because a router that has lost its offsets looks in the commands for what it has forwarded
-        await delete_old(where, INBOX, until, forwarded)
-    reached = [await store.read_checkpoint(partition) for partition in range(where.partitions)]
-    await delete_old(where, COMMANDS, until, {n: at.position.offset for n, at in enumerate(reached) if at})
+        await delete_old(kafka, INBOX, until, forwarded)
+    checkpoints = [await store.read_checkpoint(partition) for partition in range(kafka.partitions)]
+    await delete_old(
+        kafka,
+        COMMANDS,
+        until,
+        {partition: checkpoint.position.offset for partition, checkpoint in enumerate(checkpoints) if checkpoint},
+    )
 
 
 def _locate_erasures_file(settings: Settings) -> Path:
@@ -98,13 +103,14 @@ class RetainingRole:
         ports = RetentionPorts(
             self._propose, connections.store, self._usage, connections.partitions, inbox=KafkaInbox(settings)
         )
-        self._retaining = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
-        self._following = UsageFollower(settings, self._usage, store=connections.store)
+        self._retention_loop = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
+        self._usage_follower = UsageFollower(settings, self._usage, store=connections.store)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         return await asyncio.gather(*map(self._connections.commands.submit, envelopes))
 
     async def _expire_commands(self) -> None:
+        # With an age of 0 the loop never runs, and only the topic's retention deletes commands.
         while age := round(self._settings.command_hours * HOUR):
             try:
                 await expire_commands(cluster(self._settings), self._connections.store, now() - age)
@@ -117,9 +123,9 @@ class RetainingRole:
         try:
             await self._connections.persist()
             async with asyncio.TaskGroup() as group:
-                following = group.create_task(self._following.run())
+                following = group.create_task(self._usage_follower.run())
                 expiring = group.create_task(self._expire_commands())
-                await self._retaining.run()
+                await self._retention_loop.run()
                 expiring.cancel()
                 following.cancel()
         finally:
@@ -129,4 +135,4 @@ class RetainingRole:
 
     async def stop(self) -> None:
         """Make `run` return soon."""
-        await self._retaining.stop()
+        await self._retention_loop.stop()

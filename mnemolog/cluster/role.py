@@ -20,7 +20,7 @@ from mnemolog.workers.log.kafka_cluster import let_go
 _log = logging.getLogger("mnemolog.runtime.distributed.role")
 _STOPPED_SECONDS = 30.0
 """After how long a partition that has failed is tried again."""
-_NEEDED = {
+_REQUIRED_TOPICS = {
     COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
     FACTS: frozenset({FACTS}),
     INBOX: frozenset({INBOX, COMMANDS, DEAD_LETTERS}),
@@ -42,11 +42,11 @@ class WorkerRole:
         settings: Settings,
         name: str,
         topic: str,
-        opened: OpenWork,
+        open_work: OpenWork,
         group: str = "",
         handover: Handover | None = None,
     ) -> None:
-        """`topic` is the one whose partitions are shared, `opened` provides the work on them.
+        """`topic` is the one whose partitions are shared, `open_work` provides the work on them.
 
         Processes with the same `group` share the partitions. Its default is the role's name.
         """
@@ -55,18 +55,18 @@ class WorkerRole:
         self._closed = asyncio.Event()
         self._settings = settings
         self._topic = topic
-        self._opened = opened
-        where = cluster(settings).for_followers()
-        self._log = KafkaLog(where)
-        self._assignment = Assignment(where, topic, group or name, self._work, handover, self._list_positions)
-        self._doing: MonitoredWork | None = None
+        self._open_work = open_work
+        kafka = cluster(settings).for_followers()
+        self._log = KafkaLog(kafka)
+        self._assignment = Assignment(kafka, topic, group or name, self._work, handover, self._list_positions)
+        self._partition_work: MonitoredWork | None = None
         self._conditions: dict[int, PartitionHealth] = {}
 
     async def run(self) -> None:
         """Join the group and work on the assigned partitions."""
-        await self._log.start(_NEEDED[self._topic])
+        await self._log.start(_REQUIRED_TOPICS[self._topic])
         try:
-            async with self._opened(self._settings, self._log, self._assignment) as self._doing:
+            async with self._open_work(self._settings, self._log, self._assignment) as self._partition_work:
                 await self._assignment.run()
         finally:
             await self._log.close()
@@ -75,7 +75,7 @@ class WorkerRole:
     async def stop(self) -> None:
         """Release the partitions. A host cancels `run` next, so give it time to leave the group."""
         await self._assignment.stop()
-        if self._doing is not None:
+        if self._partition_work is not None:
             await let_go(self._closed.wait)
 
     @property
@@ -102,14 +102,18 @@ class WorkerRole:
 
     def _list_positions(self) -> dict[int, int]:
         """Return how far the work on each partition is, where that is known. The group's thread calls this."""
-        return {one.partition: one.at for one in list(self._conditions.values()) if one.at or not one.waiting}
+        return {
+            condition.partition: condition.at
+            for condition in list(self._conditions.values())
+            if condition.at or not condition.waiting
+        }
 
     async def _work(self, partition: int) -> None:
-        if self._doing is None:
+        if self._partition_work is None:
             return
         condition = self._conditions[partition] = PartitionHealth(partition)
         try:
-            while not await _attempt(self.name, self._doing, condition):  # noqa: ASYNC110 -- nothing tells of a repair
+            while not await _attempt(self.name, self._partition_work, condition):  # noqa: ASYNC110 -- nothing tells of a repair
                 await asyncio.sleep(_STOPPED_SECONDS)
         finally:
             del self._conditions[partition]

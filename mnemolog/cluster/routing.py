@@ -53,24 +53,24 @@ class RouterRole(WorkerRole):
 
     async def _find_inbox(self) -> bool:
         try:
-            found = await has_inbox(cluster(self._settings))
+            exists = await has_inbox(cluster(self._settings))
         except Unavailable as error:
             _log.warning("the router waits: %s", error)
             return False
-        if not found and not self.idle:
+        if not exists and not self.idle:
             _log.info("the router idles: it sees no topic %s; mnemolog topics create makes it", INBOX)
-        self.idle = not found
-        return found
+        self.idle = not exists
+        return exists
 
 
 @asynccontextmanager
 async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
-    where, encode = cluster(settings).for_followers(), Signatory(settings).encode
+    kafka, encode = cluster(settings).for_followers(), Signatory(settings).encode
 
     async def work(condition: PartitionHealth) -> None:
         while True:
             try:
-                async with open_router(where, condition.partition, settings.rules(), encode) as router:
+                async with open_router(kafka, condition.partition, settings.rules(), encode) as router:
                     while True:
                         condition.report_progress(router.position)
                         refused = router.refused

@@ -34,11 +34,11 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 
 _log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
 _RETRY_SECONDS = 0.5
-_CAUGHT_UP = 5_000
+_CAUGHT_UP_RECORDS = 5_000
 """A standby is ready once a round of catching up has found at most so many records."""
 _STANDBY_PAUSE_SECONDS = 0.1
 _TIDY_SECONDS = 600.0
-_FENCED = 2 * HEARTBEAT_SECONDS
+_FENCED_SECONDS = 2 * HEARTBEAT_SECONDS
 """Seconds to wait after being fenced: by then a heartbeat has told of any rebalance.
 
 If another process owns the partition, this work is then cancelled. If not, nobody else would do it.
@@ -66,7 +66,7 @@ async def _stand_by(sequencing: SequencerLoop, condition: PartitionHealth, assig
     while assignment.is_standby(partition):
         try:
             condition.report_blocked("catches up, while another sequencer still decides")
-            if await sequencing.catch_up() <= _CAUGHT_UP:
+            if await sequencing.catch_up() <= _CAUGHT_UP_RECORDS:
                 assignment.report_caught_up(partition)
                 await asyncio.sleep(_STANDBY_PAUSE_SECONDS)
         except Unavailable as error:
@@ -93,15 +93,15 @@ async def sequence(
         sequencing = create()
         try:
             condition.report_blocked("the partition is taken over, and its facts are replayed")
-            read = await sequencing.start()
-            _log.info("partition %d: replayed %d facts after the snapshot", partition, read)
+            replayed_count = await sequencing.start()
+            _log.info("partition %d: replayed %d facts after the snapshot", partition, replayed_count)
             await _decide(log, sequencing, condition, mark_seconds, encode)
         except Fenced:
             condition.report_blocked(
                 "another sequencer has taken the partition, or the broker has aborted our transaction"
             )
             _log.warning("partition %d: fenced; %s", partition, condition.trouble)
-            await asyncio.sleep(_FENCED)
+            await asyncio.sleep(_FENCED_SECONDS)
         except Unavailable as error:
             condition.report_blocked(str(error))
             _log.warning("partition %d: %s", partition, error)
@@ -119,7 +119,7 @@ async def _decide(
     encode: Encode,
     settle_seconds: float = _SETTLE_SECONDS,
 ) -> None:
-    saved = written = time.monotonic()
+    saved_at = written_at = time.monotonic()
     settled = False
     decided = asyncio.Event()
     eraser = asyncio.create_task(_erase(log, sequencing, condition, encode, decided), name="mnemolog-eraser")
@@ -128,19 +128,19 @@ async def _decide(
             transaction = await sequencing.step()
             now = time.monotonic()
             condition.report_progress(sequencing.state.position.offset)
-            if now - saved > _SAVE_SECONDS:
+            if now - saved_at > _SAVE_SECONDS:
                 sequencing.save()
-                saved = now
+                saved_at = now
             if transaction is not None:
-                written = now
+                written_at = now
                 settled = False
                 decided.set()
                 continue  # `step` waits at the end of the log, so this loop does not spin
             condition.report_caught_up()
-            if now - written > mark_seconds:
+            if now - written_at > mark_seconds:
                 await sequencing.mark()
-                written = now
-            elif not settled and now - written > settle_seconds:
+                written_at = now
+            elif not settled and now - written_at > settle_seconds:
                 await sequencing.settle()
                 settled = True
         await eraser  # raises its error
@@ -155,7 +155,7 @@ async def _erase(
 
     This does not wait until the partition is idle: a busy one never is, but must erase data, too.
     """
-    proposed = -1
+    proposed_offset = -1
     decided.set()  # an earlier process may have left some
     while True:
         await decided.wait()
@@ -164,12 +164,13 @@ async def _erase(
         if not sequencing.settled:
             decided.set()  # look again after this transaction, which may be only a mark
             continue
-        if sequencing.state.position.offset <= proposed:
+        # Until the last proposal is decided, the state would yield the same steps again.
+        if sequencing.state.position.offset <= proposed_offset:
             continue
         condition.erasing = len(sequencing.state.erasing)
         if records := proposals(sequencing.state, secrets.token_bytes, encode):
             try:
-                proposed = (await log.append(condition.partition, records))[-1]
+                proposed_offset = (await log.append(condition.partition, records))[-1]
             except Unavailable as error:  # commands are still decided; if the right to write is missing, this may last
                 _log.warning("partition %d: erasing is delayed: %s", condition.partition, error)
                 await asyncio.sleep(_ERASE_AGAIN_SECONDS)
@@ -214,10 +215,10 @@ def _create_sequencing(
     watch: Instrumentation,
 ) -> SequencerLoop:
     rules = settings.rules()
-    unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", condition.partition)
+    warn_unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", condition.partition)
     return SequencerLoop(
         log,
-        lambda: SqliteSnapshot(database(), rules, unsaved),
+        lambda: SqliteSnapshot(database(), rules, warn_unsaved),
         rules,
         condition.partition,
         settings.partitions,

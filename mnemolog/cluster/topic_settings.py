@@ -11,16 +11,16 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_topics import ExistingTopic
 
 IN_SYNC = "min.insync.replicas"
-_LARGEST = "max.message.bytes"
-_INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _LARGEST})
-_SHORTEST = {"retention.ms": 3_600_000, "segment.ms": 60_000, "max.compaction.lag.ms": 3_600_000}
+_MAX_MESSAGE_BYTES = "max.message.bytes"
+_INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _MAX_MESSAGE_BYTES})
+_MINIMUM_MS = {"retention.ms": 3_600_000, "segment.ms": 60_000, "max.compaction.lag.ms": 3_600_000}
 """Times that may be shortened this far, so that erased data goes sooner."""
-_FOLLOWS = {
+_CONSEQUENCES = {
     "compression.type": "a publisher that hears outcomes needs a library for the codec",
     "message.timestamp.type": "Kafka 4 refuses what a sequencer writes whose clock is an hour ahead",
     IN_SYNC: "a write is acknowledged by fewer replicas",
 }
-_LATER = "what is erased may stay in the topic longer than docs/erasure.md says"
+_DEFAULT_CONSEQUENCE = "what is erased may stay in the topic longer than docs/erasure.md says"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,70 +41,79 @@ class TopicSpec:
 
 
 def declare_topics(
-    where: Cluster, *, replication: int = 0, in_sync: int = 0, accepted: Collection[str] = ()
+    kafka: Cluster, *, replication: int = 0, in_sync: int = 0, accepted: Collection[str] = ()
 ) -> Sequence[TopicSpec]:
     """Return the declared topics, without the `accepted` settings, which this cluster does not let us choose.
 
     Raises BadConfiguration if no topic has such a setting, or if records would be lost or refused without it.
     """
-    more = {IN_SYNC: str(in_sync)} if in_sync else {}
-    known = {name for topic in TOPICS for name in (*topic.settings, *topic.advised, *more)}
+    replica_settings = {IN_SYNC: str(in_sync)} if in_sync else {}
+    known_names = {name for topic in TOPICS for name in (*topic.settings, *topic.advised, *replica_settings)}
     for name in accepted:
-        if name not in known:
-            message = f"--accept {name}: no topic is asked to have it; they have {', '.join(sorted(known))}"
+        if name not in known_names:
+            message = f"--accept {name}: no topic is asked to have it; they have {', '.join(sorted(known_names))}"
             raise BadConfiguration(message)
         if name in _INDISPENSABLE:
             message = f"--accept {name}: without it records would be lost or refused"
             raise BadConfiguration(message)
-    made = []
+    specs = []
     for topic in TOPICS:
-        all_of_them = {**topic.advised, **topic.settings, **more}
-        asked = {name: value for name, value in all_of_them.items() if name not in accepted}
-        firm = {name: value for name, value in asked.items() if name in topic.settings or name in more}
-        advised = {name: value for name, value in all_of_them.items() if name not in firm}
-        made.append(
-            TopicSpec(where.topic(topic.name), where.partitions, replication, firm, advised, asked, topic.optional)
+        declared = {**topic.advised, **topic.settings, **replica_settings}
+        requested = {name: value for name, value in declared.items() if name not in accepted}
+        required = {
+            name: value for name, value in requested.items() if name in topic.settings or name in replica_settings
+        }
+        advised = {name: value for name, value in declared.items() if name not in required}
+        specs.append(
+            TopicSpec(
+                kafka.topic(topic.name), kafka.partitions, replication, required, advised, requested, topic.optional
+            )
         )
-    return made
+    return specs
 
 
-def differences(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
+def differences(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
     """Return what must be changed, in words that tell an operator what to do."""
-    if there is None:
+    if existing is None:
         return [] if topic.optional else [f"{topic.name}: is missing; mnemolog topics create makes it"]
-    said = []
-    if there.partitions != topic.partitions and not topic.name.endswith(INBOX):
-        said.append(f"{topic.name}: has {there.partitions} partitions, MNEMOLOG_PARTITIONS says {topic.partitions}")
-    if topic.replication and there.replication != topic.replication:
-        said.append(f"{topic.name}: has {there.replication} replicas, expected {topic.replication}")
-    differing = _find_differing(topic.settings, there)
-    return said + [f"{topic.name}: {name} is {value}, expected {topic.settings[name]}" for name, value in differing]
+    mismatches = []
+    if existing.partitions != topic.partitions and not topic.name.endswith(INBOX):
+        mismatches.append(
+            f"{topic.name}: has {existing.partitions} partitions, MNEMOLOG_PARTITIONS says {topic.partitions}"
+        )
+    if topic.replication and existing.replication != topic.replication:
+        mismatches.append(f"{topic.name}: has {existing.replication} replicas, expected {topic.replication}")
+    differing = _find_differing(topic.settings, existing)
+    return mismatches + [
+        f"{topic.name}: {name} is {value}, expected {topic.settings[name]}" for name, value in differing
+    ]
 
 
-def advice(topic: TopicSpec, there: ExistingTopic | None) -> list[str]:
+def advice(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
     """Return what should be changed, with the consequences of leaving it."""
-    if there is None and topic.optional:
+    if existing is None and topic.optional:
         return [f"{topic.name}: is missing, and all else works without it; mnemolog topics create makes it"]
     return [
-        f"{topic.name}: {name} is {value}, better {topic.advised[name]}: {_FOLLOWS.get(name, _LATER)}"
-        for name, value in (_find_differing(topic.advised, there) if there else ())
+        f"{topic.name}: {name} is {value}, better {topic.advised[name]}:"
+        f" {_CONSEQUENCES.get(name, _DEFAULT_CONSEQUENCE)}"
+        for name, value in (_find_differing(topic.advised, existing) if existing else ())
     ]
 
 
-def _find_differing(settings: Mapping[str, str], there: ExistingTopic) -> Sequence[tuple[str, str]]:
+def _find_differing(settings: Mapping[str, str], existing: ExistingTopic) -> Sequence[tuple[str, str]]:
     """Return name and value of the settings that are not as declared."""
     return [
-        (name, there.settings.get(name, "not known"))
+        (name, existing.settings.get(name, "not known"))
         for name, value in settings.items()
-        if not _is_as_declared(name, there.settings.get(name, ""), value)
+        if not _is_as_declared(name, existing.settings.get(name, ""), value)
     ]
 
 
-def _is_as_declared(name: str, one: str, declared: str) -> bool:
+def _is_as_declared(name: str, actual: str, declared: str) -> bool:
     """Return whether a setting is as declared, or safer. Kafka may write numbers and lists differently."""
     try:
-        if name in _SHORTEST and _SHORTEST[name] <= float(one) <= float(declared):
+        if name in _MINIMUM_MS and _MINIMUM_MS[name] <= float(actual) <= float(declared):
             return True
-        return float(one) == float(declared) or (name == _LARGEST and float(one) > float(declared))
+        return float(actual) == float(declared) or (name == _MAX_MESSAGE_BYTES and float(actual) > float(declared))
     except ValueError:
-        return sorted(one.split(",")) == sorted(declared.split(","))
+        return sorted(actual.split(",")) == sorted(declared.split(","))

@@ -46,8 +46,8 @@ def run(settings: Settings, role: str) -> None:
         raise BadConfiguration(message)
     if role in {"sequencer", "router", "retention", "extraction", "all"}:
         Signatory(settings).ready()
-    chosen = list(roles.values()) if role == "all" else [roles[role]] if role in roles else []
-    hosted: list[WorkerService] = [*chosen]
+    active_roles = list(roles.values()) if role == "all" else [roles[role]] if role in roles else []
+    hosted: list[WorkerService] = [*active_roles]
     if role in {"retention", "all"}:
         hosted.append(RetainingRole(settings, watch))
     if settings.extract_url and role in {"extraction", "all"}:
@@ -55,7 +55,7 @@ def run(settings: Settings, role: str) -> None:
 
         hosted.append(ExtractionRole(settings))
     if settings.health_port:
-        hosted.append(Health(settings, chosen, watch.metrics))
+        hosted.append(Health(settings, active_roles, watch.metrics))
     sequences = role in {"sequencer", "all"}
     patience = PATIENCE_SECONDS + (settings.handover_seconds if sequences else 0)
     try:
