@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _SEED_BYTES = 32
 _HOUR = 3_600 * SECOND
-_REMEMBERED = 4_096
+_MAX_CACHED_GRANTS = 4_096
 NO_AUTHORITY = (
     "MNEMOLOG_AUTHORITY_KEY is not set, and without it nothing can be granted or signed here; `mnemolog keys authority`"
     " makes one, whose public half MNEMOLOG_AUTHORITIES names"
@@ -49,7 +49,7 @@ class Signatory:
         self._lifetime = settings.grant_hours * _HOUR
         self._clock = clock
         self._authority = authority(settings)
-        self._own: SigningKey | None = None
+        self._own_key: SigningKey | None = None
         self._grants: dict[tuple[str, str], tuple[str, int]] = {}
 
     def ready(self) -> None:
@@ -79,14 +79,15 @@ class Signatory:
         actor = headers["actor"]
         if not self._rules.must_sign(tenant):
             return {}
-        at = self._clock()
-        grant, half = self._grants.get((tenant, actor), ("", 0))
-        if at >= half:
+        signed_at = self._clock()
+        grant, renew_at = self._grants.get((tenant, actor), ("", 0))
+        if signed_at >= renew_at:
             grant = self.grant(tenant, actor, "own", self._get_own_key().public).grant
-            if len(self._grants) >= _REMEMBERED:
+            # Dropping all grants bounds the memory and loses nothing: each is issued again when it is needed.
+            if len(self._grants) >= _MAX_CACHED_GRANTS:
                 self._grants.clear()
-            self._grants[tenant, actor] = grant, at + self._lifetime // 2
-        return signed_headers(self._get_own_key(), grant, headers, value, to_text(at))
+            self._grants[tenant, actor] = grant, signed_at + self._lifetime // 2
+        return signed_headers(self._get_own_key(), grant, headers, value, to_text(signed_at))
 
     def grant(self, tenant: str, actor: str, identifier: str, key: str) -> IssuedGrant:
         """Grant a public key, starting now.
@@ -114,9 +115,9 @@ class Signatory:
         return Signer(KeyFile(key), renew=grant)
 
     def _get_own_key(self) -> SigningKey:
-        if self._own is None:
-            self._own = SigningKey(secrets.token_bytes(_SEED_BYTES))
-        return self._own
+        if self._own_key is None:
+            self._own_key = SigningKey(secrets.token_bytes(_SEED_BYTES))
+        return self._own_key
 
 
 def new_seed() -> str:

@@ -37,9 +37,9 @@ class Links:
         code = secrets.token_urlsafe(32)
         try:
             self._folder.mkdir(mode=0o700, exist_ok=True)
-            for old in self._folder.iterdir():
-                if self._read(old) is None:
-                    old.unlink(missing_ok=True)
+            for file in self._folder.iterdir():
+                if self._read(file) is None:
+                    file.unlink(missing_ok=True)
             self._locate_link(code).write_text(
                 json.dumps({"tenant": tenant, "ends": self._clock() + _VALID_MINUTES * 60 * SECOND})
             )
@@ -62,10 +62,11 @@ class Links:
         return self._folder / hashlib.sha256(code.encode(errors="replace")).hexdigest()
 
     def _read(self, file: Path) -> str | None:
+        # A file that is gone or unreadable counts as an expired link.
         with suppress(OSError, ValueError, KeyError):
-            said = json.loads(file.read_text())
-            if self._clock() < said["ends"]:
-                return str(said["tenant"])
+            link = json.loads(file.read_text())
+            if self._clock() < link["ends"]:
+                return str(link["tenant"])
         return None
 
 

@@ -114,10 +114,10 @@ class FolderFiles:
     def log(self) -> SqliteLog:
         """Open the log. Raises Unavailable, or Corrupt if it is missing or truncated."""
         with self._opening() as frozen:
-            self._check_there()
-            self._check_place()
+            self._check_not_lost()
+            self._check_file_system()
             with self.translate_errors():
-                self._check_whole(frozen=frozen)
+                self._check_not_truncated(frozen=frozen)
                 return SqliteLog(self.database, now, frozen=frozen)
 
     @contextmanager
@@ -187,7 +187,7 @@ class FolderFiles:
                 raise
             raise corruption_error(self.database, error) from error
 
-    def _check_there(self) -> None:
+    def _check_not_lost(self) -> None:
         """Raise Corrupt if the file is missing or empty, because SQLite would start a new one.
 
         This must not open the file: closing it would release the locks that SQLite has on it in this process.
@@ -195,7 +195,7 @@ class FolderFiles:
         if not self.has_database() and (self.path / _KEY_FILE).exists():
             raise corruption_error(self.database, "the folder has been served before, but the file is gone or empty")
 
-    def _check_place(self) -> None:
+    def _check_file_system(self) -> None:
         """Refuse to create a log on a network file system. Warn of an existing one, and of other unsafe places."""
         with self.translate_errors():
             kind, shared_kind = detect_network_type(self.path), detect_host_share_type(self.path)
@@ -215,7 +215,7 @@ class FolderFiles:
             raise Unavailable(message)
         _warn_once(message)
 
-    def _check_whole(self, *, frozen: bool) -> None:
+    def _check_not_truncated(self, *, frozen: bool) -> None:
         """Raise Corrupt if the file was truncated within its last page, which SQLite would fill with zeros.
 
         This only works while the write-ahead log is empty, because the last pages may be there. The size is read in the
@@ -223,16 +223,18 @@ class FolderFiles:
         """
         if not self.database.exists():
             return
-        ahead = self.write_ahead_log
-        opened = connect_frozen(self.database) if frozen else sqlite3.connect(self.database, isolation_level=None)
-        with closing(opened) as database:
+        wal = self.write_ahead_log
+        connection = connect_frozen(self.database) if frozen else sqlite3.connect(self.database, isolation_level=None)
+        with closing(connection) as database:
             database.execute("BEGIN")
-            (pages,), (page,) = (database.execute(f"PRAGMA page_{what}").fetchone() for what in ("count", "size"))
-            if ahead.exists() and ahead.stat().st_size:
+            (pages,), (page_bytes,) = (
+                database.execute(f"PRAGMA page_{measure}").fetchone() for measure in ("count", "size")
+            )
+            if wal.exists() and wal.stat().st_size:
                 return
             size = self.database.stat().st_size
-        if size < pages * page:
-            raise corruption_error(self.database, f"it has been cut short: {size} of {pages * page} bytes")
+        if size < pages * page_bytes:
+            raise corruption_error(self.database, f"it has been cut short: {size} of {pages * page_bytes} bytes")
 
     def connection(self) -> sqlite3.Connection:
         """Open a connection that does not flush to disk itself; the log's connection does that."""
@@ -253,13 +255,13 @@ class FolderFiles:
         with self.translate_errors():
             if not path.exists():
                 # Written to another file first, so that an interruption cannot leave a truncated key.
-                fresh = self.path / f"token.key.{secrets.token_hex(4)}"
-                descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                temporary = self.path / f"token.key.{secrets.token_hex(4)}"
+                descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(descriptor, "wb") as file:
                     file.write(secrets.token_bytes(32))
                     file.flush()
                     os.fsync(file.fileno())
-                fresh.replace(path)
+                temporary.replace(path)
             return path.read_bytes()
 
 
@@ -333,18 +335,18 @@ def check_clock(folder: FolderFiles) -> None:
 
     async def newest() -> int:
         try:
-            _, following = await log.bounds(0)
-            return max((command.time for command in await log.commands(0, max(0, following - 1), 1)), default=0)
+            _, end = await log.bounds(0)
+            return max((command.time for command in await log.commands(0, max(0, end - 1), 1)), default=0)
         finally:
             await log.close()
 
     with folder.translate_errors():
-        at, last = now(), asyncio.run(newest())
-    if at < EARLIEST and last > at:
+        clock_time, newest_time = now(), asyncio.run(newest())
+    if clock_time < EARLIEST and newest_time > clock_time:
         message = (
-            f"the machine's clock says {to_text(at)}, and the log's last entry is of {to_text(last)}; set the clock,"
-            " then start again"
+            f"the machine's clock says {to_text(clock_time)}, and the log's last entry is of {to_text(newest_time)};"
+            " set the clock, then start again"
         )
         raise Unavailable(message)
-    if odd := check_clock_against_log(at, last):
-        logging.getLogger("mnemolog.runtime.data_folder").warning("%s", odd)
+    if warning := check_clock_against_log(clock_time, newest_time):
+        logging.getLogger("mnemolog.runtime.data_folder").warning("%s", warning)

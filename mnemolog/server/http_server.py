@@ -51,85 +51,85 @@ class Heads(HttpToolsProtocol):
     It is also closed if the rest of a request does not come in time.
     """
 
-    _since = 0
+    _unfinished_bytes = 0
     _data = b""
-    _offered = False
-    _rest: float | None = None
+    _ignores_upgrade = False
+    _needed_timeout: float | None = None
     """Seconds to wait for the rest of the current request; None between requests."""
-    _waited: float | None = None
+    _running_timeout: float | None = None
     _late: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as the parser has it
         """Start waiting for the first request."""
         super().connection_made(transport)
-        self._wait(_KEEP_ALIVE_SECONDS)
+        self._set_timer(_KEEP_ALIVE_SECONDS)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Stop waiting."""
-        self._wait(None)
+        self._set_timer(None)
         super().connection_lost(exc)
 
-    def _wait(self, seconds: float | None) -> None:
+    def _set_timer(self, seconds: float | None) -> None:
         if self._late is not None:
             self._late.cancel()
-        self._waited = seconds
+        self._running_timeout = seconds
         self._late = None if seconds is None else self.loop.call_later(seconds, self._give_up)
 
     def _give_up(self) -> None:
         """Close the connection, unless the response to an earlier request is still being sent."""
         earlier: RequestResponseCycle | None = self.cycle
-        if self._rest == HEAD_SECONDS and earlier is not None and not earlier.response_complete:
-            self._wait(HEAD_SECONDS)
+        if self._needed_timeout == HEAD_SECONDS and earlier is not None and not earlier.response_complete:
+            self._set_timer(HEAD_SECONDS)
         elif not self.transport.is_closing():
             self.transport.close()
 
     def on_message_begin(self) -> None:
         """Start waiting for the rest of the head."""
-        self._rest = HEAD_SECONDS
+        self._needed_timeout = HEAD_SECONDS
         super().on_message_begin()
 
     def data_received(self, data: bytes) -> None:
         """Parse received data. The callbacks below reset the counter."""
-        self._since += len(data)
+        self._unfinished_bytes += len(data)
         self._data = data
         super().data_received(data)
-        if self._rest != self._waited:  # most requests come in one piece and need no timer
-            self._wait(self._rest)
-        if self._since > MAX_HEAD_BYTES and not self.transport.is_closing():
+        if self._needed_timeout != self._running_timeout:  # most requests come in one piece and need no timer
+            self._set_timer(self._needed_timeout)
+        if self._unfinished_bytes > MAX_HEAD_BYTES and not self.transport.is_closing():
             self.send_400_response(f"The head of a request has at most {MAX_HEAD_BYTES} bytes.")
 
     def on_headers_complete(self) -> None:
         """Reset the counter and handle the request, unless it must be parsed again."""
-        self._since = 0
-        self._rest = BODY_SECONDS
-        other = self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT"
-        self._offered = other and not self._should_upgrade()
-        if not self._offered:
+        self._unfinished_bytes = 0
+        self._needed_timeout = BODY_SECONDS
+        offers_upgrade = self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT"
+        self._ignores_upgrade = offers_upgrade and not self._should_upgrade()
+        if not self._ignores_upgrade:
             self.url, _, query = self.url.partition(b"?")
             super().on_headers_complete()
             self.scope["query_string"] = query
 
     def on_body(self, body: bytes) -> None:
         """Reset the counter."""
-        self._since = 0
+        self._unfinished_bytes = 0
         super().on_body(body)
 
     def on_message_complete(self) -> None:
         """End a request, unless it must be parsed again."""
-        self._rest = None
+        self._needed_timeout = None
         if self._late is not None:
-            self._wait(None)
-        if not self._offered:
+            self._set_timer(None)
+        if not self._ignores_upgrade:
             super().on_message_complete()
 
     def _unsupported_upgrade_warning(self) -> None:
         """Parse a request again without its offer of HTTP/2. The parser has stopped after the head."""
-        stopped = sys.exc_info()[1]
-        if self._offered and stopped is not None:
+        upgrade_error = sys.exc_info()[1]
+        if self._ignores_upgrade and upgrade_error is not None:
             version = self.parser.get_http_version().encode()
             lines = [b"%b %b HTTP/%b" % (self.parser.get_method(), self.url, version)]
             lines += [b"%b: %b" % header for header in self.headers if header[0] != b"upgrade"]
-            self.data_received(b"\r\n".join([*lines, b"", self._data[stopped.args[0] :]]))
+            self.data_received(b"\r\n".join([*lines, b"", self._data[upgrade_error.args[0] :]]))
 
 
 _BACKLOG = 2_048
@@ -145,8 +145,8 @@ def trust_proxy_headers(app: ASGIApp) -> ASGIApp:
     proxied: Any = ProxyHeadersMiddleware(cast("Any", app), os.environ.get("FORWARDED_ALLOW_IPS", _THIS_MACHINE))
 
     async def route_request(scope: Scope, receive: Receive, send: Send) -> None:
-        speaks = any(name.startswith(_FORWARDED) for name, _ in scope.get("headers", ()))
-        await (proxied if speaks else app)(scope, receive, send)
+        is_forwarded = any(name.startswith(_FORWARDED) for name, _ in scope.get("headers", ()))
+        await (proxied if is_forwarded else app)(scope, receive, send)
 
     return route_request
 
@@ -271,21 +271,21 @@ def announce(settings: Settings, listening: socket.socket, source: str | None) -
     if settings.no_auth:
         sys.stdout.write("WARNING: no authentication: everyone who reaches this address reads and writes everything\n")
     sys.stdout.flush()
-    here = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(host, address)  # noqa: S104 -- read, not listened on
-    return f"http://{here}:{port}"
+    local_address = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(host, address)  # noqa: S104 -- read, not listened on
+    return f"http://{local_address}:{port}"
 
 
 @contextmanager
 def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
     """Print when search is ready, and how long that took."""
-    began, ending = time.monotonic(), threading.Event()
+    start_time, ending = time.monotonic(), threading.Event()
 
     def look() -> None:
         while trouble():
             if ending.wait(_POLL_SECONDS):
                 return
         with suppress(OSError, ValueError):  # the reader of the output has ended
-            sys.stdout.write(f"search is ready, after {time.monotonic() - began:.1f} s\n")
+            sys.stdout.write(f"search is ready, after {time.monotonic() - start_time:.1f} s\n")
             sys.stdout.flush()
 
     thread = threading.Thread(target=look, name="mnemolog-ready", daemon=True)
@@ -298,6 +298,6 @@ def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[
 
 
 def _explain_bind_error(settings: Settings, error: OSError) -> Unavailable:
-    elsewhere = isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL
-    remedy = "--host must be an address of this machine" if elsewhere else "choose another --port"
+    is_foreign_host = isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL
+    remedy = "--host must be an address of this machine" if is_foreign_host else "choose another --port"
     return Unavailable(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}; {remedy}")

@@ -96,8 +96,8 @@ class IndexLag:
         """The index is not behind yet."""
         self.reason = ""
         self._partition = partition
-        self._since: float | None = None
-        self._next = _LATE_SECONDS
+        self._behind_since: float | None = None
+        self._next_warning_seconds = _LATE_SECONDS
 
     def update(self, behind: int) -> None:
         """Set how many facts are still to be indexed."""
@@ -106,15 +106,15 @@ class IndexLag:
             if self.reason:
                 _log.info("partition %d: the search index has caught up", self._partition)
             self.reason = ""
-            self._since = None
-            self._next = _LATE_SECONDS
+            self._behind_since = None
+            self._next_warning_seconds = _LATE_SECONDS
             return
-        self._since = now if self._since is None else self._since
-        late = now - self._since
-        if late >= _LATE_SECONDS:
-            self.reason = f"the texts of {behind} changes are still being embedded, for {late:.0f} s by now"
-        if late >= self._next:
-            self._next = late + 6 * _LATE_SECONDS
+        self._behind_since = now if self._behind_since is None else self._behind_since
+        lag_seconds = now - self._behind_since
+        if lag_seconds >= _LATE_SECONDS:
+            self.reason = f"the texts of {behind} changes are still being embedded, for {lag_seconds:.0f} s by now"
+        if lag_seconds >= self._next_warning_seconds:
+            self._next_warning_seconds = lag_seconds + 6 * _LATE_SECONDS
             _log.warning("partition %d: search is behind: %s", self._partition, self.reason)
 
 
@@ -136,20 +136,20 @@ class IndexThread:
         On an embedded server, `projected` wakes the thread when there is something to embed. Searches also wake the
         partition that they wait for.
         """
-        self._followed = followed
-        self._begun = begun
+        self._open_sources = followed
+        self._prepare_partition = begun
         self.loading = loading
         self.conditions = [PartitionHealth(partition, waiting=_LOADING) for partition in range(partitions)]
         self._watch = watch or Instrumentation()
         self._indexed = [Watermark() for _ in range(partitions)]
-        self._asked = [Watermark() for _ in range(partitions)]
-        self._found = [0.0] * partitions
+        self._requested = [Watermark() for _ in range(partitions)]
+        self._last_batch_at = [0.0] * partitions
         self._projected = projected
-        self._seen = -1
-        self._late = [IndexLag(partition) for partition in range(partitions)]
+        self._last_projected = -1
+        self._lags = [IndexLag(partition) for partition in range(partitions)]
         self._stopping = threading.Event()
         self._ended = Watermark()
-        self._resting: set[asyncio.Task[bool]] = set()
+        self._idle_waits: set[asyncio.Task[bool]] = set()
         self._thread = threading.Thread(target=self._run, name="mnemolog-vectors")
 
     def start(self) -> None:
@@ -164,7 +164,7 @@ class IndexThread:
 
     async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
         """Wait until the index has reached a fact offset; return whether it has."""
-        self._asked[partition].advance(offset)
+        self._requested[partition].advance(offset)
         if self._projected:
             self._projected.advance(offset)
         return await self._indexed[partition].wait_for(offset, seconds)
@@ -180,24 +180,25 @@ class IndexThread:
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet; empty if all can."""
-        return next((late.reason for late in self._late if late.reason), "")
+        return next((lag.reason for lag in self._lags if lag.reason), "")
 
     # ---- the thread --------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
         """Load, then index. The last of both threads closes the index, so that the folder can be opened again."""
-        first = threading.Lock()
+        # Nobody releases this lock: the thread that fails to take it knows that it is the last.
+        first_to_finish = threading.Lock()
 
         def load() -> None:
             self.loading.load(wanted=lambda: not self._stopping.is_set())
-            if not first.acquire(blocking=False) and self.loading.ready:
+            if not first_to_finish.acquire(blocking=False) and self.loading.ready:
                 run_blocking(self.loading.close())
 
         model = DetachedThread(load, "mnemolog-model")
         model.start()
         while model.is_alive() and not self._stopping.is_set():
             model.join(_IDLE_SECONDS)
-        if not first.acquire(blocking=False) and self.loading.failed is None:
+        if not first_to_finish.acquire(blocking=False) and self.loading.failed is None:
             run_blocking(self._main())
 
     async def _main(self) -> None:
@@ -215,17 +216,17 @@ class IndexThread:
             await self.loading.close()
 
     async def _follow_log(self) -> None:
-        async with self._followed() as (log, store):
-            tasks = [asyncio.create_task(self._keep(log, store, p)) for p in range(len(self._indexed))]
+        async with self._open_sources() as (log, store):
+            tasks = [asyncio.create_task(self._index_partition(log, store, p)) for p in range(len(self._indexed))]
             await self._ended.wait_for(0, math.inf)
-            for waiting in self._resting:
+            for waiting in self._idle_waits:
                 waiting.cancel()
-            _, late = await asyncio.wait(tasks, timeout=_PATIENCE_SECONDS)
-            for task in late:
+            _, unfinished = await asyncio.wait(tasks, timeout=_PATIENCE_SECONDS)
+            for task in unfinished:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _keep(self, log: Log, store: Store, partition: int) -> None:
+    async def _index_partition(self, log: Log, store: Store, partition: int) -> None:
         """Index a partition until the thread is stopped. After an error, continue at the checkpoint."""
         condition = self.conditions[partition]
         prepared = False
@@ -233,7 +234,7 @@ class IndexThread:
             try:
                 self._open()
                 if not prepared:
-                    await self._begun(log, store, partition)
+                    await self._prepare_partition(log, store, partition)
                     prepared = True
                     condition.report_progress(condition.at)
                 await self._follow(log, store, condition)
@@ -258,52 +259,52 @@ class IndexThread:
 
     async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
         partition = condition.partition
-        indexed = partial(self._watch.record_batch, "vectors", condition)
-        room = EmbeddingBudget(texts=self._count_allowed_texts)
-        indexer = Indexer(log, store, self.loading, self.loading, partition, room, indexed=indexed)
+        record_batch = partial(self._watch.record_batch, "vectors", condition)
+        budget = EmbeddingBudget(texts=self._count_allowed_texts)
+        indexer = Indexer(log, store, self.loading, self.loading, partition, budget, indexed=record_batch)
         failed = 0
         while not self._stopping.is_set():
-            read = await indexer.step()
+            record_count = await indexer.step()
             condition.report_progress(indexer.offset)
             self._watch.metrics.unembedded.inc(indexer.failed - failed)
             failed = indexer.failed
-            if not read:
+            if not record_count:
                 condition.report_caught_up()
             self._indexed[partition].advance(indexer.offset)
-            self._late[partition].update(indexer.behind)
+            self._lags[partition].update(indexer.behind)
             await self.loading.scrub()  # rarely does anything, but a busy index needs it, too
             if not indexer.behind:
-                await self._wait_for_more(partition, indexer.offset + 1, found=read > 0)
+                await self._wait_for_more(partition, indexer.offset + 1, has_indexed=record_count > 0)
 
     def _count_allowed_texts(self) -> int:
         """Return how many texts may be embedded now: none while stopping, fewer if users have written since."""
         if self._stopping.is_set():
             return 0
-        before, self._seen = self._seen, self._projected.at if self._projected else -1
-        return LOT * (max(cores() - 1, 1) if self._seen != before else 2 * cores())
+        previous_offset, self._last_projected = self._last_projected, self._projected.at if self._projected else -1
+        return LOT * (max(cores() - 1, 1) if self._last_projected != previous_offset else 2 * cores())
 
-    async def _wait_for_more(self, partition: int, offset: int, *, found: bool) -> None:
+    async def _wait_for_more(self, partition: int, offset: int, *, has_indexed: bool) -> None:
         """Wait for more facts, and shortly for further ones. A search up to `offset` ends both waits."""
-        asked = self._asked[partition]
-        if found:
-            self._found[partition] = time.monotonic()
+        requested = self._requested[partition]
+        if has_indexed:
+            self._last_batch_at[partition] = time.monotonic()
         elif not await self._wait_for_fact(partition, offset):
             return
-        if await asked.wait_for(offset, _GATHER_SECONDS) and not found:
+        if await requested.wait_for(offset, _GATHER_SECONDS) and not has_indexed:
             await asyncio.sleep(_POLL_SECONDS)  # a search waits for it, but it may not have arrived here yet
 
     async def _wait_for_fact(self, partition: int, offset: int) -> bool:
         """Wait for a fact for a while; return whether one has come. Stopping ends this at once."""
         if self._stopping.is_set():
             return False
-        told = self._projected or self._asked[partition]
-        quiet = self._projected is not None or time.monotonic() - self._found[partition] > _LONG_WAIT_SECONDS
-        news = told.wait_for(offset, _QUIET_SECONDS if quiet else _IDLE_SECONDS)
+        watermark = self._projected or self._requested[partition]
+        quiet = self._projected is not None or time.monotonic() - self._last_batch_at[partition] > _LONG_WAIT_SECONDS
+        news = watermark.wait_for(offset, _QUIET_SECONDS if quiet else _IDLE_SECONDS)
         waiting = asyncio.ensure_future(news)
-        self._resting.add(waiting)
+        self._idle_waits.add(waiting)
         try:
             await asyncio.wait({waiting})
             return not waiting.cancelled() and waiting.result()
         finally:
-            self._resting.discard(waiting)
+            self._idle_waits.discard(waiting)
             waiting.cancel()

@@ -71,7 +71,7 @@ class ExtractionLoop:
         self._sessions = SessionLearning(learner, StoreRetentionIndex(store, partitions))
         tags = {None, settings.tag_extract_url()}
         self._conversations = IdleLearning(learner, Provenance(store, partitions), now, settings.learn_after, tags)
-        self._idle = settings.learn_after
+        self._idle_seconds = settings.learn_after
         self._share = share
         self._stopping = asyncio.Event()
 
@@ -86,8 +86,10 @@ class ExtractionLoop:
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE_SECONDS))
-            if self._idle:
-                group.create_task(_repeat(self._conversations.learn_due, self._share, min(_PAUSE_SECONDS, self._idle)))
+            if self._idle_seconds:
+                group.create_task(
+                    _repeat(self._conversations.learn_due, self._share, min(_PAUSE_SECONDS, self._idle_seconds))
+                )
 
 
 async def learn_idle_conversations(settings: Settings, store: Store, learner: Learner) -> None:

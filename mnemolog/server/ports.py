@@ -122,10 +122,12 @@ class Deployment(Protocol):
 
 async def progress(log: Log, views: Store, partitions: int) -> Sequence[PartitionProgress]:
     """Return how far the views are behind the log."""
-    found = []
+    rows = []
     for partition in range(partitions):
         end = await log.end(partition)
-        stored = await views.checkpoint(partition)
-        at = stored.offset if stored else None
-        found.append(PartitionProgress(partition=partition, end=end, checkpoint=at, behind=max(end - (at or 0), 0)))
-    return found
+        checkpoint = await views.checkpoint(partition)
+        offset = checkpoint.offset if checkpoint else None
+        rows.append(
+            PartitionProgress(partition=partition, end=end, checkpoint=offset, behind=max(end - (offset or 0), 0))
+        )
+    return rows

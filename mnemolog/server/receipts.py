@@ -26,13 +26,13 @@ _PAUSE_SECONDS = 0.25
 
 
 class ErasureReceipts:
-    """`own` is the index that this process has open, `key` signs, and `hurry` does what is left of erasures now."""
+    """`own_index` is open in this process, `key` signs, and `hurry` does what is left of erasures now."""
 
     def __init__(
         self,
         deployment: Deployment,
         store: Store,
-        own: Vectors | None,
+        own_index: Vectors | None,
         key: Callable[[], HeadKey],
         hurry: Callable[[], None] | None = None,
         *,
@@ -44,23 +44,23 @@ class ErasureReceipts:
         self._inspector = Inspector(
             deployment,
             count_rows,
-            lambda: deployment.all_vectors()[0 if own is None else 1 :],
-            None if own is None else own.find_stored,
+            lambda: deployment.all_vectors()[0 if own_index is None else 1 :],
+            None if own_index is None else own_index.find_stored,
             FactIndex(store, deployment.partitions),
             read_commands,
         )
         self._key = key
         self._hurry = hurry
-        self._one = asyncio.Lock()
+        self._inspection_lock = asyncio.Lock()
 
     async def inspect(self, tenant: str, identifier: str) -> Inspection:
         """Find what is left of what has this id. Raises NothingErased, Unavailable."""
-        async with self._one:
-            found = await self._inspector.inspect(identifier, tenant=tenant)
-            if self._hurry is not None and found.explain():
+        async with self._inspection_lock:
+            inspection = await self._inspector.inspect(identifier, tenant=tenant)
+            if self._hurry is not None and inspection.explain():
                 await asyncio.to_thread(self._hurry)
-                found = await self._inspector.inspect(identifier, tenant=tenant)
-        return found._replace(unseen=[_UNSEEN] if found.unseen else [])  # the errors name paths and hosts
+                inspection = await self._inspector.inspect(identifier, tenant=tenant)
+        return inspection._replace(unseen=[_UNSEEN] if inspection.unseen else [])  # the errors name paths and hosts
 
     async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
         """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
@@ -75,15 +75,18 @@ class ErasureReceipts:
         except BadConfiguration as error:
             _log.error("no receipt can be signed: %s", error)
             raise Unavailable from None
-        begun = now()
+        start_time = now()
         deadline = time.monotonic() + _CATCH_UP_SECONDS
         while True:
-            late = time.monotonic() > deadline
+            # The deadline is checked before the inspection, so the last inspection begins after the whole wait.
+            is_overdue = time.monotonic() > deadline
             try:
-                found = await self.inspect(tenant, identifier)
+                inspection = await self.inspect(tenant, identifier)
             except NothingErased:
                 return None
-            behind = any(one.amount for one in found.remains if one.place in {"views", "vectors"})
-            if late or not (behind or found.unseen):
-                return key.sign_document(found.make_receipt(begun))
+            behind = any(
+                remainder.amount for remainder in inspection.remains if remainder.place in {"views", "vectors"}
+            )
+            if is_overdue or not (behind or inspection.unseen):
+                return key.sign_document(inspection.make_receipt(start_time))
             await asyncio.sleep(_PAUSE_SECONDS)

@@ -9,7 +9,7 @@ from mnemolog.server.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
 """The first tenant of a folder that a server has made, and of one that a program has made."""
-_CHOICE = "tenant.sha256"
+_CHOICE_FILE = "tenant.sha256"
 _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
 
@@ -39,19 +39,20 @@ def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
     The choice is remembered: a program's memories must not vanish when another tenant is added.
     """
     tenants = list_tenants(folder)
-    choice = folder.path / _CHOICE
-    chosen = b""
+    choice_file = folder.path / _CHOICE_FILE
+    chosen_hash = b""
     with suppress(OSError):
-        chosen = choice.read_bytes()
+        chosen_hash = choice_file.read_bytes()
     if len(tenants) == 1:
         tenant = tenants[0]
     else:
-        earlier = (name for name in (*tenants, LOCAL, DEFAULT) if _hash_name(name) == chosen)
+        earlier = (name for name in (*tenants, LOCAL, DEFAULT) if _hash_name(name) == chosen_hash)
         tenant = next(earlier, LOCAL if tenants else first)
-    if _hash_name(tenant) != chosen:
+    if _hash_name(tenant) != chosen_hash:
+        # A folder that cannot be written must still be readable, so the choice may go unrecorded.
         with suppress(OSError):
-            choice.touch(mode=0o600)
-            choice.write_bytes(_hash_name(tenant))
+            choice_file.touch(mode=0o600)
+            choice_file.write_bytes(_hash_name(tenant))
     return tenant
 
 

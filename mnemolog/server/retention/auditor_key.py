@@ -24,8 +24,8 @@ def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
     file = Path(settings.audit_key)
     if make and not file.exists():
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "w") as opened:
-            opened.write(secrets.token_bytes(_SEED_BYTES).hex() + "\n")
+        with os.fdopen(descriptor, "w") as output:
+            output.write(secrets.token_bytes(_SEED_BYTES).hex() + "\n")
     return read_key(file)
 
 

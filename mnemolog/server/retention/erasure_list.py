@@ -59,49 +59,55 @@ class Reapplied:
             "legal holds released again": self.released,
             "retirements, undos, withdrawals and retention policies repeated": self.revised,
         }
-        return "".join(f"{what}: {count:,}\n" for what, count in counts.items() if count)
+        return "".join(f"{label}: {count:,}\n" for label, count in counts.items() if count)
 
 
 async def apply(
-    here: AuditLog, propose: Propose, store: Store, erasures: Erasures, on_progress: OnProgress, *, force: bool = False
+    audit_log: AuditLog,
+    propose: Propose,
+    store: Store,
+    erasures: Erasures,
+    on_progress: OnProgress,
+    *,
+    force: bool = False,
 ) -> Reapplied:
     """Bring a log in line with a list. Raises ForeignList unless forced, and Unavailable if something stays.
 
     The order matters. A hold that was released must not keep what was erased afterwards, and a new hold must not keep
     what was erased before it. The names of held people are looked up first, since the facts that have them may go.
     """
-    returned = await find_returned(here.log, here.partitions, erasures, on_progress)
+    returned = await find_returned(audit_log.log, audit_log.partitions, erasures, on_progress)
     mismatch = returned.find_mismatch(erasures)
     if mismatch and not force:
         message = f"{mismatch} (--force applies it nevertheless)"
         raise ForeignList(message)
     foreign = mismatch is not None
-    work = _Application(here, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
-    work.result.foreign = foreign
-    names = await find_people(here.log, here.partitions, erasures, on_progress)
-    released = await work.release_holds()
-    await work.erase({thing for thing in returned.things if thing.subject not in released})
-    await work.place_holds(names)
-    await work.revise(with_policies=not foreign)
+    application = _Application(audit_log, CommandBus(propose, secrets.token_bytes), store, erasures, on_progress)
+    application.result.foreign = foreign
+    names = await find_people(audit_log.log, audit_log.partitions, erasures, on_progress)
+    released = await application.release_holds()
+    await application.erase({record for record in returned.things if record.subject not in released})
+    await application.place_holds(names)
+    await application.revise(with_policies=not foreign)
     if erasures.origins is None:
-        work.result.warnings.append(
+        application.result.warnings.append(
             "the list was written by release 0.1: it does not say which log it is of, and knows nothing of later legal"
             " holds, undos and retirements; place such holds again with `mnemolog people hold`"
         )
-    return work.result
+    return application.result
 
 
 class _Application:
     """The steps of applying one list."""
 
     def __init__(
-        self, here: AuditLog, bus: CommandBus, store: Store, erasures: Erasures, on_progress: OnProgress
+        self, audit_log: AuditLog, bus: CommandBus, store: Store, erasures: Erasures, on_progress: OnProgress
     ) -> None:
         self.result = Reapplied()
-        self._here = here
+        self._audit_log = audit_log
         self._bus = bus
-        self._holds = Holds(bus, store, here.partitions)
-        self._people = StorePeople(store, here.partitions)
+        self._holds = Holds(bus, store, audit_log.partitions)
+        self._people = StorePeople(store, audit_log.partitions)
         self._erasures = erasures
         self._on_progress = on_progress
 
@@ -119,40 +125,46 @@ class _Application:
         self.result.released = len(people)
         return {note.id for note in notes if (note.tenant, note.user) in people}
 
-    async def erase(self, things: set[ErasureRecord]) -> None:
+    async def erase(self, records: set[ErasureRecord]) -> None:
         """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
-        left = things
-        kept = set[ErasureRecord]()
-        done = {thing for thing in things if thing.how == "erased"}  # if no command takes them, the eraser does
+        remaining = records
+        held = set[ErasureRecord]()
+        erased = {record for record in records if record.how == "erased"}  # if no command takes them, the eraser does
         deadline = time.monotonic() + _PATIENCE_SECONDS
-        while left:
-            commands = [(thing, command) for thing in sorted(left, key=_rank) for command in _make_commands(thing)]
-            results = await self._send([(thing.stream, command) for thing, command in commands])
-            for (thing, _), result in zip(commands, results, strict=True):
+        while remaining:
+            commands = [
+                (record, command) for record in sorted(remaining, key=_rank) for command in _make_commands(record)
+            ]
+            results = await self._send([(entry.stream, command) for entry, command in commands])
+            for (sent_record, _), result in zip(commands, results, strict=True):
                 if isinstance(result, Accepted):
-                    done.add(thing)
+                    erased.add(sent_record)
                 elif result.reason is Reason.HELD:
-                    kept.add(thing)
-            returned = await find_returned(self._here.log, self._here.partitions, self._erasures, self._on_progress)
-            kept &= returned.things
-            before = left
-            left = {thing for thing in returned.things - kept if thing.how == "erased"}
-            if left != before or any(isinstance(result, Accepted) for result in results):
+                    held.add(sent_record)
+            returned = await find_returned(
+                self._audit_log.log, self._audit_log.partitions, self._erasures, self._on_progress
+            )
+            held &= returned.things
+            previous = remaining
+            remaining = {record for record in returned.things - held if record.how == "erased"}
+            if remaining != previous or any(isinstance(result, Accepted) for result in results):
                 deadline = time.monotonic() + _PATIENCE_SECONDS
             elif time.monotonic() < deadline:
                 await asyncio.sleep(_PAUSE_SECONDS)  # the eraser is at work
             else:
-                first = min(left)
+                first = min(remaining)
                 message = (
-                    f"{len(left)} things of the list stay, such as {first.subject} of {first.stream}; is a sequencer"
+                    f"{len(remaining)} things of the list stay,"
+                    f" such as {first.subject} of {first.stream}; is a sequencer"
                     " running? Apply the list again before anything reads from this log"
                 )
                 raise Unavailable(message)
-        self.result.erased = len(done - kept)
-        if kept:
+        self.result.erased = len(erased - held)
+        if held:
             self.result.warnings.append(
-                f"a legal hold keeps {len(kept):,} things that the list names as deleted, such as {min(kept).subject}"
-                f" of {min(kept).stream}; apply the list again when the hold is released"
+                f"a legal hold keeps {len(held):,} things that the list names as deleted,"
+                f" such as {min(held).subject} of {min(held).stream};"
+                " apply the list again when the hold is released"
             )
 
     async def place_holds(self, names: dict[str, str]) -> None:
@@ -178,7 +190,9 @@ class _Application:
 
     async def revise(self, *, with_policies: bool) -> None:
         """Repeat revisions, in rounds: one memory may have to leave a key or a lineage before another can move."""
-        planner = RevisionPlanner(self._here.log, self._here.partitions, self._erasures, with_policies=with_policies)
+        planner = RevisionPlanner(
+            self._audit_log.log, self._audit_log.partitions, self._erasures, with_policies=with_policies
+        )
         changed: set[tuple[str, str]] = set()
         refusals: dict[tuple[str, str], Rejected] = {}
         while commands := await planner.plan(self._on_progress):
@@ -217,31 +231,31 @@ def _make_context(tenant: str) -> Context:
     return Context(Principal(tenant, RESTORER))
 
 
-def _rank(thing: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
+def _rank(record: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
     """Order the things of a tenant so that the same messages become unread as in the listed log.
 
     A memory that was deleted by itself goes first, and so is not learned again. Then come the messages that take
     memories along, before these memories: `group` sorts before `memory`.
     """
-    return tenant_of(thing.stream), thing.jointly, thing
+    return tenant_of(record.stream), record.jointly, record
 
 
-def _make_commands(thing: ErasureRecord) -> Iterator[Command]:
-    identifier = own_id(thing.stream)
-    entry = None if thing.subject == identifier else thing.subject
-    match thing.how, kind_of(thing.stream):
+def _make_commands(record: ErasureRecord) -> Iterator[Command]:
+    identifier = own_id(record.stream)
+    entry = None if record.subject == identifier else record.subject
+    match record.how, kind_of(record.stream):
         case "revoked", _:
-            sort, _, credential = thing.subject.partition("/")
-            if sort == "client":
+            credential_kind, _, credential = record.subject.partition("/")
+            if credential_kind == "client":
                 yield RevokeClient(target=ClientTarget(client=credential))
-            elif sort == "key":
+            elif credential_kind == "key":
                 yield RevokeKey(target=KeyTarget(key=credential))
             else:
                 yield RevokeToken(target=TokenTarget(token=credential))
         case _, "memory":
             yield Erase(target=ThingTarget(kind="memory", id=identifier, alone=True))
         case _, "group":
-            yield Erase(target=ThingTarget(kind="message", id=message_of(thing.subject), alone=not thing.jointly))
+            yield Erase(target=ThingTarget(kind="message", id=message_of(record.subject), alone=not record.jointly))
         case "hidden", ("session" | "space") as kind:
             yield Hide(target=HideTarget(kind=kind, id=identifier, entry=entry))
         case _, "session" if entry is not None:

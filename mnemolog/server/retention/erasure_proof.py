@@ -47,16 +47,20 @@ class Inspection(NamedTuple):
     def explain(self) -> list[Json]:
         """Return the places where something is left."""
         return [
-            {**one._asdict(), "until": one.until and to_text(one.until), "partitions": list(one.partitions)}
-            for one in self.remains
-            if one.amount
+            {
+                **remainder._asdict(),
+                "until": remainder.until and to_text(remainder.until),
+                "partitions": list(remainder.partitions),
+            }
+            for remainder in self.remains
+            if remainder.amount
         ]
 
     def make_receipt(self, created: int) -> Json:
         """Return the unsigned receipt. `created` must precede the inspection, as later heads may have newer facts."""
-        left = {one.place: one.amount for one in self.remains}
-        more = {"partitions": sorted(self.footprint.values), "remains": self.explain(), "not_covered": _NOT_COVERED}
-        return receipt(self.scan, to_text(created), left, self.unseen) | more
+        amounts = {remainder.place: remainder.amount for remainder in self.remains}
+        details = {"partitions": sorted(self.footprint.values), "remains": self.explain(), "not_covered": _NOT_COVERED}
+        return receipt(self.scan, to_text(created), amounts, self.unseen) | details
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,33 +79,41 @@ class Inspector:
     facts: FactIndex | None = None
     read_commands: bool = True
 
-    async def inspect(self, named: str, event: int | None = None, *, tenant: str | None = None) -> Inspection:
+    async def inspect(self, name: str, event: int | None = None, *, tenant: str | None = None) -> Inspection:
         """Search for a stream, by its name or an id in it; `event` names one event of a session.
 
         Raises NothingErased, also for what is not of `tenant`; Corrupt; Unavailable.
         """
         partitions = self.deployment.partitions
-        slot = AuditSubject(stream=named).slot
+        slot = AuditSubject(stream=name).slot
         if slot is None:
-            raise _make_unknown_stream_error(named)
+            raise _make_unknown_stream_error(name)
         home = partition_of(slot, partitions)
-        scan = await self._read("", [slot], lambda log: _scan_stream(log, home, named, event, tenant))
-        found = _make_footprint(scan, home)
+        scan = await self._read("", [slot], lambda log: _scan_stream(log, home, name, event, tenant))
+        footprint = _make_footprint(scan, home)
         commands = None
-        if found.wide:
-            some = range(partitions) if found.slots is None else {partition_of(one, partitions) for one in found.slots}
-            await self._read(found.tenant, found.slots, lambda log: scan_slots(log, some, found))
+        if footprint.wide:
+            searched_partitions = (
+                range(partitions)
+                if footprint.slots is None
+                else {partition_of(slot_number, partitions) for slot_number in footprint.slots}
+            )
+            await self._read(
+                footprint.tenant, footprint.slots, lambda log: scan_slots(log, searched_partitions, footprint)
+            )
         elif self.read_commands:
             commands = await self._read("", (), lambda log: count_kept_commands(log, home, scan))
-        remains = [await self._search_views(found.things)]
+        remains = [await self._search_views(footprint.things)]
         unseen = list[str]()
-        if indexed := sorted(own_id(one) for one in found.things if kind_of(one) in self.deployment.indexed_kinds):
+        if indexed := sorted(
+            own_id(row_key) for row_key in footprint.things if kind_of(row_key) in self.deployment.indexed_kinds
+        ):
             remains += await self._search_vectors(indexed, unseen)
-        if found.queries is not None:
+        if footprint.queries is not None:
             async with self.deployment.usage() as usage:
-                why = "usage records with earlier queries, which may repeat it; they follow the log within seconds"
-                remains.append(Remainder("queries", await usage.count(found.queries), why, None, [home]))
-        return Inspection(scan, found, [*await self.deployment.find_remains(found, commands), *remains], unseen)
+                reason = "usage records with earlier queries, which may repeat it; they follow the log within seconds"
+                remains.append(Remainder("queries", await usage.count(footprint.queries), reason, None, [home]))
+        return Inspection(scan, footprint, [*await self.deployment.find_remains(footprint, commands), *remains], unseen)
 
     async def _read(self, tenant: str, slots: Collection[int] | None, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         """Work on the facts of some slots, or else of a tenant. That may take seconds, so it has its own thread."""
@@ -115,15 +127,15 @@ class Inspector:
 
         return await asyncio.to_thread(asyncio.run, run())
 
-    async def _search_views(self, things: Iterable[str]) -> Remainder:
+    async def _search_views(self, row_keys: Iterable[str]) -> Remainder:
         keys = defaultdict[int, list[str]](list)
         rows = Counter[int]()
-        for thing in things:
-            if (slot := _find_slot(thing)) is not None:
-                keys[partition_of(slot, self.deployment.partitions)].append(thing)
-        for partition, named in keys.items():
-            for start in range(0, len(named), _ROWS_AT_ONCE):
-                rows[partition] += await self.count_rows(partition, named[start : start + _ROWS_AT_ONCE])
+        for row_key in row_keys:
+            if (slot := _find_slot(row_key)) is not None:
+                keys[partition_of(slot, self.deployment.partitions)].append(row_key)
+        for partition, partition_keys in keys.items():
+            for start in range(0, len(partition_keys), _ROWS_AT_ONCE):
+                rows[partition] += await self.count_rows(partition, partition_keys[start : start + _ROWS_AT_ONCE])
         return Remainder("views", rows.total(), "they follow the log within seconds", None, sorted(+rows))
 
     async def _search_vectors(self, identifiers: Sequence[str], unseen: list[str]) -> Sequence[Remainder]:
@@ -145,47 +157,50 @@ class Inspector:
                 counts.append(await asyncio.to_thread(asyncio.run, search(open_index)))
             except (Corrupt, Unavailable) as error:
                 unseen.append(f"vectors: {error}")
-        why = "an index follows the log within seconds; an unused one goes by `mnemolog vectors migrate --drop`"
-        return [Remainder("vectors", sum(counts), why)] if counts else []
+        reason = "an index follows the log within seconds; an unused one goes by `mnemolog vectors migrate --drop`"
+        return [Remainder("vectors", sum(counts), reason)] if counts else []
 
 
-async def _scan_stream(log: Facts, partition: int, named: str, event: int | None, tenant: str | None) -> Scan:
-    records = await collect_records(log, [partition], AuditSubject(stream=named).wants)
+async def _scan_stream(log: Facts, partition: int, name: str, event: int | None, tenant: str | None) -> Scan:
+    records = await collect_records(log, [partition], AuditSubject(stream=name).wants)
+    # Another tenant's stream gets the same error as a missing one, so its existence is not revealed.
     if not records or tenant not in {None, records[0].headers["tenant"]}:
-        raise _make_unknown_stream_error(named)
+        raise _make_unknown_stream_error(name)
     stream = records[0].headers["stream"]
     entry = None
     if event is not None:
         entry = session.entry(event)
-    elif kind_of(stream) == "group" and "/" not in named:  # a group has its first message's id, so it is named in full
-        entry = message.entry(named)
+    elif kind_of(stream) == "group" and "/" not in name:  # a group has its first message's id, so it is named in full
+        entry = message.entry(name)
     return await scan_partition(log, partition, stream, int(records[0].headers["slot"]), entry)
 
 
 def _make_footprint(scan: Scan, partition: int) -> Footprint:
     """Return what the erased stream itself tells."""
-    things = {name_thing(scan.stream, one["subject"]) for one in scan.erased.values() if scan.means(one["subject"])}
+    row_keys = {
+        name_thing(scan.stream, fact["subject"]) for fact in scan.erased.values() if scan.means(fact["subject"])
+    }
     last = decode_fact(scan.erasures[-1], linked=False)
-    found = Footprint(tenant_of(scan.stream), {scan.slot}, things, from_text(scan.until), last.offset)
-    found.values[partition] = scan.left()
-    found.queries = find_erased_queries(scan.erasures[-1])
-    found.wide = kind_of(scan.stream) in {"person", "owner", "space"}
+    footprint = Footprint(tenant_of(scan.stream), {scan.slot}, row_keys, from_text(scan.until), last.offset)
+    footprint.values[partition] = scan.left()
+    footprint.queries = find_erased_queries(scan.erasures[-1])
+    footprint.wide = kind_of(scan.stream) in {"person", "owner", "space"}
     if isinstance(closed := last.payload, PersonErased):
         if closed.ends != "erasure":
             detail = f"{scan.stream} is not the erasure of a person"
             raise NothingErased(detail)
-        things.update(closed.things)
+        row_keys.update(closed.things)
         slots = closed.extent.slots if closed.extent else None
         if closed.extent is None and len(closed.things) < THINGS:
-            slots = [slot for thing in things if (slot := _find_slot(thing)) is not None]
-        found.slots = None if slots is None else {scan.slot, *slots}
-    return found
+            slots = [slot for row_key in row_keys if (slot := _find_slot(row_key)) is not None]
+        footprint.slots = None if slots is None else {scan.slot, *slots}
+    return footprint
 
 
-def _find_slot(thing: str) -> int | None:
-    identifier = parse_id(thing.rsplit("/", 3)[-3] if kind_of(thing) == "event" else own_id(thing))
+def _find_slot(row_key: str) -> int | None:
+    identifier = parse_id(row_key.rsplit("/", 3)[-3] if kind_of(row_key) == "event" else own_id(row_key))
     return None if identifier is None else slot_in(identifier)
 
 
-def _make_unknown_stream_error(named: str) -> NothingErased:
-    return NothingErased(f"the log knows of no stream {named}")
+def _make_unknown_stream_error(name: str) -> NothingErased:
+    return NothingErased(f"the log knows of no stream {name}")

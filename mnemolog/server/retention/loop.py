@@ -29,7 +29,7 @@ from mnemolog.workers.retention.sweeper import Propose, Retention, RetentionRepo
 
 _log = logging.getLogger("mnemolog.runtime.retention.loop")
 _PAUSE_SECONDS = 5.0
-_SAID = {"timers": "timers and graces", "sweep": "the nightly sweep"}
+_JOB_NAMES = {"timers": "timers and graces", "sweep": "the nightly sweep"}
 
 
 class RetentionLoop:
@@ -39,7 +39,7 @@ class RetentionLoop:
         self,
         retention: Retention,
         nightly: NightlySchedule,
-        done: LastRunFile,
+        last_run: LastRunFile,
         clock: Callable[[], int],
         metrics: Metrics,
         pause: float = _PAUSE_SECONDS,
@@ -58,7 +58,7 @@ class RetentionLoop:
         self._nights = nights or NightlyReport(None)
         self._retention = retention
         self._nightly = nightly
-        self._done = done
+        self._last_run = last_run
         self._clock = clock
         self._metrics = metrics
         self._pause = pause
@@ -90,16 +90,19 @@ class RetentionLoop:
         if self._people is not None:
             await self._people.step(now)
         night = self._nightly.last(now)
-        done = self._done.read()
-        if done is None:  # after the first start, wait for the next night
-            self._done.write(night)
-        elif night > done or done > now:  # `done > now`: the clock was wrong, and must not delay the next sweep
+        last_swept = self._last_run.read()
+        if last_swept is None:  # after the first start, wait for the next night
+            self._last_run.write(night)
+        elif (
+            night > last_swept or last_swept > now
+        ):  # `done > now`: the clock was wrong, and must not delay the next sweep
             report = await self._run_and_count("sweep", self._retention.sweep(night))
             self._log_report("sweep", report)
             self._nights.add(night, now, report)
             self._tidy()
-            self._done.write(night)
-        self._metrics.swept.set((self._done.read() or 0) / SECOND)
+            # The night is recorded last, so an interrupted sweep is repeated.
+            self._last_run.write(night)
+        self._metrics.swept.set((self._last_run.read() or 0) / SECOND)
         await show(self._metrics, self._places, self._clock)
 
     async def _tick(self) -> RetentionReport:
@@ -107,18 +110,18 @@ class RetentionLoop:
             await self._people.spread_holds()
         return await self._retention.tick(self._clock())
 
-    async def _run_and_count(self, what: str, run: Awaitable[RetentionReport]) -> RetentionReport:
+    async def _run_and_count(self, job: str, run: Awaitable[RetentionReport]) -> RetentionReport:
         try:
             report = await run
         except Exception:
-            self._metrics.retention_runs.labels(what, "failed").inc()
+            self._metrics.retention_runs.labels(job, "failed").inc()
             raise
-        self._metrics.retention_runs.labels(what, "done").inc()
+        self._metrics.retention_runs.labels(job, "done").inc()
         return report
 
-    def _log_report(self, what: str, report: RetentionReport) -> None:
+    def _log_report(self, job: str, report: RetentionReport) -> None:
         for (tenant, category), count in sorted(report.done.items()):
-            _log.info("%s: %d %s of the tenant %s", _SAID[what], count, category, tenant)
+            _log.info("%s: %d %s of the tenant %s", _JOB_NAMES[job], count, category, tenant)
             self._metrics.retained.labels(category, "done").inc(count)
         for (_, category), count in report.refused.items():
             self._metrics.retained.labels(category, "refused").inc(count)
@@ -148,18 +151,18 @@ class EmbeddedRetention:
     ) -> None:
         """`places` report erased data that is not physically gone. The usage log in `ports` is closed at the end."""
         self._usage = ports.usage
-        self._retaining = build_retention_loop(settings, ports, clock, metrics, places)
+        self._retention_loop = build_retention_loop(settings, ports, clock, metrics, places)
 
     async def run(self) -> None:
         """Work until stopped."""
         try:
-            await self._retaining.run()
+            await self._retention_loop.run()
         finally:
             await self._usage.close()
 
     async def stop(self) -> None:
         """Make `run` return soon."""
-        await self._retaining.stop()
+        await self._retention_loop.stop()
 
 
 def build_retention_loop(
@@ -174,9 +177,9 @@ def build_retention_loop(
     due = StoreRetentionIndex(ports.store, ports.partitions)
     retention = Retention(due, ports.propose, settings.rules(), secrets.token_bytes, rate=rate, usage=ports.usage)
     nightly = NightlySchedule(settings.retention_at, settings.retention_zone)
-    done = LastRunFile(settings.data / "last-sweep")
+    last_run = LastRunFile(settings.data / "last-sweep")
     places, nights = [make_hidden_check(due, clock), *places], NightlyReport(settings.data / NIGHTS)
     people = PeopleUpkeep(ports.propose, ports.store, ports.partitions, ports.inbox)
     return RetentionLoop(
-        retention, nightly, done, clock, metrics, places=places, tidy=ports.tidy, people=people, nights=nights
+        retention, nightly, last_run, clock, metrics, places=places, tidy=ports.tidy, people=people, nights=nights
     )

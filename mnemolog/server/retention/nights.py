@@ -20,7 +20,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.sweeper import RetentionReport
 
 NIGHTS = "retention-nights.jsonl"
-_FIRST = "0" * 64
+_FIRST_HASH = "0" * 64
 
 
 class NightlyReport:
@@ -35,27 +35,29 @@ class NightlyReport:
         if self._path is None:
             return
         lines = self._path.read_bytes().splitlines() if self._path.exists() else []
-        said = {
+        entry = {
             "night": to_text(night),
             "ended": to_text(now),
             "deleted": _make_rows(report.done),
             "kept": _make_rows(report.refused),
-            "before": _hash(lines[-1]) if lines else _FIRST,
+            "before": _hash(lines[-1]) if lines else _FIRST_HASH,
         }
-        line = json.dumps(said).encode() + b"\n"
+        line = json.dumps(entry).encode() + b"\n"
         with self._path.open("ab", buffering=0) as file:
-            before = file.tell()
+            size = file.tell()
             if file.write(line) < len(line):  # the disk is full, and half a line would look like tampering
-                file.truncate(before)
+                file.truncate(size)
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self._path))
 
 
 def _make_rows(counts: dict[tuple[str, str], int]) -> list[dict[str, Any]]:
-    return [{"tenant": tenant, "category": what, "count": n} for (tenant, what), n in sorted(counts.items())]
+    return [
+        {"tenant": tenant, "category": category, "count": count} for (tenant, category), count in sorted(counts.items())
+    ]
 
 
 def _format_counts(rows: Iterable[dict[str, Any]]) -> str:
-    return ", ".join(f"{one['count']} {one['category']} of {one['tenant']}" for one in rows)
+    return ", ".join(f"{row['count']} {row['category']} of {row['tenant']}" for row in rows)
 
 
 def _hash(line: bytes) -> str:
@@ -64,27 +66,29 @@ def _hash(line: bytes) -> str:
 
 def report_nights(path: Path, *, as_json: bool) -> int:
     """Print what was deleted each night; return 1 if the chain is broken or there is no report."""
-    before = _FIRST
+    previous_hash = _FIRST_HASH
     broken = False
     lines = path.read_bytes().splitlines() if path.exists() else []
     for line in lines:
         try:
-            said = json.loads(line)
-            whole = said["before"] == before
+            entry = json.loads(line)
+            is_linked = entry["before"] == previous_hash
         except (ValueError, KeyError, TypeError):
-            said = {}
-            whole = False
-        if not whole:
+            entry = {}
+            is_linked = False
+        if not is_linked:
             sys.stderr.write("the report was changed here: a night is missing or was edited\n")
             broken = True
-        before = _hash(line)
+        previous_hash = _hash(line)
         if as_json:
-            sys.stdout.write(json.dumps(said) + "\n")
-        elif said:
-            deleted = _format_counts(said.get("deleted", ()))
-            kept = _format_counts(said.get("kept", ()))
-            told = deleted or ("nothing" if kept else "nothing was due")
-            sys.stdout.write(f"{said.get('night', '?')[:16]}  {told}{kept and f'; not deleted: {kept}'}\n")
+            sys.stdout.write(json.dumps(entry) + "\n")
+        elif entry:
+            deleted = _format_counts(entry.get("deleted", ()))
+            not_deleted = _format_counts(entry.get("kept", ()))
+            summary = deleted or ("nothing" if not_deleted else "nothing was due")
+            sys.stdout.write(
+                f"{entry.get('night', '?')[:16]}  {summary}{not_deleted and f'; not deleted: {not_deleted}'}\n"
+            )
     if not lines:
         sys.stderr.write("no night has been swept yet\n")
     return int(broken or not lines)

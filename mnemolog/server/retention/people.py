@@ -10,9 +10,9 @@ from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.erasure.backlog import Inbox
 from mnemolog.service.erasure.person import ErasablePeople
 
-_HEAD_START = 10 * SECOND
+_HEAD_START_MICROSECONDS = 10 * SECOND
 """How long an erasure is left to the call that began it. Both at once would only send commands twice."""
-_PROBE_EVERY = 60 * SECOND
+_PROBE_EVERY_MICROSECONDS = 60 * SECOND
 
 
 class PeopleUpkeep:
@@ -20,13 +20,14 @@ class PeopleUpkeep:
 
     def __init__(self, propose: Propose, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
         self._people = ErasablePeople(CommandBus(propose, secrets.token_bytes), store, partitions, inbox)
-        self._probed = 0
+        self._probed_at = 0
 
     async def step(self, now: int) -> None:
         """Do what is due."""
-        if probe := abs(now - self._probed) > _PROBE_EVERY:
-            self._probed = now
-        await self._people.resume(before=now - _HEAD_START, probe=probe)
+        # With `abs`, a clock that was set back does not put off the next probe.
+        if probe := abs(now - self._probed_at) > _PROBE_EVERY_MICROSECONDS:
+            self._probed_at = now
+        await self._people.resume(before=now - _HEAD_START_MICROSECONDS, probe=probe)
 
     async def resume_erasures(self) -> None:
         """Go on with all open erasures now."""

@@ -86,15 +86,15 @@ def redis(files: RedisFiles) -> WaitingPlace:
 async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[], int]) -> None:
     """Update the metrics of these places."""
     for place in places:
-        found = await place()
-        metrics.not_gone.labels(found.place).set(found.amount)
-        metrics.not_gone_age.labels(found.place).set(found.age(now()))
+        backlog = await place()
+        metrics.not_gone.labels(backlog.place).set(backlog.amount)
+        metrics.not_gone_age.labels(backlog.place).set(backlog.age(now()))
 
 
 def _list_mark_times(folder: Path) -> list[int]:
     """Return the time (µs) of each mark. Marks and folders may disappear at any moment, which `rglob` fails on."""
-    found = []
+    times = []
     for parent, _, _ in os.walk(folder):
         with suppress(FileNotFoundError):
-            found.append(Path(parent, "soiled").stat().st_mtime_ns // 1_000)
-    return found
+            times.append(Path(parent, "soiled").stat().st_mtime_ns // 1_000)
+    return times

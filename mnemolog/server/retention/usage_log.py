@@ -31,9 +31,9 @@ from mnemolog.settings.settings import Settings
 
 _BATCH_RECORDS = 1_000
 _SELECTIONS_AT_ONCE = 10_000
-_SLACK = 300 * SECOND
+_SLACK_MICROSECONDS = 300 * SECOND
 """How much the clocks of gateways may differ, and how late their writes may be."""
-_REPEAT_AFTER = (8 * SECOND, 60 * SECOND)
+_REPEAT_AFTER_MICROSECONDS = (8 * SECOND, 60 * SECOND)
 """When the first repeats are due. Gateways write every five seconds, unless Kafka is away."""
 
 
@@ -43,7 +43,7 @@ class _RepeatedRemoval(NamedTuple):
     due: int
     partition: int
     offset: int
-    wanted: UsageFilter
+    selection: UsageFilter
 
 
 class FollowedOffsets:
@@ -59,16 +59,16 @@ class FollowedOffsets:
         A file of release 0.1 counts as none, so that the queries which it left of erased messages go now.
         """
         try:
-            found = json.loads(self._path.read_text("ascii"))["offsets"]
-            return {int(partition): int(offset) for partition, offset in found.items()}
+            offsets = json.loads(self._path.read_text("ascii"))["offsets"]
+            return {int(partition): int(offset) for partition, offset in offsets.items()}
         except (OSError, ValueError, AttributeError, TypeError, KeyError):
             return {}
 
-    def write(self, places: dict[int, int]) -> None:
+    def write(self, offsets: dict[int, int]) -> None:
         """Replace the file."""
-        new = self._path.with_suffix(".new")
-        new.write_text(json.dumps({"offsets": places}), "ascii")
-        new.replace(self._path)
+        temporary = self._path.with_suffix(".new")
+        temporary.write_text(json.dumps({"offsets": offsets}), "ascii")
+        temporary.replace(self._path)
 
 
 class UsageEraser:
@@ -89,105 +89,105 @@ class UsageEraser:
         self._people = None if store is None else StorePeople(store, partitions)
         self._log = log
         self._usage = usage
-        self._places = places
+        self._offset_file = places
         self._partitions = partitions
         self._forget = forget
         self._clock = clock
-        self._at: dict[int, int] | None = None
-        self._again: list[_RepeatedRemoval] = []
-        self._kept: dict[int, int] = {}
+        self._offsets: dict[int, int] | None = None
+        self._repeats: list[_RepeatedRemoval] = []
+        self._stored_offsets: dict[int, int] = {}
 
     async def step(self) -> None:
         """Follow all partitions to the end, delete again what is due for that, and store the offsets."""
-        at = await self._load_offsets()
+        offsets = await self._load_offsets()
         for partition in range(self._partitions):
             end = await self._log.end(partition)
-            while at[partition] < end:
-                reached = at[partition]
-                gone = list[tuple[int, UsageFilter]]()
-                while reached < end and len(gone) < _SELECTIONS_AT_ONCE:
+            while offsets[partition] < end:
+                reached = offsets[partition]
+                removals = list[tuple[int, UsageFilter]]()
+                while reached < end and len(removals) < _SELECTIONS_AT_ONCE:
                     records = await self._log.facts(partition, reached, _BATCH_RECORDS)
-                    gone += _find_selections(records)
+                    removals += _find_selections(records)
                     reached = records[-1].offset + 1 if records else end  # only Kafka's markers were left
-                await self._erase_first_time(gone, partition)
-                at[partition] = reached
+                await self._erase_first_time(removals, partition)
+                offsets[partition] = reached
         now = self._clock()
-        await self._erase(_merge(one.wanted for one in self._again if one.due <= now))
-        self._again = [one for one in self._again if one.due > now]
+        await self._erase(_merge(repeat.selection for repeat in self._repeats if repeat.due <= now))
+        self._repeats = [repeat for repeat in self._repeats if repeat.due > now]
         self.keep()
 
     async def take(self, records: Iterable[FactRecord], partition: int = 0) -> None:
         """Delete the usage records and the queries that belong to the data that these facts erase."""
         await self._erase_first_time(_find_selections(records), partition)
 
-    async def _erase_first_time(self, gone: Sequence[tuple[int, UsageFilter]], partition: int) -> None:
-        if not gone:
+    async def _erase_first_time(self, removals: Sequence[tuple[int, UsageFilter]], partition: int) -> None:
+        if not removals:
             return
-        selections = _merge(wanted for _, wanted in gone)
+        selections = _merge(selection for _, selection in removals)
         await self._erase(selections)
         if self._forget is None:
             now = self._clock()
-            for wanted in selections:
-                last = (wanted.before or 0) + HOUR + _SLACK
-                dues = [*(now + delay for delay in _REPEAT_AFTER if now + delay < last), last]
-                self._again += [_RepeatedRemoval(due, partition, gone[0][0], wanted) for due in dues]
+            for removal in selections:
+                last = (removal.before or 0) + HOUR + _SLACK_MICROSECONDS
+                dues = [*(now + delay for delay in _REPEAT_AFTER_MICROSECONDS if now + delay < last), last]
+                self._repeats += [_RepeatedRemoval(due, partition, removals[0][0], removal) for due in dues]
 
     async def _erase(self, selections: Sequence[UsageFilter]) -> None:
         """Erase for all selections together, since on Kafka that reads the topic."""
-        of_records = [wanted for wanted in selections if wanted.queries_in is None]
-        of_queries = [wanted for wanted in selections if wanted.queries_in is not None]
+        of_records = [selection for selection in selections if selection.queries_in is None]
+        of_queries = [selection for selection in selections if selection.queries_in is not None]
         if self._people is not None and of_queries:  # a held person may share a slot with the owner of what was erased
             holds = [note for note in await self._people.notes() if note.what == "hold"]
             of_queries = [
-                replace(wanted, spared=frozenset(note.user for note in holds if note.tenant == wanted.tenant))
-                for wanted in of_queries
+                replace(selection, spared=frozenset(note.user for note in holds if note.tenant == selection.tenant))
+                for selection in of_queries
             ]
         if self._forget is not None:
-            for wanted in (*of_records, *of_queries):
-                self._forget(wanted)
+            for usage_filter in (*of_records, *of_queries):
+                self._forget(usage_filter)
         await self._usage.remove(*of_records)
         await self._usage.redact(drop_queries, *of_queries)
 
     def advance_to(self, offset: int) -> None:
         """Report that the facts of the only partition have been passed to `take` up to an offset."""
-        self._at = {0: offset}
+        self._offsets = {0: offset}
 
     def keep(self) -> None:
         """Store the offsets. If a deletion must be repeated, the offset stays before its fact."""
-        places = dict(self._at or {})
-        for one in self._again:
-            places[one.partition] = min(places.get(one.partition, one.offset), one.offset)
-        if places != self._kept:
-            self._places.write(places)
-            self._kept = places
+        offsets = dict(self._offsets or {})
+        for repeat in self._repeats:
+            offsets[repeat.partition] = min(offsets.get(repeat.partition, repeat.offset), repeat.offset)
+        if offsets != self._stored_offsets:
+            self._offset_file.write(offsets)
+            self._stored_offsets = offsets
 
     async def _load_offsets(self) -> dict[int, int]:
-        if self._at is None:
-            at = self._places.read()
-            if not at and not await self._usage.count(UsageFilter()):  # nothing that could be removed
-                at = {partition: await self._log.end(partition) for partition in range(self._partitions)}
-            self._at = {partition: at.get(partition, 0) for partition in range(self._partitions)}
-        return self._at
+        if self._offsets is None:
+            offsets = self._offset_file.read()
+            if not offsets and not await self._usage.count(UsageFilter()):  # nothing that could be removed
+                offsets = {partition: await self._log.end(partition) for partition in range(self._partitions)}
+            self._offsets = {partition: offsets.get(partition, 0) for partition in range(self._partitions)}
+        return self._offsets
 
 
 def _find_selections(records: Iterable[FactRecord]) -> list[tuple[int, UsageFilter]]:
     """Return what these facts erase in the usage log, each with its fact's offset."""
     return [
-        (record.offset, wanted)
+        (record.offset, selection)
         for record in records
-        if (wanted := find_erased_usage(record) or find_erased_queries(record))
+        if (selection := find_erased_usage(record) or find_erased_queries(record))
     ]
 
 
 def _merge(selections: Iterable[UsageFilter]) -> list[UsageFilter]:
     """Of selections that differ only in their time, keep the one that reaches furthest."""
-    ordered = sorted(selections, key=lambda wanted: wanted.before or 0)
-    return list({replace(wanted, before=None): wanted for wanted in ordered}.values())
+    ordered = sorted(selections, key=lambda selection: selection.before or 0)
+    return list({replace(selection, before=None): selection for selection in ordered}.values())
 
 
 _log = logging.getLogger("mnemolog.runtime.retention.usage_log")
 _PAUSE_SECONDS = 5.0
-_WRITTEN_AT_ONCE = 500
+_RECORDS_PER_WRITE = 500
 _PATIENCE_SECONDS = 3.0
 """Seconds for the last write when the process stops."""
 
@@ -204,16 +204,16 @@ def recorder(settings: Settings, clock: Callable[[], int], entropy: Callable[[in
 class UsageFlusher:
     """Writes the recorder's counts regularly until it is stopped, and then the rest."""
 
-    def __init__(self, counted: Recorder, opened: OpenUsage, pause: float = _PAUSE_SECONDS) -> None:
+    def __init__(self, usage_recorder: Recorder, open_usage: OpenUsage, pause: float = _PAUSE_SECONDS) -> None:
         """`pause` is the number of seconds between two writes."""
-        self._recorder = counted
-        self._opened = opened
+        self._recorder = usage_recorder
+        self._open_usage = open_usage
         self._pause = pause
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
         """Write regularly. What cannot be written is kept for the next time, within the recorder's limits."""
-        async with self._opened() as usage:
+        async with self._open_usage() as usage:
             while not self._stopping.is_set():
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._pause):
@@ -226,12 +226,12 @@ class UsageFlusher:
         self._stopping.set()
 
     async def _flush(self, usage: Usage, seconds: float | None) -> None:
-        taken = self._recorder.take()
+        records = self._recorder.take()
         uses = self._recorder.take_uses(every=self._stopping.is_set())
         try:
             async with asyncio.timeout(seconds):
-                for start in range(0, len(taken), _WRITTEN_AT_ONCE):
-                    await usage.write(taken[start : start + _WRITTEN_AT_ONCE])
+                for start in range(0, len(records), _RECORDS_PER_WRITE):
+                    await usage.write(records[start : start + _RECORDS_PER_WRITE])
                 if uses:
                     await usage.write_uses(uses)
         except (Unavailable, TimeoutError) as error:
@@ -242,8 +242,8 @@ class UsageFlusher:
             self._recorder.mark_uses_written(uses)
 
 
-def show_usage(metrics: Metrics, counted: Recorder) -> None:
+def show_usage(metrics: Metrics, usage_recorder: Recorder) -> None:
     """Update the metrics about recorded and dropped reads."""
-    for counter, value in ((metrics.used, counted.recorded), (metrics.unused, counted.dropped)):
+    for counter, value in ((metrics.used, usage_recorder.recorded), (metrics.unused, usage_recorder.dropped)):
         counter.reset()
         counter.inc(value)
