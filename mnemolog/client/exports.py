@@ -30,12 +30,12 @@ class ChatExport:
 def collect_items(items: Iterable[Item]) -> ChatExport:
     """Return all items as one export. Raises Malformed for the first problem."""
     export = ChatExport()
-    seen: Counter[str] = Counter()
+    name_counts: Counter[str] = Counter()
     for item in items:
         match item:
             case Chat(name):
-                seen[name] += 1
-                name += f"/{seen[name]}" if seen[name] > 1 else ""
+                name_counts[name] += 1
+                name += f"/{name_counts[name]}" if name_counts[name] > 1 else ""
                 export.talks[name], export.chats[name] = item.messages, item
             case ExportedMemory():
                 export.memories.append(item)
@@ -52,5 +52,7 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
 
 def understood(values: Iterable[Any], name: str) -> ChatExport:
     """Parse the JSON values of a file. `name` is the file's, for messages without a conversation."""
-    flat = (one for value in values for one in (value if isinstance(value, list) else [value]))
-    return collect_items(read_records((Record(f"value {n}", one) for n, one in enumerate(flat, 1)), Source(name)))
+    elements = (element for value in values for element in (value if isinstance(value, list) else [value]))
+    return collect_items(
+        read_records((Record(f"value {number}", element) for number, element in enumerate(elements, 1)), Source(name))
+    )

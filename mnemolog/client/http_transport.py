@@ -51,6 +51,8 @@ class HttpTransport:
         options = self._build_options(request, self._token() if callable(self._token) else self._token)
         with self._borrow_client() as client, self._translate_errors():
             try:
+                # The server may close an idle connection just as it is reused. A second try is safe, since every write
+                # carries an idempotency key.
                 response = client.request(**options)
             except http_client.DISCONNECTED:
                 response = client.request(**options)
@@ -113,15 +115,18 @@ class HttpTransport:
             if pool := self._pools.get(loop):
                 return pool
             pool = _LoopPool(http_client.create_async_client(self._url, timeout=_TIMEOUT_SECONDS, verify=self._ssl))
-            self._pools = {other: kept for other, kept in self._pools.items() if not other.is_closed()} | {loop: pool}
+            self._pools = {
+                pool_loop: loop_pool for pool_loop, loop_pool in self._pools.items() if not pool_loop.is_closed()
+            } | {loop: pool}
+        # The loop finalizes only generators that have been started; see `_close_with_loop`.
         await anext(pool.lifetime)
         return pool
 
     def _build_options(self, request: ClientRequest[Any], token: str) -> dict[str, Any]:
-        path, mark, query = request.target.partition("?")
+        path, separator, query = request.target.partition("?")
         path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not a step upwards
         headers = request.headers | ({"authorization": f"Bearer {_check_token(token)}"} if token else {})
-        url = f"{self._url}{path}{mark}{query}"
+        url = f"{self._url}{path}{separator}{query}"
         timeout = httpx2.Timeout(_TIMEOUT_SECONDS, read=request.timeout or _TIMEOUT_SECONDS)
         return {
             "method": request.method,
@@ -135,9 +140,9 @@ class HttpTransport:
         if response.has_redirect_location:
             message = f"{self._url} redirects to {response.headers['location']}: name the server's final address"
             raise Invalid(message)
-        after = response.headers.get("retry-after", "")
+        retry_after = response.headers.get("retry-after", "")
         return HttpAnswer(
-            response.status_code, response.content, float(after) if after.isdecimal() else None, self._url
+            response.status_code, response.content, float(retry_after) if retry_after.isdecimal() else None, self._url
         )
 
     @contextmanager

@@ -41,8 +41,8 @@ def list_requests(
     from mnemolog.domain.export_parts import read_export, split_export
 
     try:
-        complete = read_export(export)
-        parts = list(split_export(complete, total.problems.append))
+        whole_export = read_export(export)
+        parts = list(split_export(whole_export, total.problems.append))
     except Malformed as error:
         raise Invalid(str(error)) from None
     taken_back: list[str] = []
@@ -57,7 +57,7 @@ def list_requests(
         yield make_request(
             "imports.apply",
             add_result,
-            user=complete.user if user is None else user,
+            user=whole_export.user if user is None else user,
             export=part.model_dump(exclude_unset=True),
             agent=agent,
             dry_run=dry_run,

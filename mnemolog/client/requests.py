@@ -30,9 +30,9 @@ Name = str | int | uuid.UUID
 Whose = Mapping[str, Name | None]
 """A user and an agent; a person's token needs no user."""
 _FIRST_FAILING_STATUS = 300
-_AGAIN = frozenset({429, 502, 503, 504})
-_NO_ROUTE = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED})
-_REFUSALS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
+_RETRY_STATUSES = frozenset({429, 502, 503, 504})
+_NO_ROUTE_STATUSES = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED})
+_ERRORS_BY_STATUS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
 _SERVER_ERROR = 500
 _FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 2.0
 MOST_AT_ONCE, PAGE = 200, 1_000
@@ -43,8 +43,19 @@ _BATCH_MEMORIES, _BATCH_BYTES = 100, 1 << 20
 """How many memories one request adds, and how long it may be unless a single memory is longer."""
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
-_NAMES = frozenset({"user", "agent", "key", "name", "conversation", "id", "about"})
-_NEW = ("text", "user", "agent", "key", "metadata", "expected", "created", "expires", "conversation", "pinned")
+_NAME_ARGUMENTS = frozenset({"user", "agent", "key", "name", "conversation", "id", "about"})
+_MEMORY_FIELDS = (
+    "text",
+    "user",
+    "agent",
+    "key",
+    "metadata",
+    "expected",
+    "created",
+    "expires",
+    "conversation",
+    "pinned",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,9 +110,9 @@ class ClientRequest(Generic[T]):
     @property
     def target(self) -> str:
         """The path with its query, percent-encoded."""
-        given = {name: value for name, value in self.query.items() if value is not None}
+        parameters = {name: value for name, value in self.query.items() if value is not None}
         path = self.path if self.for_user is None else USER_PREFIX + self.path
-        return f"{path}?{urlencode(given)}" if given else path
+        return f"{path}?{urlencode(parameters)}" if parameters else path
 
     @property
     def content(self) -> bytes:
@@ -125,7 +136,7 @@ class ClientRequest(Generic[T]):
                 message = f"this is no answer of a mnemolog server ({error!r}); check its address"
                 raise Unavailable(message) from error
         problem = _parse_problem(answer.body)
-        if answer.status in _NO_ROUTE and not _is_missing_data(problem):
+        if answer.status in _NO_ROUTE_STATUSES and not _is_missing_data(problem):
             advice = "check its address, proxies and version"
             if self.for_user is not None:
                 advice += "; `for_user` needs a server that is newer than 0.2.0"
@@ -145,21 +156,21 @@ def _is_missing_data(problem: Json) -> bool:
             return False
 
 
-def _make_error(status: int, said: Json) -> MnemologError:
+def _make_error(status: int, problem: Json) -> MnemologError:
     """Return the error for a problem."""
-    older_form = said["error"] if isinstance(said.get("error"), dict) else {}  # that of /v1
-    detail = str(said.get("detail") or older_form.get("message") or f"the server answers {status}")
+    older_form = problem["error"] if isinstance(problem.get("error"), dict) else {}  # that of /v1
+    detail = str(problem.get("detail") or older_form.get("message") or f"the server answers {status}")
     if status == 409:  # noqa: PLR2004 -- Conflict
-        return Conflict(detail, said.get("existing"))
-    if said.get("reason") == "too-large":
+        return Conflict(detail, problem.get("existing"))
+    if problem.get("reason") == "too-large":
         return TooLarge(detail)
-    away = status >= _SERVER_ERROR or status in _AGAIN
-    return _REFUSALS.get(status, Unavailable if away else Invalid)(detail)
+    is_temporary = status >= _SERVER_ERROR or status in _RETRY_STATUSES
+    return _ERRORS_BY_STATUS.get(status, Unavailable if is_temporary else Invalid)(detail)
 
 
 def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
     """Return the seconds to wait before repeating a request, or None. `answer` is None if no response came."""
-    if answer is not None and answer.status not in _AGAIN:
+    if answer is not None and answer.status not in _RETRY_STATUSES:
         return None
     seconds = min(_FIRST_PAUSE_SECONDS * 2**tries, _MAX_PAUSE_SECONDS)
     if answer is not None and answer.retry_after is not None:
@@ -169,15 +180,15 @@ def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
 
 def _parse_problem(body: bytes) -> Json:
     try:
-        said = json.loads(body)
+        problem = json.loads(body)
     except ValueError:
         return {}
-    return said if isinstance(said, dict) else {}
+    return problem if isinstance(problem, dict) else {}
 
 
-def _encode_json(said: object) -> bytes:
+def _encode_json(value: object) -> bytes:
     try:
-        return json.dumps(said, allow_nan=False, ensure_ascii=False, default=_to_text).encode()
+        return json.dumps(value, allow_nan=False, ensure_ascii=False, default=_to_text).encode()
     except (TypeError, ValueError, RecursionError) as error:
         message = f"only what JSON can say can be kept: {error}"
         raise Invalid(message) from None
@@ -212,19 +223,31 @@ def format_name(argument: str, value: object) -> str:
 def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
     """Return the arguments that are not None, with names as texts and mappings as dicts."""
     return {
-        name: format_name(name, value) if name in _NAMES else dict(value) if isinstance(value, Mapping) else value
+        name: format_name(name, value)
+        if name in _NAME_ARGUMENTS
+        else dict(value)
+        if isinstance(value, Mapping)
+        else value
         for name, value in arguments.items()
         if value is not None
     }
 
 
-def make_request(operation: str, read: Callable[[Any], T], /, **given: Any) -> ClientRequest[T]:
+def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: Any) -> ClientRequest[T]:
     """Return the call of a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
     route = ROUTES[operation]
-    arguments = _clean_arguments(given)
-    in_path = {name: quote(format_name(name, given[name]), safe="") for name in given if f"{{{name}}}" in route.path}
-    rest = {name: value for name, value in arguments.items() if name not in in_path}
-    body, query = (rest, {}) if route.has_body else (None, {name: _format_query(one) for name, one in rest.items()})
+    arguments = _clean_arguments(raw_arguments)
+    in_path = {
+        name: quote(format_name(name, raw_arguments[name]), safe="")
+        for name in raw_arguments
+        if f"{{{name}}}" in route.path
+    }
+    other_arguments = {name: value for name, value in arguments.items() if name not in in_path}
+    body, query = (
+        (other_arguments, {})
+        if route.has_body
+        else (None, {name: _format_query(argument) for name, argument in other_arguments.items()})
+    )
     path = route.path.format_map(in_path)
     return ClientRequest(route.method, path, read, body, query, operation=operation, arguments=arguments)
 
@@ -235,13 +258,13 @@ def _format_query(value: object) -> str:
     return _to_text(value) if isinstance(value, date | uuid.UUID) else _encode_json(value).decode()
 
 
-def _split_batches(items: Iterable[Json], most: int, most_bytes: int) -> Iterator[list[Json]]:
+def _split_batches(items: Iterable[Json], max_items: int, max_bytes: int) -> Iterator[list[Json]]:
     """Yield the items in lists within both limits, unless a single one is longer."""
     batch: list[Json] = []
     size = 0
     for item in items:
         length = len(_encode_json(item))
-        if batch and (len(batch) == most or size + length > most_bytes):
+        if batch and (len(batch) == max_items or size + length > max_bytes):
             yield batch
             batch = []
             size = 0
@@ -262,10 +285,10 @@ def _require_mapping(noun: str, item: object) -> Json:
 
 
 def add(
-    text: str, metadata: Mapping[str, Any] | None, *, idempotency_key: str | None = None, **about: Any
+    text: str, metadata: Mapping[str, Any] | None, *, idempotency_key: str | None = None, **fields: Any
 ) -> ClientRequest[Entry]:
     """Add a memory."""
-    request = make_request("memories.add", models.entry, text=text, metadata=metadata, **about)
+    request = make_request("memories.add", models.entry, text=text, metadata=metadata, **fields)
     return set_key(request, idempotency_key)
 
 
@@ -283,8 +306,8 @@ def add_many(
 
     def complete(memory: Mapping[str, Any]) -> Json:
         for name in _require_mapping("memory", memory):
-            if name not in _NEW:
-                message = f"a memory has no {name!r}; there are {', '.join(_NEW)}"
+            if name not in _MEMORY_FIELDS:
+                message = f"a memory has no {name!r}; there are {', '.join(_MEMORY_FIELDS)}"
                 raise Invalid(message)
         return _clean_arguments({"text": "", "user": user, "agent": agent, **memory})
 
@@ -292,16 +315,18 @@ def add_many(
         yield make_request("memories.add_many", _parse_added, memories=batch)
 
 
-def _parse_added(said: Json) -> AddedMany:
-    refused = [_make_error(one["status"], one) for one in said["problems"]]
-    return AddedMany([models.entry(one) for one in said["items"] if one is not None], refused[0] if refused else None)
+def _parse_added(body: Json) -> AddedMany:
+    errors = [_make_error(problem["status"], problem) for problem in body["problems"]]
+    return AddedMany(
+        [models.entry(fields) for fields in body["items"] if fields is not None], errors[0] if errors else None
+    )
 
 
 def search(
-    query: str, where: Mapping[str, Any] | None, *, as_of: str | date | None, **asked: Any
+    query: str, where: Mapping[str, Any] | None, *, as_of: str | date | None, **options: Any
 ) -> ClientRequest[Hits]:
     """Search memories."""
-    return make_request("memories.search", models.hits, query=query, where=where, as_of=as_of, **asked)
+    return make_request("memories.search", models.hits, query=query, where=where, as_of=as_of, **options)
 
 
 def get(identifier: Name) -> ClientRequest[Entry]:
@@ -309,9 +334,9 @@ def get(identifier: Name) -> ClientRequest[Entry]:
     return make_request("memories.get", models.entry, id=identifier)
 
 
-def page(where: Mapping[str, Any] | None, **asked: Any) -> ClientRequest[Page[Entry]]:
+def page(where: Mapping[str, Any] | None, **options: Any) -> ClientRequest[Page[Entry]]:
     """Return a page of memories."""
-    return make_request("memories.page", models.page(models.entry), where=where, **asked)
+    return make_request("memories.page", models.page(models.entry), where=where, **options)
 
 
 def count(where: Mapping[str, Any] | None, **conditions: Any) -> ClientRequest[int]:
@@ -368,9 +393,9 @@ def forget(user: Name, idempotency_key: str | None = None) -> ClientRequest[Forg
 # ---- conversations ---------------------------------------------------------------------------------------------------
 
 
-def conversations(after: str | None, **whose: Name | None) -> ClientRequest[Page[ConversationSummary]]:
+def conversations(after: str | None, **owner: Name | None) -> ClientRequest[Page[ConversationSummary]]:
     """Return a page of conversations."""
-    return make_request("conversations.page", models.page(models.conversation), **whose, limit=PAGE, after=after)
+    return make_request("conversations.page", models.page(models.conversation), **owner, limit=PAGE, after=after)
 
 
 def say(
@@ -380,6 +405,7 @@ def say(
     request = make_request(
         "conversations.append", models.page(models.message), name=name, **whose, messages=[*map(dict, messages)]
     )
+    # A key stands for one request, so each further part of the call gets a key of its own.
     return set_key(request, f"{idempotency_key}\n{part}" if part and idempotency_key else idempotency_key)
 
 
@@ -393,17 +419,19 @@ def get_only(added: Sequence[Message]) -> Message:
 
 def split_messages(messages: Sequence[Mapping[str, Any]]) -> list[list[Json]]:
     """Return the messages in lists that one request each can add. Raises Invalid."""
-    return list(_split_batches((_require_mapping("message", one) for one in messages), MOST_AT_ONCE, _MESSAGE_BYTES))
+    return list(
+        _split_batches((_require_mapping("message", message) for message in messages), MOST_AT_ONCE, _MESSAGE_BYTES)
+    )
 
 
-def messages(name: Name, whose: Whose, **asked: Any) -> ClientRequest[Page[Message]]:
+def messages(name: Name, whose: Whose, **options: Any) -> ClientRequest[Page[Message]]:
     """Return messages of a conversation."""
-    return make_request("conversations.messages", models.page(models.message), name=name, **whose, **asked)
+    return make_request("conversations.messages", models.page(models.message), name=name, **whose, **options)
 
 
-def messages_after(name: Name, whose: Whose, after: str | None, **asked: Any) -> ClientRequest[Page[Message]]:
+def messages_after(name: Name, whose: Whose, after: str | None, **options: Any) -> ClientRequest[Page[Message]]:
     """Return a page of a conversation's messages."""
-    return messages(name, whose, limit=PAGE, after=after, **asked)
+    return messages(name, whose, limit=PAGE, after=after, **options)
 
 
 def get_message(identifier: Name) -> ClientRequest[Message]:
@@ -425,7 +453,7 @@ def require_same_conversation(identifier: Name, others: Sequence[Message]) -> Cl
     """Raise NotFound unless a message is in the conversation of `others`. Only for servers, of any version."""
 
     def compare(body: Json) -> None:
-        conversations = {(other.user, other.agent, other.conversation) for other in others}
+        conversations = {(neighbour.user, neighbour.agent, neighbour.conversation) for neighbour in others}
         if (body["invokerID"], body["agentID"], body["messageGroup"]) not in conversations:
             message = "there is no message with this id"
             raise NotFound(message)

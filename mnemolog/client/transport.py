@@ -69,8 +69,8 @@ def merge_settings(settings: object, **arguments: str | None) -> Mapping[str, An
     if not isinstance(settings, Mapping):
         message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
         raise Invalid(message)
-    given = {name: value for name, value in arguments.items() if value}
-    return {**settings, **given} if given else settings
+    overrides = {name: value for name, value in arguments.items() if value}
+    return {**settings, **overrides} if overrides else settings
 
 
 _DEFAULTS = FolderOptions()
@@ -83,13 +83,13 @@ def open_transport(
     options: FolderOptions = _DEFAULTS,
 ) -> Transport:
     """Return the connection to a folder or a server. Raises Invalid, Unavailable."""
-    for_server = [name for name, value in (("token", token), ("verify", verify)) if value]
+    server_arguments = [name for name, value in (("token", token), ("verify", verify)) if value]
     if where is None or token is None:
         from mnemolog.settings.environment import read_server_variables
 
-        named = read_server_variables()
-        where = named.url if where is None else where
-        token = named.token if token is None else token
+        variables = read_server_variables()
+        where = variables.url if where is None else where
+        token = variables.token if token is None else token
     if not where:
         message = 'say where the memory is: a folder, Memory("./memory"), or a server by its URL or MNEMOLOG_URL'
         raise Invalid(message)
@@ -99,15 +99,19 @@ def open_transport(
         from mnemolog.client.http_transport import HttpTransport
 
         if options.tenant is not None or options.model or options.settings or options.exclusive:
-            given = ", ".join(["tenant", "model", "exclusive", *(name for name in options.settings if name != "model")])
-            message = f"{given} are for a folder: a server has its own models and settings, a token its tenant"
+            folder_arguments = ", ".join(
+                ["tenant", "model", "exclusive", *(name for name in options.settings if name != "model")]
+            )
+            message = (
+                f"{folder_arguments} are for a folder: a server has its own models and settings, a token its tenant"
+            )
             raise Invalid(message)
         return HttpTransport(place, token, verify)
     if "://" in place or _HOST.fullmatch(place):
         message = f"{place} is neither a folder nor the URL of a server, which begins with http:// or https://"
         raise Invalid(message)
-    if for_server:
-        _log.warning("%s: not used for a folder; whoever can open it has all rights", " and ".join(for_server))
+    if server_arguments:
+        _log.warning("%s: not used for a folder; whoever can open it has all rights", " and ".join(server_arguments))
     if place == _TEMPORARY and not Path(place, "mnemolog.db").exists():  # earlier releases made such a folder
         return FolderTransport(None, options)
     return FolderTransport(Path(place), options)

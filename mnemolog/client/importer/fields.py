@@ -31,9 +31,9 @@ _ROLES = {
     **dict.fromkeys(("system", "developer"), "system"),
     **dict.fromkeys(("tool", "function"), "tool"),
 }
-_NO_SPEAKERS = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
+_NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call", "function_call_output", "tool_call"}
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
-_UNSEEN = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
+_HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 _HASH_DIGITS = 12
 _THOUGHTS = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
 
@@ -77,10 +77,10 @@ def hash_text(text: str) -> str:
 
 def make_hasher(prefix: str) -> Callable[[str], str]:
     """Return `hash_text` for texts that follow a prefix, which is read only once."""
-    begun = sha256(repair_text(prefix).encode())
+    prefix_digest = sha256(repair_text(prefix).encode())
 
     def hash_rest(text: str) -> str:
-        digest = begun.copy()
+        digest = prefix_digest.copy()
         digest.update(repair_text(text).encode())
         return digest.hexdigest()[:_HASH_DIGITS]
 
@@ -90,7 +90,7 @@ def make_hasher(prefix: str) -> Callable[[str], str]:
 def find_name(fields: Fields, *names: str) -> str:
     """Return the first of these fields that is a text or a whole number; empty if there is none."""
     values = (fields.get(name) for name in names)
-    return next((repair_text(str(one)) for one in values if type(one) in {str, int} and str(one).strip()), "")
+    return next((repair_text(str(value)) for value in values if type(value) in {str, int} and str(value).strip()), "")
 
 
 def guess_user(fields: Fields, *more_names: str) -> str:
@@ -106,7 +106,7 @@ def extract_text(content: object) -> str:
             return repair_text(content)
         case list():
             return "\n".join(filter(None, map(extract_text, content)))
-        case dict() if content.get("type") not in _UNSEEN and not content.get("thought"):
+        case dict() if content.get("type") not in _HIDDEN_PART_TYPES and not content.get("thought"):
             return extract_text(content.get("parts") or content.get("text") or content.get("value"))
         case _:
             return ""
@@ -129,12 +129,12 @@ def parse_message(
     """Return a message, or why it is none. `clean` is for a product's own export, whose reader knows what it omits."""
     fields = as_dict(value)
     role = find_role(fields)
-    raw = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
-    text = clean(raw) if clean else raw
+    raw_text = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
+    text = clean(raw_text) if clean else raw_text
     if role is None or not text.strip():
         return Skipped() if clean else explain_skip(fields, *ROLE_FIELDS, "type")
     metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
-    return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw)
+    return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw_text)
 
 
 def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
@@ -144,7 +144,7 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
     if role is not None:
         return Skipped(role=role, cause="no text") if role in {"user", "assistant"} and not has_parts else Skipped()
-    if speaker.lower() in {*_NO_SPEAKERS, *_UNSEEN}:
+    if speaker.lower() in {*_NON_SPEAKER_ROLES, *_HIDDEN_PART_TYPES}:
         return Skipped()
     return Skipped(role=speaker, cause="unknown role" if speaker else "unknown form")
 
@@ -157,9 +157,9 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
     if not messages:
         return
     identifier, title = find_name(about, *CHAT_FIELDS, "uuid", "id"), find_name(about, "name", "title")
-    first = hash_text(f"{messages[0].role}\n{messages[0].text}")
+    first_message_hash = hash_text(f"{messages[0].role}\n{messages[0].text}")
     yield Chat(
-        identifier or title or f"{source.stem}/{first}",
+        identifier or title or f"{source.stem}/{first_message_hash}",
         messages,
         "id" if identifier and not identifier.isdigit() else "guess",  # each file counts from the start
         title or None,
@@ -189,6 +189,7 @@ def assign_account(items: Iterable[Item], account_id: str, source: Source) -> It
 def trace_branch(nodes: Mapping[str, Fields], last: str, *parent_fields: str) -> list[Fields]:
     """Return the nodes of a tree that lead to one of them, oldest first."""
     branch: dict[str, Fields] = {}
+    # The second condition ends the walk if the parents of a damaged export form a cycle.
     while last in nodes and last not in branch:
         branch[last] = nodes[last]
         last = find_name(nodes[last], *parent_fields)

@@ -47,10 +47,10 @@ class ExportFile:
         """Yield its bytes, unpacked if they are gzip. Raises Malformed."""
         try:
             with self.open() as file:
-                packed = self.label.lower().endswith(".gz")
-                stream = gzip.GzipFile(fileobj=file, mode="rb") if packed else file
+                is_gzip = self.label.lower().endswith(".gz")
+                stream = gzip.GzipFile(fileobj=file, mode="rb") if is_gzip else file
                 while block := stream.read(_BLOCK_BYTES):
-                    if packed and stream.tell() > MAX_UNPACKED:
+                    if is_gzip and stream.tell() > MAX_UNPACKED:
                         raise Malformed(_TOO_LARGE)
                     yield block
         except _READ_ERRORS as error:
@@ -79,8 +79,8 @@ def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
     paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path.relative_to(folder))]
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
-    packed = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
-    return _choose_files([_describe_file(path) for path in paths]) + packed
+    archived_files = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
+    return _choose_files([_describe_file(path) for path in paths]) + archived_files
 
 
 def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
@@ -95,16 +95,20 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
         members = [file for file in members if file.path.name.startswith("conversations")]
     files = _choose_files([file for file in members if is_wanted(file.path)])
-    unpacked = sum(file.size for file in files)  # zipfile never reads more than a member declares
+    unpacked_bytes = sum(file.size for file in files)  # zipfile never reads more than a member declares
     for member in archive.infolist():
         name = _parse_member_name(member)
         if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not _is_hidden(name):
             # An archive hardly shrinks when it is packed again, so its pictures do not count here either.
-            unpacked += max(member.file_size - member.compress_size, 0)
-            inner = _list_inner_archive(archive, member, f"{path}/{name}", archives) if unpacked <= MAX_UNPACKED else []
-            unpacked += sum(file.size for file in inner)
-            files += inner
-    if unpacked > MAX_UNPACKED:
+            unpacked_bytes += max(member.file_size - member.compress_size, 0)
+            inner_files = (
+                _list_inner_archive(archive, member, f"{path}/{name}", archives)
+                if unpacked_bytes <= MAX_UNPACKED
+                else []
+            )
+            unpacked_bytes += sum(file.size for file in inner_files)
+            files += inner_files
+    if unpacked_bytes > MAX_UNPACKED:
         message = f"{path}: {_TOO_LARGE}"
         raise Malformed(message)
     return files
@@ -178,10 +182,10 @@ def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool
 def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
     """Keep the files that can be exports."""
     paths = {file.path for file in files}
-    chatgpt = {path.parent for path in paths if path.name == "chat.html"}
+    chatgpt_folders = {path.parent for path in paths if path.name == "chat.html"}
 
     def is_export(file: ExportFile) -> bool:
-        if not chatgpt.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
+        if not chatgpt_folders.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
             return False  # an upload: it may be any table or note, and about anybody
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
             return False  # OpenMemory's second copy, which does not say whose it is

@@ -20,13 +20,13 @@ MAX_RECORD = 128 << 20
 _LOOKAHEAD_CHARACTERS = 1 << 16
 _MAX_TOKEN_CHARACTERS = 16
 _FIRST_PIECE_CHARACTERS = 1 << 13
-_GROWTH = 4
-_MOST_COMMENTS = 100
+_PIECE_GROWTH_FACTOR = 4
+_MAX_COMMENTS = 100
 """Within one record, which is parsed anew after each."""
 _DECODER = json.JSONDecoder(parse_constant=lambda _: None)  # pandas writes NaN for an empty cell
 _COMMENT = re.compile(r"(?:#|//|```)[^\n]*")
 _GAP = re.compile(rf"(?:[\s,;\x1a\ufeff]+|{_COMMENT.pattern})*+")
-_FROM_A_SHEET = re.compile(r'"(\{(?:[^"\n]++|"")*+)"')
+_SPREADSHEET_QUOTED = re.compile(r'"(\{(?:[^"\n]++|"")*+)"')
 _PAGE = re.compile(
     r'\{\s*(?:"(?:count|next|previous|total)"\s*:\s*(?:\w+|"[^"]*")\s*,\s*)*"(?:results|conversations)"\s*:\s*\['
 )
@@ -40,7 +40,7 @@ class JsonStream:
     def __init__(self, chunks: Iterator[str]) -> None:
         self._chunks = chunks
         self._text = ""
-        self._at = 0
+        self._position = 0
         self._line = 1
         self._column = 0
 
@@ -51,12 +51,12 @@ class JsonStream:
             if char == "[" and not in_array:
                 in_array = True
                 number = 0
-                self._move_to(self._at + 1)
+                self._move_to(self._position + 1)
             elif char == "]" and in_array:
                 if in_page:
                     return  # only the page's counters follow
                 in_array = False
-                self._move_to(self._at + 1)
+                self._move_to(self._position + 1)
             elif not in_array and self._enter_large_page():
                 in_array = in_page = True
             else:
@@ -76,14 +76,14 @@ class JsonStream:
             yield Problem(f"line {self._line}: the array does not end; the file may have been cut off")
 
     def _read_value(self) -> Any:
-        if quoted := _FROM_A_SHEET.match(self._text, self._at):
-            value = _DECODER.decode(quoted[1].replace('""', '"'))
-            source = quoted[0]
+        if quoted_record := _SPREADSHEET_QUOTED.match(self._text, self._position):
+            value = _DECODER.decode(quoted_record[1].replace('""', '"'))
+            source = quoted_record[0]
             length = len(source)
         else:
             value, source, length = self._decode(MAX_RECORD)
         line = self._line
-        self._move_to(self._at + length)
+        self._move_to(self._position + length)
         if not source.isascii():
             for number, text in enumerate(source.split("\n"), line):
                 check_line(text, number)
@@ -96,41 +96,44 @@ class JsonStream:
         """
         text = self._peek(0, min(_FIRST_PIECE_CHARACTERS, limit))
         length = len(text)
-        comments = 0
+        comment_count = 0
         while True:
             try:
                 value, end = _DECODER.raw_decode(text)
                 return value, text[:end], end + length - len(text)
             except json.JSONDecodeError as error:
-                comment = _COMMENT.match(text, error.pos) if comments < _MOST_COMMENTS else None
+                comment = _COMMENT.match(text, error.pos) if comment_count < _MAX_COMMENTS else None
                 if comment and comment.end() < len(text):
                     text = text[: error.pos] + text[comment.end() :]
-                    comments += 1
+                    comment_count += 1
                     continue
+                # An error near the end of the piece, or in an open string, may only mean that the piece is too short.
                 is_cut = error.pos > len(text) - _MAX_TOKEN_CHARACTERS or error.msg.startswith("Unterminated")
-                more = self._peek(length, min(length * _GROWTH, limit + 1)) if comment or is_cut else ""
+                next_piece = (
+                    self._peek(length, min(length * _PIECE_GROWTH_FACTOR, limit + 1)) if comment or is_cut else ""
+                )
                 if length > limit and (comment or is_cut):
                     message = f"it is longer than {limit >> 20} MiB"
                     raise _TooLong(message) from None
-                if not more:
+                if not next_piece:
                     error.colno += self._column if error.lineno == 1 else 0
                     raise
-                text += more
-                length += len(more)
+                text += next_piece
+                length += len(next_piece)
 
     def _peek(self, start: int, end: int) -> str:
         """Return a part of the text that is ahead."""
-        while len(self._text) - self._at < end and self._read_more():
+        while len(self._text) - self._position < end and self._read_more():
             pass
-        return self._text[self._at + start : self._at + end]
+        return self._text[self._position + start : self._position + end]
 
     def _enter_large_page(self) -> bool:
         """Step into the list of `{"results": […]}` if that is too large to be one record."""
-        if (self._line, self._column) == (1, 0) and (page := _PAGE.match(self._text, self._at)):
+        if (self._line, self._column) == (1, 0) and (page := _PAGE.match(self._text, self._position)):
             try:
                 self._decode(_LARGE_PAGE)
             except _TooLong:
-                self._move_to(self._at + len(page[0]))
+                self._move_to(self._position + len(page[0]))
                 return True
             except (ValueError, RecursionError):
                 pass  # reported when it is read as a record
@@ -144,40 +147,40 @@ class JsonStream:
     def _find_next_record(self, *, in_array: bool) -> bool:
         """Move to the next line on which an object begins that is indented no deeper than the broken one."""
         beginning = re.compile(rf"\n[ \t]{{0,{min(self._column, 8) if in_array else 0}}}(?=\{{)")
-        while not (found := beginning.search(self._text, self._at)):
-            self._move_to(max(self._at, len(self._text) - _MAX_TOKEN_CHARACTERS))
+        while not (record_start := beginning.search(self._text, self._position)):
+            self._move_to(max(self._position, len(self._text) - _MAX_TOKEN_CHARACTERS))
             if not self._read_more():
                 return False
-        self._move_to(found.end())
+        self._move_to(record_start.end())
         return True
 
     def _skip_gap(self) -> str:
         """Move to the next character that counts, and return it; nothing at the end."""
         while True:
-            while len(self._text) - self._at < _LOOKAHEAD_CHARACTERS and self._read_more():
+            while len(self._text) - self._position < _LOOKAHEAD_CHARACTERS and self._read_more():
                 pass
-            gap = _GAP.match(self._text, self._at)
+            gap = _GAP.match(self._text, self._position)
             if gap is None or not gap[0]:
-                return self._text[self._at : self._at + 1]
+                return self._text[self._position : self._position + 1]
             self._move_to(gap.end())
 
     def _move_to(self, end: int) -> None:
-        newline = self._text.rfind("\n", self._at, end)
-        self._column = self._column + end - self._at if newline < 0 else end - newline - 1
-        self._line += self._text.count("\n", self._at, end)
-        self._at = end
+        newline = self._text.rfind("\n", self._position, end)
+        self._column = self._column + end - self._position if newline < 0 else end - newline - 1
+        self._line += self._text.count("\n", self._position, end)
+        self._position = end
 
     def _read_more(self) -> bool:
         """Double what is ahead. Return false at the end of the text."""
-        more = []
+        new_chunks = []
         size = 0
         for chunk in self._chunks:
-            more.append(chunk)
+            new_chunks.append(chunk)
             size += len(chunk)
-            if size > len(self._text) - self._at:
+            if size > len(self._text) - self._position:
                 break
         if size:
-            self._text, self._at = "".join([self._text[self._at :], *more]), 0
+            self._text, self._position = "".join([self._text[self._position :], *new_chunks]), 0
         return size > 0
 
 

@@ -15,7 +15,7 @@ from dataclasses import replace
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, Problem
 from mnemolog.client.importer.person import ExportedPerson
 
-_WAITING_BYTES = 1 << 20
+_SPOOL_MEMORY_BYTES = 1 << 20
 _NAME_CHARACTERS = 100
 _EXAMPLE_NAMES = 2
 _NOBODY = Account("")
@@ -27,32 +27,32 @@ class Owners:
     def __init__(self, user: str | None, from_user: str | None) -> None:
         self._user = user
         self._from_user = from_user
-        self._named: set[Account] = set()
+        self._named_accounts: set[Account] = set()
         self._left_out = Counter[Account]()
         self._renamed: Account | None = None
-        self._hinted: dict[str, dict[str, str]] = {}
+        self._hinted_names: dict[str, dict[str, str]] = {}
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items, each with its person, but not those of somebody else."""
-        with tempfile.SpooledTemporaryFile(_WAITING_BYTES) as waiting:
+        with tempfile.SpooledTemporaryFile(_SPOOL_MEMORY_BYTES) as spool:
             for item in items:
                 if not isinstance(item, Chat | ExportedMemory | ExportedPerson):
                     yield item
                     continue
                 owner = Account(item.user) if item.user else item.account or _NOBODY
                 if owner != _NOBODY:
-                    self._named.add(owner)
+                    self._named_accounts.add(owner)
                 if (person := self._user or item.user) and self._is_wanted(owner):
                     self._note_hints(item)
                     yield replace(item, user=person)
                     continue
                 self._left_out[owner] += 1
                 if self._find_only_person():
-                    waiting.write(_pickle_item(item, owner))
+                    spool.write(_pickle_item(item, owner))
             self._renamed = self._find_only_person()
-            waiting.seek(0)
+            spool.seek(0)
             for _ in range(self._left_out.pop(self._renamed) if self._renamed else 0):
-                item = pickle.load(waiting)  # noqa: S301 -- written just above
+                item = pickle.load(spool)  # noqa: S301 -- written just above
                 yield item if isinstance(item, Problem) else replace(item, user=self._user)
 
     def list_problems(self) -> list[str]:
@@ -71,12 +71,12 @@ class Owners:
     def list_notices(self) -> list[str]:
         """Return what the caller should know about the names."""
         spellings = defaultdict(list)
-        for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named}):
+        for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named_accounts}):
             spellings[name.casefold()].append(repr(name))
         notices = [
             f"{field!r} seems to name several people, such as {' and '.join(map(repr, names.values()))}, but all of"
             f" these rows go to {self._user!r}: if it says whose a row is, rename it to `user`"
-            for field, names in self._hinted.items()
+            for field, names in self._hinted_names.items()
             if len(names) > 1
         ]
         notices += [
@@ -93,21 +93,23 @@ class Owners:
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
         for field, name in sorted(item.owner_hints):
-            names = self._hinted.setdefault(field, {})
+            names = self._hinted_names.setdefault(field, {})
             if len(names) < _EXAMPLE_NAMES:
                 names.setdefault(name.casefold(), name)
 
     def _is_wanted(self, owner: Account) -> bool:
-        wanted = self._from_user or self._user
-        if not wanted or owner == _NOBODY:
+        requested_name = self._from_user or self._user
+        if not requested_name or owner == _NOBODY:
             return True
-        return wanted == owner.id or (bool(owner.address) and wanted.casefold() == owner.address.casefold())
+        return requested_name == owner.id or (
+            bool(owner.address) and requested_name.casefold() == owner.address.casefold()
+        )
 
     def _find_only_person(self) -> Account | None:
         """Return the person whose items were left out, if the export names nobody else so far."""
-        if not self._user or self._from_user or len(self._named) != 1:
+        if not self._user or self._from_user or len(self._named_accounts) != 1:
             return None
-        (owner,) = self._named
+        (owner,) = self._named_accounts
         return owner if owner in self._left_out and not owner.shared else None
 
 

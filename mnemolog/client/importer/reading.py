@@ -49,15 +49,16 @@ from mnemolog.client.importer.tables import read_table
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
 
+# The first reader that accepts a record gets it, so the products' chat formats come before plain `messages`.
 READERS: tuple[FormatReader, ...] = (own, chatgpt, claude, librechat, open_webui, messages, mem0, mcp_graph)
 ROW_READERS: tuple[RowReader, ...] = (claude_code, messages)
 TRANSCRIPT_READERS: tuple[TranscriptReader, ...] = (codex, gemini_cli)
 _ALL_ROW_READERS = (*ROW_READERS, *TRANSCRIPT_READERS)
 _WRAPPERS = ("results", "conversations", "chats", "items", "data")
-_DEEPEST = 4
-_MOST_ACCOUNTS = 1_000_000
+_MAX_WRAPPER_DEPTH = 4
+_MAX_ACCOUNTS = 1_000_000
 _LISTED_ROLES = 5
-_MOST_SKIPS = 100
+_MAX_SKIP_KINDS = 100
 _UNKNOWN = Skipped(cause="unknown form")
 
 
@@ -70,22 +71,22 @@ def read_exports(
     """
     with ExitStack() as archives:
         exports = {path: find_files(path, archives) for path in paths}
-        done, total = 0, sum(file.size for files in exports.values() for file in files)
+        bytes_read, total_bytes = 0, sum(file.size for files in exports.values() for file in files)
 
         def read_blocks(file: ExportFile) -> Iterator[bytes]:
-            nonlocal done
+            nonlocal bytes_read
             for block in file.read_blocks():
                 yield block
-                done += len(block)
+                bytes_read += len(block)
                 if on_progress is not None:
-                    on_progress(done, max(done, total))
+                    on_progress(bytes_read, max(bytes_read, total_bytes))
 
         for path, files in exports.items():
-            understood = False
+            is_understood = False
             addresses = _read_addresses(files)
-            with_chats = {file.path.parent.parent for file in files if file.path.parent.name == "chats"}
+            folders_with_chats = {file.path.parent.parent for file in files if file.path.parent.name == "chats"}
             for file in files:
-                if file.path.name == gemini_cli.PROMPT_LOG and file.path.parent in with_chats:
+                if file.path.name == gemini_cli.PROMPT_LOG and file.path.parent in folders_with_chats:
                     yield Skipped(0, file.label)
                     continue
                 tally = _Tally()
@@ -93,12 +94,12 @@ def read_exports(
                 for item in _read_file(file, read_blocks(file), source):
                     tally.add(item)
                     yield replace(item, detail=f"{file.label}: {item.detail}") if isinstance(item, Problem) else item
-                understood |= tally.understood
+                is_understood |= tally.understood
                 if tally.understood or file.named:
                     yield from (Problem(f"{file.label}: {loss}", summary=True) for loss in tally.explain_losses())
                 else:
                     yield Skipped(0, file.label)
-            if not understood:
+            if not is_understood:
                 detail = f"{path}: no message or memory was found in it. These formats are read: {FORMATS}"
                 yield Problem(detail, empty_notes=path.suffix.lower() in NOTES)
 
@@ -108,34 +109,38 @@ class _Tally:
 
     def __init__(self) -> None:
         self.understood = False
-        self._kept = Counter[str]()
-        self._lost = Counter[tuple[str, str]]()
+        self._read_counts = Counter[str]()
+        self._skip_counts = Counter[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
         match item:
             case Chat():
-                self._kept.update(message.role for message in item.messages)
+                self._read_counts.update(message.role for message in item.messages)
             case ExportedMemory() | ExportedPerson():
-                self._kept["memory"] += 1
+                self._read_counts["memory"] += 1
             case Skipped(cause="unknown role" | "no text" | "unknown form"):
-                self._lost[item.cause, item.role] += item.count
+                self._skip_counts[item.cause, item.role] += item.count
                 return
-            case _:  # What is left out at the export's own wish was understood.
+            case _:  # What the export itself marks as deleted, private or a subagent's was understood.
                 if isinstance(item, Problem) or item.cause == "unseen":
                     return
         self.understood = True
 
     def explain_losses(self) -> Iterator[str]:
         """Yield a sentence for a role that is missing altogether, or else if most of the file is."""
-        missing = [(cause, role, n) for (cause, role), n in self._lost.most_common() if role and role not in self._kept]
-        for cause, role, count in missing[:_LISTED_ROLES]:
+        missing_roles = [
+            (cause, role, n)
+            for (cause, role), n in self._skip_counts.most_common()
+            if role and role not in self._read_counts
+        ]
+        for cause, role, count in missing_roles[:_LISTED_ROLES]:
             if cause == "unknown role":
                 yield f"left out {count:,} of the role {role!r}: rename it to user, assistant, system or tool"
             else:
                 yield f"left out all {count:,} of the role {role!r}: no text was found in a field such as `content`"
-        if self.understood and not missing and self._lost.total() > self._kept.total():
-            total = self._lost.total() + self._kept.total()
-            yield f"left out {self._lost.total():,} of {total:,} records, because they have no role or no text"
+        if self.understood and not missing_roles and self._skip_counts.total() > self._read_counts.total():
+            total = self._skip_counts.total() + self._read_counts.total()
+            yield f"left out {self._skip_counts.total():,} of {total:,} records, because they have no role or no text"
 
 
 def _read_addresses(files: Iterable[ExportFile]) -> dict[PurePath, dict[str, str]]:
@@ -144,7 +149,7 @@ def _read_addresses(files: Iterable[ExportFile]) -> dict[PurePath, dict[str, str
     for file in files:
         if file.path.name == "users.json":
             with suppress(Malformed):  # This is reported when the file has its turn.
-                records = islice(JsonStream(text_files.decode_blocks(file.read_blocks())), _MOST_ACCOUNTS)
+                records = islice(JsonStream(text_files.decode_blocks(file.read_blocks())), _MAX_ACCOUNTS)
                 users = (record.value for record in records if isinstance(record, Record))
                 addresses[file.path.parent] = claude.read_addresses(users)
     return addresses
@@ -190,26 +195,35 @@ def read_records(records: Iterable[Record | Problem], source: Source) -> Iterato
             outer_hints = find_owner_hints(as_dict(record.value))
             for fields in _unwrap(record.value):
                 hints = outer_hints if fields is record.value else outer_hints | find_owner_hints(fields)
-                yield from add_owner_hints(_guard(record.place, router.route(fields, record.place)), hints)
+                yield from add_owner_hints(
+                    _catch_record_errors(record.place, router.route(fields, record.place)), hints
+                )
         yield from router.list_skipped()
-        ordered = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
-        for (reader, _), group in groupby(ordered, key=lambda row: row[:2]):
+        sorted_rows = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
+        for (reader, _), group in groupby(sorted_rows, key=lambda row: row[:2]):
             places, chat = zip(*((place, json.loads(text)) for *_, place, text in group), strict=True)
-            yield from _guard(f"the conversation from {places[0]}", _ALL_ROW_READERS[reader].read_rows(chat, source))
+            yield from _catch_record_errors(
+                f"the conversation from {places[0]}", _ALL_ROW_READERS[reader].read_rows(chat, source)
+            )
 
 
 def _unwrap(value: object, depth: int = 0) -> Iterator[Fields]:
     """Yield the records in lists, and in the envelopes of APIs."""
-    if isinstance(value, list) and any(find_role(as_dict(one)) for one in value):
+    if isinstance(value, list) and any(find_role(as_dict(element)) for element in value):
         value = {"messages": value}  # one of several conversations
     fields = as_dict(value)
-    inner = value if isinstance(value, list) else next(filter(None, map(fields.get, _WRAPPERS)), None)
-    if depth > _DEEPEST or not isinstance(inner, list) or find_role(fields) or any(r.accepts(fields) for r in READERS):
+    elements = value if isinstance(value, list) else next(filter(None, map(fields.get, _WRAPPERS)), None)
+    if (
+        depth > _MAX_WRAPPER_DEPTH
+        or not isinstance(elements, list)
+        or find_role(fields)
+        or any(reader.accepts(fields) for reader in READERS)
+    ):
         yield fields
         return
     owner = find_name(fields, *USER_FIELDS)
-    for one in inner:
-        for record in _unwrap(one, depth + 1):
+    for child in elements:
+        for record in _unwrap(child, depth + 1):
             yield {**record, "user_id": owner} if owner and not find_name(record, *USER_FIELDS) else record
 
 
@@ -225,7 +239,9 @@ class _Router:
 
     def route(self, fields: Fields, place: str) -> Iterator[Item]:
         """Read a record, or keep it in `rows` until its conversation is complete."""
-        self._transcript = self._transcript or next((r for r in TRANSCRIPT_READERS if r.begins(fields)), None)
+        self._transcript = self._transcript or next(
+            (candidate for candidate in TRANSCRIPT_READERS if candidate.begins(fields)), None
+        )
         for reader in () if self._transcript else READERS:
             if reader.accepts(fields):
                 yield from reader.read(fields, self._source)
@@ -236,7 +252,7 @@ class _Router:
                 self._rows.execute("INSERT INTO rows VALUES (?, ?, ?, ?)", row)
                 self._has_steps |= row_reader is not ROW_READERS[-1]
                 return
-        self._skipped[explain_skip(fields, *ROLE_FIELDS) if len(self._skipped) < _MOST_SKIPS else _UNKNOWN] += 1
+        self._skipped[explain_skip(fields, *ROLE_FIELDS) if len(self._skipped) < _MAX_SKIP_KINDS else _UNKNOWN] += 1
 
     def list_skipped(self) -> list[Skipped]:
         """Return the records that no reader has taken. In an agent's transcript, they are its bookkeeping."""
@@ -245,7 +261,7 @@ class _Router:
         return [replace(skipped, count=count) for skipped, count in self._skipped.items()]
 
 
-def _guard(place: str, items: Iterator[Item]) -> Iterator[Item]:
+def _catch_record_errors(place: str, items: Iterator[Item]) -> Iterator[Item]:
     """Turn the error of one record into a problem, so that the others are still read."""
     try:
         yield from items

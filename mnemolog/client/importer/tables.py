@@ -25,13 +25,13 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     """Yield the rows: messages if there is a column of roles, else memories. Raises Malformed."""
     csv.field_size_limit(max(csv.field_size_limit(), _MAX_CELL_CHARACTERS))
     head = list(islice(lines, _TITLE_LINES))
-    above, separator, columns = _find_header(head)
+    header_line, separator, columns = _find_header(head)
     if set(columns).isdisjoint(ROLE_FIELDS) or set(columns).isdisjoint(TEXT_FIELDS):
         columns[columns.index(next(name for name in _TEXT_COLUMNS if name in columns))] = "memory"
-    body = (f"{line}\n" for line in chain(head[above:], lines))
+    body = (f"{line}\n" for line in chain(head[header_line:], lines))
     rows = csv.reader(body, delimiter=separator, skipinitialspace=True, strict=True)
     while True:
-        line = above + rows.line_num + 1
+        line = header_line + rows.line_num + 1
         try:
             cells = next(rows, None)
             if cells is None:
@@ -48,17 +48,18 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
 
 def _find_header(lines: list[str]) -> tuple[int, str, list[str]]:
     """Return the number of the header's line, its separator and its columns."""
-    found = []
+    candidates = []
     for number, line in enumerate(lines, 1):
         for separator in ",;\t|":
             cells = next(csv.reader([line[:10_000]], delimiter=separator, skipinitialspace=True), [])
             columns = [re.sub(r"[\s-]+|(?<=[a-z])(?=[A-Z])", "_", cell.strip()).lower() for cell in cells]
             if not set(columns).isdisjoint(_TEXT_COLUMNS):
-                found.append((number, separator, columns))
-    if not found:
+                candidates.append((number, separator, columns))
+    if not candidates:
         message = f"the CSV needs a header with a column for the text: one of {', '.join(_TEXT_COLUMNS)}"
         raise Malformed(message)
-    return next((header for header in found if sum(map(bool, header[2])) > 1), found[0])
+    # A title above the table may be a single word such as "Note", so a line with several columns is preferred.
+    return next((header for header in candidates if sum(map(bool, header[2])) > 1), candidates[0])
 
 
 def _parse_row(columns: list[str], cells: list[str]) -> dict[str, Any]:

@@ -43,6 +43,7 @@ def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
 def _parse_number(number: float) -> datetime:
     if int(number) in _SHEET_DAYS:
         return _SHEET_EPOCH + timedelta(seconds=round(number * 86_400))
+    # A timestamp does not name its unit. As seconds, a number above the limit would be later than the year 5000.
     for _ in ("milli", "micro", "nano"):
         if number > _LATEST_SECOND:
             number /= 1_000
@@ -50,6 +51,7 @@ def _parse_number(number: float) -> datetime:
 
 
 def _parse_text(text: str, *, day_first: bool | None) -> datetime:
+    # Digits such as 2026, 20260504 or 20260504083000 are a date, and not a timestamp.
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"(19|20)\d\d(\d{4}(\d{6})?)?", text):
         return _parse_number(float(text.replace(",", ".")))
     if not text.isdigit():
@@ -66,15 +68,15 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
 
 
 def _is_day_first(text: str, *, given: bool | None) -> bool:
-    found = _DAY_AND_MONTH.search(text)
-    if found is None:
+    date_match = _DAY_AND_MONTH.search(text)
+    if date_match is None:
         return False
     if given is not None:
         return given
-    first = int(found[1])
-    second = int(found[3])
-    if found[2] != "." and first != second and max(first, second) <= _MONTHS:
-        message = f"the date {found[0]} can be read in two ways; say --dates day-first or --dates month-first"
+    first = int(date_match[1])
+    second = int(date_match[3])
+    if date_match[2] != "." and first != second and max(first, second) <= _MONTHS:
+        message = f"the date {date_match[0]} can be read in two ways; say --dates day-first or --dates month-first"
         raise Malformed(message)
     return second <= _MONTHS
 

@@ -48,7 +48,7 @@ class ImportReport:
     """What an export has, and how much of it is new.
 
     `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
-    items got the time of the import. `expired` memories and `private` conversations are left out at the export's wish.
+    items got the time of the import. `expired` memories and `private` conversations are left out, as the export asks.
     `retired` memories are no longer in it. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
     Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
     """
@@ -110,14 +110,14 @@ def import_items(
     writer = _Writer(memory, write=write)
     report = writer.report
     owners = Owners(user, from_user)
-    unreadable = set()
-    emptied = []
+    unreadable_origins = set()
+    empty_file_problems = []
     for item in owners.assign(items):
         if isinstance(item, Problem) and item.empty_notes:
-            emptied.append(item.detail)
+            empty_file_problems.append(item.detail)
         elif isinstance(item, Problem):
             report.add_problem(item.detail)
-            unreadable.add(item.origin)
+            unreadable_origins.add(item.origin)
         elif isinstance(item, Skipped):
             report.add_skipped(item)
             if item.origin and user:
@@ -130,8 +130,8 @@ def import_items(
             writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
     writer.flush_memories()
     writer.flush_listed(agent)
-    writer.retire_stale_notes(unreadable)
-    for problem in (*([] if report.retired else emptied), *owners.list_problems()):
+    writer.retire_stale_notes(unreadable_origins)
+    for problem in (*([] if report.retired else empty_file_problems), *owners.list_problems()):
         report.add_problem(problem)
     report.notices += owners.list_notices()[:MAX_LISTED]
     return report
@@ -141,7 +141,7 @@ class _Writer:
     def __init__(self, memory: Memory | Callable[[], Memory] | None, *, write: bool) -> None:
         self._source = memory
         self._write = write
-        self._names: dict[tuple[str, str], _Names] = {}
+        self._names: dict[tuple[str, str], _ConversationNames] = {}
         self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
         self._retired: dict[tuple[str, str], set[str | None]] = {}
         self._notes: defaultdict[tuple[str, str, str], set[str]] = defaultdict(set)
@@ -200,18 +200,18 @@ class _Writer:
         place = f"conversation {chat.name[:100]!r}"
         try:
             if project := self._find_project(chat):
-                name, new = chat.name, self._find_unhooked(chat, project, agent)
+                name, new_indexes = chat.name, self._find_unhooked(chat, project, agent)
                 agent = project
             else:
-                name, new = self._choose_conversation(chat, agent)
+                name, new_indexes = self._choose_conversation(chat, agent)
         except Invalid as error:
             self.report.add_problem(f"{place}: {error}")
             return
         rows = list(_build_rows(chat))
-        if new and chat.title:
-            rows[new[0]]["title"] = chat.title[:NAME_LIMIT]
+        if new_indexes and chat.title:
+            rows[new_indexes[0]]["title"] = chat.title[:NAME_LIMIT]
         self.report.new_messages += self._send(
-            [(f"{place}, message {index + 1}", rows[index]) for index in new],
+            [(f"{place}, message {index + 1}", rows[index]) for index in new_indexes],
             lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
         )
 
@@ -222,7 +222,9 @@ class _Writer:
         if chat.user not in self._projects:
             stored = self._memory.conversations(user=chat.user)
             self._projects[chat.user] = {
-                talk.name: talk.agent for talk in stored if talk.agent.startswith(PROJECT_PREFIX)
+                conversation.name: conversation.agent
+                for conversation in stored
+                if conversation.agent.startswith(PROJECT_PREFIX)
             }
         return self._projects[chat.user].get(chat.name)
 
@@ -234,27 +236,36 @@ class _Writer:
         )
         # A hook knows neither the times of the transcript, nor how it lays out the parts of a message.
         messages = [ExportedMessage(message.role, _normalize_text(message.text), None) for message in chat.messages]
-        lacking = [
-            _find_new([replace(old, text=_normalize_text(old.text)) for old in stored], Chat("", messages, "excerpt"))
+        missing_indexes = [
+            _find_new(
+                [replace(message, text=_normalize_text(message.text)) for message in stored],
+                Chat("", messages, "excerpt"),
+            )
             for stored in (hooked, imported)
         ]
         # Nor does a hook get what the assistant says between its tools, which would now come after the answer.
-        remarks = {n for n, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"}
-        return sorted(set(lacking[0] or ()).intersection(lacking[1] or ()) - remarks)
+        remarks = {
+            index for index, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"
+        }
+        return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks)
 
     def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
         """Return the conversation that a chat continues or begins, and the places of the messages that it lacks."""
         if self._memory is None:
             return chat.name, range(len(chat.messages))
-        names = _Names(chat.name)
+        names = _ConversationNames(chat.name)
         if chat.kind == "guess":  # two of these in one import are two conversations, however alike
             names = self._names.setdefault((chat.user, chat.name), names)
         withdrawn: set[tuple[str, str]] = set()
         for name in names:
             stored = self._memory.conversation(name, user=chat.user, agent=agent).messages()
-            if (new := _find_new(stored, chat)) is not None:
+            if (new_indexes := _find_new(stored, chat)) is not None:
                 names.free.remove(name)
-                return name, [n for n in new if (chat.messages[n].role, chat.messages[n].text) not in withdrawn]
+                return name, [
+                    index
+                    for index in new_indexes
+                    if (chat.messages[index].role, chat.messages[index].text) not in withdrawn
+                ]
             withdrawn |= {(message.role, message.text) for message in stored if message.withdrawn}
         raise AssertionError
 
@@ -264,6 +275,7 @@ class _Writer:
     def add_memory(self, item: ExportedMemory) -> None:
         identity = item.user, item.agent, item.key
         place = f"memory {item.key[:100]!r}"
+        # A key that comes twice must be planned against what its first occurrence has stored.
         if identity in self._pending or len(self._pending) == _BATCH_ITEMS:
             self.flush_memories()
         if item.former_key:
@@ -348,8 +360,10 @@ class _Writer:
             marks = {IMPORTED_VERSION: entry.version + 1, RETIRED_BY_IMPORT: True}
             with suppress(Conflict, NotFound):  # Somebody is changing it just now, and has the last word.
                 if self._write and self._memory is not None:
-                    marked = self._memory.update(entry.id, metadata={**entry.metadata, **marks}, expected=entry.version)
-                    self._memory.retire(entry.id, expected=marked.version)
+                    marked_entry = self._memory.update(
+                        entry.id, metadata={**entry.metadata, **marks}, expected=entry.version
+                    )
+                    self._memory.retire(entry.id, expected=marked_entry.version)
                 self.report.retired += 1
 
     def flush_memories(self) -> None:
@@ -357,7 +371,7 @@ class _Writer:
             if len(batch) == 1:  # it may have been stored with a batch of which another was refused
                 (row,) = batch
                 stored = memory.list(user=row["user"], agent=row["agent"], key=row["key"], limit=1)
-                if [(one.text, one.metadata) for one in stored] == [(row["text"], row["metadata"])]:
+                if [(entry.text, entry.metadata) for entry in stored] == [(row["text"], row["metadata"])]:
                     return
             memory.add_many(batch)
 
@@ -366,7 +380,7 @@ class _Writer:
 
     def _send(self, rows: Sequence[tuple[str, Row]], store: Callable[[Memory, list[Row]], object]) -> int:
         """Store rows, and return how many were taken. Those of a refused batch are sent one by one."""
-        taken = 0
+        stored_count = 0
         for batch in self._split_batches(rows):
             try:
                 if self._write and self._memory is not None:
@@ -375,16 +389,16 @@ class _Writer:
                 if len(batch) == 1:
                     self.report.add_problem(f"{batch[0][0]}: {error}")
                 else:
-                    taken += sum(self._send([one], store) for one in batch)
+                    stored_count += sum(self._send([placed_row], store) for placed_row in batch)
             else:
-                taken += len(batch)
+                stored_count += len(batch)
                 self.report.undated += sum(not row.get("created") for _, row in batch)
-        return taken
+        return stored_count
 
     def _split_batches(self, rows: Sequence[tuple[str, Row]]) -> Iterator[list[tuple[str, Row]]]:
         """Yield batches that fit into one request, without the rows that cannot be stored."""
         batch: list[tuple[str, Row]] = []
-        total = 0
+        batch_bytes = 0
         for place, row in rows:
             try:
                 size = len(canonical_json.dumps(row))
@@ -394,17 +408,17 @@ class _Writer:
             if size > FACT_VALUE_LIMIT:
                 self.report.add_problem(f"{place}: it has {size:,} bytes; the limit is 1 MiB")
                 continue
-            if batch and (len(batch) == _BATCH_ITEMS or total + size > _BATCH_BYTES):
+            if batch and (len(batch) == _BATCH_ITEMS or batch_bytes + size > _BATCH_BYTES):
                 yield batch
                 batch = []
-                total = 0
+                batch_bytes = 0
             batch.append((place, row))
-            total += size
+            batch_bytes += size
         if batch:
             yield batch
 
 
-class _Names:
+class _ConversationNames:
     """`name`, `name/2`, `name/3` and so on, without those that were removed from `free`."""
 
     def __init__(self, name: str) -> None:
@@ -452,37 +466,39 @@ def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
         stored = [replace(message, text=mask_secrets(message.text)) for message in stored]
         chat = replace(chat, messages=[replace(message, raw=mask_secrets(message.raw)) for message in chat.messages])
     numbers = _match_messages(stored, chat.messages)
-    present = {message.number for message in stored}
-    new: list[int] = []
-    waiting: list[int] = []
+    stored_numbers = {message.number for message in stored}
+    new_indexes: list[int] = []
+    unmatched_indexes: list[int] = []
     for index, number in enumerate(numbers):
         if number is None:
-            waiting.append(index)
+            unmatched_indexes.append(index)
             continue
-        if number == 0 or number - 1 in present:  # else there is a gap: they were stored, and somebody erased them
-            new += waiting
-        waiting = []
-    new += waiting
-    unmatched = present.difference(numbers)
-    diverged = {"id": max(present, default=None) in unmatched, "excerpt": False, "guess": bool(unmatched)}
-    return None if new and diverged[chat.kind] else new
+        if (
+            number == 0 or number - 1 in stored_numbers
+        ):  # else there is a gap: they were stored, and somebody erased them
+            new_indexes += unmatched_indexes
+        unmatched_indexes = []
+    new_indexes += unmatched_indexes
+    unmatched = stored_numbers.difference(numbers)
+    diverged = {"id": max(stored_numbers, default=None) in unmatched, "excerpt": False, "guess": bool(unmatched)}
+    return None if new_indexes and diverged[chat.kind] else new_indexes
 
 
 def _match_messages(stored: Sequence[Message], messages: Sequence[ExportedMessage]) -> list[int | None]:
     """Return for each message the number under which it is stored, or None. Equal messages are counted."""
     index: defaultdict[tuple[str, str, datetime | None], deque[int]] = defaultdict(deque)
-    for old in stored:
-        index[old.role, old.text, old.created].append(old.number)
-        index[old.role, old.text, None].append(old.number)
-    taken: set[int] = set()
+    for stored_message in stored:
+        index[stored_message.role, stored_message.text, stored_message.created].append(stored_message.number)
+        index[stored_message.role, stored_message.text, None].append(stored_message.number)
+    matched_numbers: set[int] = set()
 
     def take(message: ExportedMessage) -> int | None:
         time = datetime.fromisoformat(message.created) if message.created else None
         for text in (message.text, message.raw):
             candidates = index.get((message.role, text, time))
             while candidates:
-                if (number := candidates.popleft()) not in taken:
-                    taken.add(number)
+                if (number := candidates.popleft()) not in matched_numbers:
+                    matched_numbers.add(number)
                     return number
         return None
 

@@ -38,24 +38,24 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     if record.get("is_do_not_remember") or record.get("is_temporary_chat"):
         return iter([Skipped(cause="private")])
     nodes = {name: as_dict(node) for name, node in record["mapping"].items()}
-    last = find_name(record, "current_node")
-    if last not in nodes:
+    leaf_id = find_name(record, "current_node")
+    if leaf_id not in nodes:
         parents = {find_name(node, "parent") for node in nodes.values()}
         leaves = [name for name in reversed(nodes) if name not in parents]
-        last = max(leaves, key=lambda name: source.find_time(as_dict(nodes[name].get("message"))) or "", default="")
-    messages = [as_dict(node["message"]) for node in trace_branch(nodes, last, "parent") if node.get("message")]
+        leaf_id = max(leaves, key=lambda name: source.find_time(as_dict(nodes[name].get("message"))) or "", default="")
+    messages = [as_dict(node["message"]) for node in trace_branch(nodes, leaf_id, "parent") if node.get("message")]
     return build_chat(record, [_parse_visible(message, source) for message in messages], source)
 
 
 def _parse_visible(message: Fields, source: Source) -> ExportedMessage | Skipped:
-    visible = (
+    is_visible = (
         find_role(message) in {"user", "assistant"}
         and message.get("recipient") in (None, "all")
         and message.get("channel") != "analysis"
         and as_dict(message.get("content")).get("content_type") in _VISIBLE
         and not as_dict(message.get("metadata")).get("is_visually_hidden_from_conversation")
     )
-    return parse_message(message, source, _remove_marks) if visible else Skipped()
+    return parse_message(message, source, _remove_marks) if is_visible else Skipped()
 
 
 def _remove_marks(text: str) -> str:

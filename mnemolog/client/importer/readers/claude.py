@@ -45,17 +45,17 @@ def read_addresses(users: Iterable[object]) -> dict[str, str]:
 
 
 def _read_chat(record: Fields, source: Source) -> Iterator[Item]:
-    messages: list[Fields] = [as_dict(one) for one in as_list(record.get("chat_messages"))]
-    nodes = {find_name(one, "uuid"): one for one in messages}
-    if all(find_name(one, _PARENT) for one in messages[1:]) and any(
-        find_name(one, _PARENT) in nodes for one in messages
+    messages: list[Fields] = [as_dict(message) for message in as_list(record.get("chat_messages"))]
+    nodes = {find_name(message, "uuid"): message for message in messages}
+    if all(find_name(message, _PARENT) for message in messages[1:]) and any(
+        find_name(message, _PARENT) in nodes for message in messages
     ):
-        last = find_name(record, "current_leaf_message_uuid")
-        if last not in nodes:
-            parents = {find_name(one, _PARENT) for one in messages}
-            last = max(reversed(nodes), key=lambda name: (name not in parents, source.find_time(nodes[name]) or ""))
-        messages = trace_branch(nodes, last, _PARENT)
-    yield from build_chat(record, [_parse_with_attachments(one, source) for one in messages], source)
+        leaf_id = find_name(record, "current_leaf_message_uuid")
+        if leaf_id not in nodes:
+            parents = {find_name(message, _PARENT) for message in messages}
+            leaf_id = max(reversed(nodes), key=lambda name: (name not in parents, source.find_time(nodes[name]) or ""))
+        messages = trace_branch(nodes, leaf_id, _PARENT)
+    yield from build_chat(record, [_parse_with_attachments(message, source) for message in messages], source)
 
 
 def _read_memories(record: Fields, account_id: str) -> Iterator[Item]:

@@ -40,8 +40,8 @@ _REQUEST_COPY = "api-request-blob"
 
 def find_chat(record: Fields) -> str | None:
     """Return the same for all lines of a transcript, as a title's line need not name its session."""
-    step = "parentUuid" in record or ("type" in record and isinstance(record.get("message"), dict))
-    return "" if step or record.get("type") in ("summary", "custom-title", "ai-title", _QUEUE) else None
+    is_step = "parentUuid" in record or ("type" in record and isinstance(record.get("message"), dict))
+    return "" if is_step or record.get("type") in ("summary", "custom-title", "ai-title", _QUEUE) else None
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
@@ -60,20 +60,22 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
     parsed = [_parse_step(step, source) for step in steps]
     # Parallel tools fork the tree, too. Only a second prompt at the same step ends a branch.
-    prompts = [n for n, message in enumerate(parsed) if isinstance(message, ExportedMessage) and message.role == "user"]
-    last_prompts = {find_name(steps[n], "parentUuid"): n for n in prompts}
-    replaced = set(prompts).difference(last_prompts.values())
+    prompts = [
+        index for index, message in enumerate(parsed) if isinstance(message, ExportedMessage) and message.role == "user"
+    ]
+    last_prompts = {find_name(steps[index], "parentUuid"): index for index in prompts}
+    replaced_prompts = set(prompts).difference(last_prompts.values())
     interjections = _find_interjections(steps)
-    rewound: set[str] = set()
+    rewound_ids: set[str] = set()
     is_rewound = False
-    for n, (step, message) in enumerate(zip(steps, parsed, strict=True)):
+    for step_index, (step, message) in enumerate(zip(steps, parsed, strict=True)):
         if step.get("type") != _QUEUE:  # The queue is outside the tree, and shares the fate of the step before it.
             parent = find_name(step, "parentUuid")
-            is_rewound = bool(parent) and (parent in rewound or n in replaced)
+            is_rewound = bool(parent) and (parent in rewound_ids or step_index in replaced_prompts)
         if is_rewound:
-            rewound.add(find_name(step, "uuid"))
+            rewound_ids.add(find_name(step, "uuid"))
             continue
-        asides = [("user", interjections[n])] if n in interjections else list(_find_asides(step))
+        asides = [("user", interjections[step_index])] if step_index in interjections else list(_find_asides(step))
         for role, text in asides:
             yield parse_message(
                 {"role": role, "text": text, "timestamp": step.get("timestamp")}, source, strip_injected
@@ -102,9 +104,9 @@ def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
     for part in map(as_dict, as_list(content)):
         if part.get("is_error") and (refusal := _REFUSAL.match(extract_text(part.get("content")))):
             yield "user", refusal[1]
-    result = as_dict(step.get("toolUseResult"))
-    for question, answer in as_dict(result.get("answers") if "questions" in result else None).items():
-        notes = as_dict(as_dict(result.get("annotations")).get(question)).get("notes")
+    tool_result = as_dict(step.get("toolUseResult"))
+    for question, answer in as_dict(tool_result.get("answers") if "questions" in tool_result else None).items():
+        notes = as_dict(as_dict(tool_result.get("annotations")).get(question)).get("notes")
         yield "assistant", question
         yield "user", extract_text([answer, notes])
 
@@ -113,16 +115,16 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
     """Return, by their places, the texts that were typed during work and that no later step has."""
     queued: dict[int, str] = {}
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
-    for n, step in enumerate(steps):
+    for index, step in enumerate(steps):
         text = extract_text(step.get("content") or as_dict(step.get("message")).get("content")).strip()
         if step.get("operation") == "enqueue" and strip_injected(text):
-            queued[n] = text
-            recent.append(n)
+            queued[index] = text
+            recent.append(index)
         elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):
             # The person has taken a text back to edit it, or it has become a step, perhaps joined with others.
             lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])
-            fitting = [place for place in recent if len(queued[place]) < len(lines)]
-            for place in [place for place in fitting if f"\n{queued[place]}\n" in lines]:
+            candidates = [place for place in recent if len(queued[place]) < len(lines)]
+            for place in [place for place in candidates if f"\n{queued[place]}\n" in lines]:
                 recent.remove(place)
                 del queued[place]
     return {place: text for place, text in queued.items() if not _BARE_COMMAND.fullmatch(text)}

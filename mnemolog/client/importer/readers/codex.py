@@ -25,20 +25,20 @@ _REQUEST = re.compile(r"^## My request(?: for Codex)?:$", re.MULTILINE)
 
 def begins(record: Fields) -> bool:
     """Tell whether a record is the first line of a transcript."""
-    early = record.keys() - {"git"} == {"id", "timestamp", "instructions"}
-    return early or (record.get("type") == "session_meta" and "payload" in record)
+    is_early_header = record.keys() - {"git"} == {"id", "timestamp", "instructions"}
+    return is_early_header or (record.get("type") == "session_meta" and "payload" in record)
 
 
 def find_chat(record: Fields) -> str | None:
     """Return the same for all lines that matter, and None for the work of tools."""
-    matters = begins(record) or find_name(_find_payload(record), "type") in {"message", _ROLLBACK, *_EVENT_ROLES}
-    return "" if matters else None
+    is_relevant = begins(record) or find_name(_find_payload(record), "type") in {"message", _ROLLBACK, *_EVENT_ROLES}
+    return "" if is_relevant else None
 
 
 def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     """Yield what the person typed and read, without the turns that they have rolled back."""
-    about = _find_payload(rows[0])
-    if "subagent" in as_dict(about.get("source")):  # Its prompts are another agent's.
+    header = _find_payload(rows[0])
+    if "subagent" in as_dict(header.get("source")):  # Its prompts are another agent's.
         yield Skipped(len(rows), cause="subagent")
         return
     roles_with_events = {_EVENT_ROLES.get(find_name(_find_payload(row), "type")) for row in rows}
@@ -52,7 +52,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
             _roll_back(messages, payload.get("num_turns"))
         elif is_speech and (text := _extract_speech(payload, role)):
             messages.append(ExportedMessage(role, text, source.find_time(row)))
-    yield from build_transcript({"id": about.get("id"), "timestamp": about.get("timestamp")}, messages, source)
+    yield from build_transcript({"id": header.get("id"), "timestamp": header.get("timestamp")}, messages, source)
 
 
 def _find_payload(record: Fields) -> Fields:
@@ -71,6 +71,6 @@ def _extract_speech(payload: Fields, role: str) -> str:
 
 
 def _roll_back(messages: list[ExportedMessage], turns: object) -> None:
-    remaining = turns if isinstance(turns, int) else 0
-    while remaining > 0 and messages:
-        remaining -= messages.pop().role == "user"
+    remaining_turns = turns if isinstance(turns, int) else 0
+    while remaining_turns > 0 and messages:
+        remaining_turns -= messages.pop().role == "user"

@@ -40,17 +40,17 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     """Yield each session as the person saw it."""
     starts = [number for number, row in enumerate(rows) if begins(row)]
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
-        about, messages = _replay(rows[start:end])
-        if about.get("kind") == "subagent":  # Its prompts are another agent's.
+        header, messages = _replay(rows[start:end])
+        if header.get("kind") == "subagent":  # Its prompts are another agent's.
             yield Skipped(len(messages), cause="subagent")
             continue
-        chat = {"id": about["sessionId"], "title": about.get("summary"), "created": about.get("startTime")}
+        chat = {"id": header["sessionId"], "title": header.get("summary"), "created": header.get("startTime")}
         yield from build_chat(chat, [_parse_visible(message, source) for message in messages], source)
 
 
 def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
     """Return the header and the messages after all changes. A later line with the same id replaces a message."""
-    about: Fields = {}
+    header: Fields = {}
     transcript = _Transcript()
     for row in rows:
         if "$rewindTo" in row:
@@ -61,13 +61,13 @@ def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
             transcript.messages[find_name(row, "id")] = row
         else:
             change = row if begins(row) else as_dict(row.get("$set"))
-            about = {**about, **change}
+            header = {**header, **change}
             if "messages" in change:
-                listed = map(as_dict, as_list(change["messages"]))
+                history = map(as_dict, as_list(change["messages"]))
                 transcript.set_history(
-                    {find_name(message, "id") or str(n): message for n, message in enumerate(listed)}
+                    {find_name(message, "id") or str(index): message for index, message in enumerate(history)}
                 )
-    return about, list(transcript.messages.values())
+    return header, list(transcript.messages.values())
 
 
 class _Transcript:
@@ -100,16 +100,16 @@ class _Transcript:
     def _merge_copies(self, removed: set[str]) -> None:
         """What the model keeps is often written again with new ids and times. Give these ids to the originals."""
         originals = defaultdict(list)
-        later: list[tuple[str, tuple[str, str]]] = []
+        later_messages: list[tuple[str, tuple[str, str]]] = []
         for name, message in self.messages.items():
             text = _clean_text(extract_text(message.get("content"))).strip()
             if name in removed:
                 originals[find_name(message, "type"), text].append(name)
-                later = []
+                later_messages = []
             elif text:
-                later.append((name, (find_name(message, "type"), text)))
-        copies = {originals[content].pop(): name for name, content in reversed(later) if originals[content]}
-        if 2 * len(copies) > len(later):  # Otherwise somebody has only said the same twice.
+                later_messages.append((name, (find_name(message, "type"), text)))
+        copies = {originals[content].pop(): name for name, content in reversed(later_messages) if originals[content]}
+        if 2 * len(copies) > len(later_messages):  # Otherwise somebody has only said the same twice.
             copy_names = set(copies.values())
             self.messages = {
                 copies.get(name, name): message for name, message in self.messages.items() if name not in copy_names

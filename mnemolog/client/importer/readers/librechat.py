@@ -34,10 +34,10 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     if "" not in nodes and not parents.isdisjoint(nodes):
         leaves = [name for name in reversed(nodes) if name not in parents]
         # A message without a time was written after the page had loaded the others.
-        last = max(leaves, key=lambda name: source.find_time(nodes[name]) or "~", default="")
-        messages = trace_branch(nodes, last, _PARENT)
-    about = {"id": record.get("conversationId"), "title": record.get("title"), "user": user}
-    return build_chat(about, [_parse_visible(message, source) for message in messages], source)
+        leaf_id = max(leaves, key=lambda name: source.find_time(nodes[name]) or "~", default="")
+        messages = trace_branch(nodes, leaf_id, _PARENT)
+    header = {"id": record.get("conversationId"), "title": record.get("title"), "user": user}
+    return build_chat(header, [_parse_visible(message, source) for message in messages], source)
 
 
 def _list_roots(record: Fields) -> list[object]:

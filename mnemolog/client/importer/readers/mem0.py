@@ -21,7 +21,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMemory, Item, Skipped
 from mnemolog.client.importer.owner_hints import find_owner_hints
 
-_READ = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
+_PARSED_FIELDS = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
 _NEVER = "2199-12-31"
 """Databases write a far day for never, and mnemolog stores no expiry beyond this one."""
@@ -42,9 +42,11 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
         return
     owner = as_dict(record.get("user"))
     name = find_name(owner, "user_id") or find_name(record, *USER_FIELDS)
-    categories = {find_name(one, "id"): one.get("name") for one in map(as_dict, as_list(record.get("categories")))}
-    for one in record["memories"]:
-        row = dict(as_dict({"memory": one} if isinstance(one, str) else one))
+    categories = {
+        find_name(category, "id"): category.get("name") for category in map(as_dict, as_list(record.get("categories")))
+    }
+    for memory in record["memories"]:
+        row = dict(as_dict({"memory": memory} if isinstance(memory, str) else memory))
         if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows have the key of OpenMemory's database
             row["user_id"] = name
         row.setdefault("categories", [categories.get(str(key), key) for key in as_list(row.get("category_ids"))])
@@ -60,7 +62,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
     metadata = {
         name: value
         for name, value in row.items()
-        if name not in _READ and name not in _BOOKKEEPING and value not in (None, "", [], {})
+        if name not in _PARSED_FIELDS and name not in _BOOKKEEPING and value not in (None, "", [], {})
     }
     for name in ("metadata", "metadata_"):
         if isinstance(metadata.get(name), dict):

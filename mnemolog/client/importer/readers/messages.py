@@ -32,7 +32,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the conversation. If its messages name several people, each gets their own part."""
     parts: dict[str, list[ExportedMessage | Skipped]] = {}
     hints: dict[str, set[OwnerHint]] = {}
-    turns = [as_dict(one) for one in _find_turns(record) or as_list(record.get("messages"))]
+    turns = [as_dict(turn) for turn in _find_turns(record) or as_list(record.get("messages"))]
     user, *owners = _find_owners([record, *turns])
     speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
     user = user or next(filter(None, (*speakers, *owners)), "")
@@ -61,7 +61,9 @@ def _find_owners(records: Sequence[Fields]) -> list[str]:
     owners = [find_name(record, *USER_FIELDS) for record in records]
     if any(owners):
         return owners
-    return [guess_user(one, "email") if find_role(one) in {None, "user"} else guess_user(one) for one in records]
+    return [
+        guess_user(record, "email") if find_role(record) in {None, "user"} else guess_user(record) for record in records
+    ]
 
 
 def _find_turns(record: Fields) -> list[object]:

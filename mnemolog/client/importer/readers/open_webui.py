@@ -31,17 +31,17 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     """Yield the branch that was shown last."""
     chat = _unwrap_chat(record)
     nodes = _find_nodes(chat)
-    last = find_name(as_dict(chat.get("history")), "currentId")
-    if last in nodes or not chat.get("messages"):
-        messages = trace_branch(nodes, last if last in nodes else next(reversed(nodes), ""), "parentId")
+    leaf_id = find_name(as_dict(chat.get("history")), "currentId")
+    if leaf_id in nodes or not chat.get("messages"):
+        messages = trace_branch(nodes, leaf_id if leaf_id in nodes else next(reversed(nodes), ""), "parentId")
     else:
         messages = list(map(as_dict, as_list(chat["messages"])))
-    about = {
+    header = {
         "id": record.get("id"),
         "title": record.get("title") or chat.get("title"),
         "created": record.get("created_at") or chat.get("timestamp"),
     }
-    items = build_chat(about, [_parse_visible(message, source) for message in messages], source)
+    items = build_chat(header, [_parse_visible(message, source) for message in messages], source)
     return assign_account(items, find_name(record, "user_id"), source)
 
 
