@@ -29,9 +29,9 @@ from mnemolog.integrations._shared import find_by_key, iter_entries, open_memory
 _ROOT = "/memories"
 _EMPTY = "(an empty file)"
 """The text of an empty file, because a memory must have one."""
-_DEEP, _KILO = 2, 1_024
-_MAX_VIEW = 16_000
-"""Characters. Claude is told that views are cut there."""
+_LISTED_DEPTH, _KIB_BYTES = 2, 1_024
+_MAX_VIEW_CHARACTERS = 16_000
+"""Claude is told that views are cut there."""
 _MAX_OCCURRENCES = 50
 
 
@@ -54,11 +54,11 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         super().__init__(cache_control=cache_control)
-        self._memory, self._own = open_memory(memory, token)
+        self._memory, self._owns_memory = open_memory(memory, token)
         self._user = user
         self._agent = agent
         self._retire = retire
-        self._seen: dict[str | None, int] = {}
+        self._seen_hashes: dict[str | None, int] = {}
         """By path, a hash of the text that Claude last viewed or wrote."""
 
     async def execute(self, command: Any) -> Any:
@@ -78,10 +78,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         if file is None:
             return await self._view_directory(path)
         lines = _get_text(file).split("\n")
-        self._seen[path] = hash(_get_text(file))
+        self._seen_hashes[path] = hash(_get_text(file))
         first, last = command.view_range if len(command.view_range or ()) == 2 else (1, -1)  # noqa: PLR2004 -- a pair
-        shown = _number_lines(lines, max(1, first), len(lines) if last == -1 else last)
-        return f"Here's the content of {path} with line numbers:\n{shown}"
+        numbered_lines = _number_lines(lines, max(1, first), len(lines) if last == -1 else last)
+        return f"Here's the content of {path} with line numbers:\n{numbered_lines}"
 
     async def create(self, command: Any) -> str:
         """Create a file."""
@@ -99,21 +99,23 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         old = command.old_str
         new = command.new_str or ""
         text = _get_text(file)
-        places = [found.start() for found in islice(re.finditer(re.escape(old), text), _MAX_OCCURRENCES)]
-        if not places:
+        offsets = [occurrence.start() for occurrence in islice(re.finditer(re.escape(old), text), _MAX_OCCURRENCES)]
+        if not offsets:
             message = f"No replacement was performed, old_str `{old}` did not appear verbatim in {path}."
             raise ToolError(message)
-        lines = [text.count("\n", 0, at) + 1 for at in places]
-        if len(places) > 1:
+        lines = [text.count("\n", 0, offset) + 1 for offset in offsets]
+        if len(offsets) > 1:
             message = (
                 f"No replacement was performed. Multiple occurrences of old_str `{old}` in lines: "
                 f"{', '.join(map(str, lines))}. Please ensure it is unique"
             )
             raise ToolError(message)
-        changed = text.replace(old, new)
-        await self._write(path, changed, file)
-        around = _number_lines(changed.split("\n"), max(1, lines[0] - 2), lines[0] + new.count("\n") + 2)
-        return f"The memory file has been edited. Here is the snippet showing the change (with line numbers):\n{around}"
+        new_text = text.replace(old, new)
+        await self._write(path, new_text, file)
+        snippet = _number_lines(new_text.split("\n"), max(1, lines[0] - 2), lines[0] + new.count("\n") + 2)
+        return (
+            f"The memory file has been edited. Here is the snippet showing the change (with line numbers):\n{snippet}"
+        )
 
     async def insert(self, command: Any) -> str:
         """Insert lines after the line with this number, 0 for the beginning."""
@@ -143,24 +145,24 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def rename(self, command: Any) -> str:
         """Change the path of a file, or of all files of a directory."""
-        old = _parse_path(command.old_path)
-        new = _parse_path(command.new_path)
-        files = await self._find_files(old)
-        if _ROOT in {old, new} or f"{new}/".startswith(f"{old}/"):
-            message = f"{old} cannot become {new}"
+        old_path = _parse_path(command.old_path)
+        new_path = _parse_path(command.new_path)
+        files = await self._find_files(old_path)
+        if _ROOT in {old_path, new_path} or f"{new_path}/".startswith(f"{old_path}/"):
+            message = f"{old_path} cannot become {new_path}"
             raise ToolError(message)
-        if await self._find_file(new) is not None or await self._list_files(new):
-            message = f"The destination {new} already exists: take another name"
+        if await self._find_file(new_path) is not None or await self._list_files(new_path):
+            message = f"The destination {new_path} already exists: take another name"
             raise ToolError(message)
-        await self._check_directory(new)
+        await self._check_directory(new_path)
         for file in files:  # all are copied first, so that one place has them all if this is interrupted
-            path = new + str(file.key)[len(old) :]
+            path = new_path + str(file.key)[len(old_path) :]
             await self._memory.add(
                 file.text, user=self._user, agent=self._agent, key=path, metadata=file.metadata, expected=0
             )
-            self._seen[path] = self._seen.get(file.key, hash(_get_text(file)))
+            self._seen_hashes[path] = self._seen_hashes.get(file.key, hash(_get_text(file)))
         await self._remove(files)
-        return f"Successfully renamed {old} to {new}"
+        return f"Successfully renamed {old_path} to {new_path}"
 
     async def clear_all_memory(self) -> str:
         """Erase all files of this user."""
@@ -169,7 +171,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
     async def _view_directory(self, path: str) -> str:
@@ -181,10 +183,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             size = len(_get_text(file).encode())
             parts = str(file.key)[len(path) + 1 :].split("/")
             sizes[path] += size
-            for depth in range(1, min(len(parts), _DEEP) + 1):
+            for depth in range(1, min(len(parts), _LISTED_DEPTH) + 1):
                 name = "/".join([path, *parts[:depth]]) + ("/" if depth < len(parts) else "")
                 sizes[name] = sizes.get(name, 0) + size
-        header = f"Here're the files and directories up to {_DEEP} levels deep in {path}:"
+        header = f"Here're the files and directories up to {_LISTED_DEPTH} levels deep in {path}:"
         lines = [header, *(f"{_format_size(size)}\t{name}" for name, size in sorted(sizes.items()))]
         return _cut_view("\n".join(lines), f"There are {len(files)} files; view a directory below this one.")
 
@@ -196,8 +198,8 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise _make_missing_path_error(path)
         return files
 
-    async def _open_for_edit(self, named: str) -> tuple[str, Entry]:
-        path = _parse_path(named)
+    async def _open_for_edit(self, raw_path: str) -> tuple[str, Entry]:
+        path = _parse_path(raw_path)
         file = await self._find_file(path)
         if file is None:
             raise _make_missing_path_error(path)
@@ -205,7 +207,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return path, file
 
     def _check_unchanged(self, file: Entry) -> None:
-        if self._seen.get(file.key) not in {None, hash(_get_text(file))}:
+        if self._seen_hashes.get(file.key) not in {None, hash(_get_text(file))}:
             message = f"Somebody else has changed {file.key} meanwhile. Nothing was done: view it, then decide anew"
             raise ToolError(message)
 
@@ -225,21 +227,21 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return [entry async for entry in entries if (entry.key or "").startswith(f"{path}/")]
 
     async def _write(self, path: str, text: str, old: Entry | None = None) -> None:
-        kept = {name: value for name, value in old.metadata.items() if name != "empty"} if old else {}
+        metadata = {name: value for name, value in old.metadata.items() if name != "empty"} if old else {}
         await self._memory.add(
             text or _EMPTY,
             user=self._user,
             agent=self._agent,
             key=path,
-            metadata=kept if text else {**kept, "empty": True},
+            metadata=metadata if text else {**metadata, "empty": True},
             expected=old.version if old else 0,
         )
-        self._seen[path] = hash(text)
+        self._seen_hashes[path] = hash(text)
 
     async def _remove(self, files: Sequence[Entry]) -> None:
         for file in files:
             await remove_entry(self._memory, file, retire=self._retire)
-            self._seen.pop(file.key, None)
+            self._seen_hashes.pop(file.key, None)
 
 
 class MnemologMemoryTool(BetaAbstractMemoryTool):
@@ -274,12 +276,12 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
         run_blocking(self._tool.close())
 
 
-def _parse_path(named: str) -> str:
+def _parse_path(raw_path: str) -> str:
     """Return a path in its shortest form. Raises ToolError if it is not below `/memories`."""
-    path = posixpath.normpath(named) if named else named
-    if f"{path}/".startswith(f"{_ROOT}/") and ".." not in named.split("/"):
+    path = posixpath.normpath(raw_path) if raw_path else raw_path
+    if f"{path}/".startswith(f"{_ROOT}/") and ".." not in raw_path.split("/"):
         return path
-    message = f"Path must start with {_ROOT}, got: {named}"
+    message = f"Path must start with {_ROOT}, got: {raw_path}"
     raise ToolError(message)
 
 
@@ -288,7 +290,7 @@ def _make_missing_path_error(path: str) -> ToolError:
 
 
 def _format_size(size: int) -> str:
-    return f"{size}B" if size < _KILO else f"{size / _KILO:.1f}K"
+    return f"{size}B" if size < _KIB_BYTES else f"{size / _KIB_BYTES:.1f}K"
 
 
 def _get_text(file: Entry) -> str:
@@ -301,8 +303,8 @@ def _number_lines(lines: Sequence[str], first: int, last: int) -> str:
 
 
 def _cut_view(view: str, advice: str) -> str:
-    if len(view) <= _MAX_VIEW:
+    if len(view) <= _MAX_VIEW_CHARACTERS:
         return view
-    start = view[:_MAX_VIEW]
+    start = view[:_MAX_VIEW_CHARACTERS]
     whole_lines = start.rpartition("\n")[0]
-    return f"{whole_lines or start}\n[Truncated at {_MAX_VIEW:,} characters. {advice}]"
+    return f"{whole_lines or start}\n[Truncated at {_MAX_VIEW_CHARACTERS:,} characters. {advice}]"

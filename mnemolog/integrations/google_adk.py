@@ -39,7 +39,7 @@ from mnemolog.integrations._shared import (
     to_json_values,
 )
 
-_ROLE = "user"
+_DEFAULT_ROLE = "user"
 
 
 class MnemologMemoryService(BaseMemoryService):
@@ -61,20 +61,20 @@ class MnemologMemoryService(BaseMemoryService):
         `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
-        self._memory, self._own = open_memory(memory, token)
+        self._memory, self._owns_memory = open_memory(memory, token)
         self._agent = agent
         self._retire = retire
         self._chats = chats
 
     async def add_session_to_memory(self, session: Session) -> None:
         """Store the new events of a session. Erase those that a rewind has taken back."""
-        live = _drop_rewound(session.events)
+        live_events = _drop_rewound(session.events)
         await self.add_events_to_memory(
-            app_name=session.app_name, user_id=session.user_id, events=live, session_id=session.id
+            app_name=session.app_name, user_id=session.user_id, events=live_events, session_id=session.id
         )
-        kept = {event.id for event in live}
+        live_ids = {event.id for event in live_events}
         for event in session.events:
-            if event.id not in kept and _extract_text(event.content).strip():
+            if event.id not in live_ids and _extract_text(event.content).strip():
                 await self.delete_memory(
                     app_name=session.app_name, user_id=session.user_id, memory_id=f"{session.id}/{event.id}"
                 )
@@ -89,9 +89,9 @@ class MnemologMemoryService(BaseMemoryService):
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
         """Store the texts of events, each once."""
-        shared = to_json_values(custom_metadata or {}) | _drop_empty(session=session_id)
+        shared_metadata = to_json_values(custom_metadata or {}) | _drop_empty(session=session_id)
         await map_concurrently(
-            lambda event: self._add_event(event, user_id, self._agent or app_name, shared, session_id or ""),
+            lambda event: self._add_event(event, user_id, self._agent or app_name, shared_metadata, session_id or ""),
             [event for event in events if not event.partial and _extract_text(event.content).strip()],
         )
 
@@ -105,21 +105,23 @@ class MnemologMemoryService(BaseMemoryService):
     ) -> None:
         """Store memories. An `id` names one of this person to replace, or becomes the key of a new one."""
         agent = self._agent or app_name
-        for one in memories:
-            existing = await self._find(user_id, agent, one.id)
-            key = None if existing and existing.id == one.id else one.id or None
-            metadata = to_json_values({**(custom_metadata or {}), **one.custom_metadata})
-            metadata |= _drop_empty(author=one.author, role=one.content.role, timestamp=one.timestamp, memory_id=key)
+        for entry in memories:
+            existing = await self._find(user_id, agent, entry.id)
+            key = None if existing and existing.id == entry.id else entry.id or None
+            metadata = to_json_values({**(custom_metadata or {}), **entry.custom_metadata})
+            metadata |= _drop_empty(
+                author=entry.author, role=entry.content.role, timestamp=entry.timestamp, memory_id=key
+            )
             if existing:
-                await self._memory.update(existing.id, text=_extract_text(one.content), metadata=metadata)
+                await self._memory.update(existing.id, text=_extract_text(entry.content), metadata=metadata)
             else:
                 await self._memory.add(
-                    _extract_text(one.content),
+                    _extract_text(entry.content),
                     user=user_id,
                     agent=agent,
                     key=key,
                     metadata=metadata,
-                    created=_parse_past_time(one.timestamp),
+                    created=_parse_past_time(entry.timestamp),
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
@@ -138,27 +140,30 @@ class MnemologMemoryService(BaseMemoryService):
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
-    async def _add_event(self, event: Event, user: str, agent: str, shared: dict[str, Any], session: str) -> None:
+    async def _add_event(
+        self, event: Event, user: str, agent: str, shared_metadata: dict[str, Any], session: str
+    ) -> None:
         """Store the text of an event, unless it is stored already.
 
         The memory's key prevents duplicates. The request's key prevents, for a day, that a deleted memory comes back
         when its session is added again.
         """
         key = f"{session}/{event.id}"
-        once = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{user}\n{agent}\n{key}")
+        idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{user}\n{agent}\n{key}")
         try:
             await self._memory.add(
                 _extract_text(event.content),
                 user=user,
                 agent=agent,
                 key=key,
-                metadata=shared | _drop_empty(author=event.author, role=event.content.role if event.content else None),
+                metadata=shared_metadata
+                | _drop_empty(author=event.author, role=event.content.role if event.content else None),
                 expected=0,
                 created=datetime.fromtimestamp(event.timestamp, UTC).isoformat(),
-                idempotency_key=str(once),
+                idempotency_key=str(idempotency_key),
             )
         except (Conflict, NotFound):
             return  # it exists already, or has been deleted
@@ -174,19 +179,19 @@ class MnemologMemoryService(BaseMemoryService):
 
 def _drop_rewound(events: Sequence[Event]) -> list[Event]:
     """Return the events that no rewind has taken back. A rewind can itself be taken back by a later one."""
-    first: dict[str, int] = {}
+    first_event_numbers: dict[str, int] = {}
     for number, event in enumerate(events):
-        first.setdefault(event.invocation_id, number)
-    live = []
+        first_event_numbers.setdefault(event.invocation_id, number)
+    live_events = []
     number = len(events) - 1
     while number >= 0:
-        back = events[number].actions.rewind_before_invocation_id
-        if back is None:
-            live.append(events[number])
+        rewind_target = events[number].actions.rewind_before_invocation_id
+        if rewind_target is None:
+            live_events.append(events[number])
         else:
-            number = min(number, first.get(back, number))
+            number = min(number, first_event_numbers.get(rewind_target, number))
         number -= 1
-    return live[::-1]
+    return live_events[::-1]
 
 
 def _extract_text(content: types.Content | None) -> str:
@@ -223,7 +228,7 @@ def _to_memory_entry(hit: Hit) -> MemoryEntry:
     texts = {name: value for name, value in hit.metadata.items() if isinstance(value, str)}  # others write, too
     return MemoryEntry(
         id=hit.key if hit.key and texts.get("memory_id") == hit.key else hit.id,
-        content=types.Content(role=texts.get("role", _ROLE), parts=[types.Part(text=hit.text)]),
+        content=types.Content(role=texts.get("role", _DEFAULT_ROLE), parts=[types.Part(text=hit.text)]),
         author=texts.get("author"),
         timestamp=texts.get("timestamp", hit.created.isoformat()),
         custom_metadata=hit.metadata,

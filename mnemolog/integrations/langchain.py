@@ -75,7 +75,7 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
         MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
         """
         self._options = check_options(options)
-        self._memory, self._own = open_memory(memory, token)
+        self._memory, self._owns_memory = open_memory(memory, token)
         self._user = user
         self._agent = agent
 
@@ -106,17 +106,17 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
         turn = state.get(_STATE_KEY)
         if not turn or not turn["question"] or not isinstance(answer := state["messages"][-1], AIMessage | ToolMessage):
             return
-        whose = {"name": turn["conversation"], "user": turn["user"], "agent": self._agent}
+        address = {"name": turn["conversation"], "user": turn["user"], "agent": self._agent}
         key = _make_key(turn["question"], answer.id)
         texts = dict.fromkeys(source["id"] for source in turn["given"])  # The state must not keep their texts.
         with suppress(NotFound):  # The question was erased meanwhile, and its answer must not bring it back.
             await self._memory.send(
-                turns.answer(turn["question"], repair_text(answer.text), turn["given"], key, texts=texts, **whose)
+                turns.answer(turn["question"], repair_text(answer.text), turn["given"], key, texts=texts, **address)
             )
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
     def _find_turn(self, request: ModelRequest[Any]) -> _OpenTurn:
@@ -124,9 +124,9 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
         if turn := cast("_State", request.state).get(_STATE_KEY):
             return turn.copy()
         thread = get_config().get("configurable", {}).get("thread_id")
-        first = next((message.id for message in request.state["messages"]), "chat")
+        first_message_id = next((message.id for message in request.state["messages"]), "chat")
         user = self._user(request.runtime) if callable(self._user) else self._user
-        conversation = format_name("thread_id", first if thread is None else thread)
+        conversation = format_name("thread_id", first_message_id if thread is None else thread)
         return _OpenTurn(conversation=conversation, user=format_name("user", user), question=None, given=[])
 
     async def _recall(self, request: ModelRequest[Any], turn: _OpenTurn) -> tuple[ModelRequest[Any], Command[Any]]:
@@ -143,17 +143,19 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
         question = next((message for message in reversed(spoken) if isinstance(message, HumanMessage)), None)
         if question is None:
             return None
-        talk = self._memory.conversation(turn["conversation"], user=turn["user"], agent=self._agent)
-        in_prompt = min(len(spoken), turns.MOST_RECENT)
+        conversation = self._memory.conversation(turn["conversation"], user=turn["user"], agent=self._agent)
+        prompt_message_count = min(len(spoken), turns.MOST_RECENT)
         if is_first_call and question is spoken[-1]:
             content = repair_text(question.content) if isinstance(question.content, str) else question.content
-            key = _make_key(turn["user"], self._agent, talk.name, question.id, question.text)
+            key = _make_key(turn["user"], self._agent, conversation.name, question.id, question.text)
             with suppress(NotFound):  # The run is repeated, and its question has been erased.
-                begun = await talk.begin_turn(content, recent=in_prompt - 1, idempotency_key=key, **self._options)
-                turn["question"] = begun.question.id
-                return begun.context
+                begun_turn = await conversation.begin_turn(
+                    content, recent=prompt_message_count - 1, idempotency_key=key, **self._options
+                )
+                turn["question"] = begun_turn.question.id
+                return begun_turn.context
         query = repair_text(question.text).strip() or "[message]"
-        return await talk.context(query, skip_last=in_prompt, **self._options)
+        return await conversation.context(query, skip_last=prompt_message_count, **self._options)
 
 
 def _is_spoken(message: object) -> bool:

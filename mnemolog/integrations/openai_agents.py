@@ -70,9 +70,13 @@ class MnemologSession:
         """
         self.session_id = session_id
         self.session_settings = coerce_session_settings(session_settings or {})
-        self._memory, self._own = open_memory(memory, token)
-        self._talk = self._memory.conversation(session_id, user=user, agent=agent)
-        self._whose = {"name": self._talk.name, "user": format_name("user", user), "agent": format_name("agent", agent)}
+        self._memory, self._owns_memory = open_memory(memory, token)
+        self._conversation = self._memory.conversation(session_id, user=user, agent=agent)
+        self._address = {
+            "name": self._conversation.name,
+            "user": format_name("user", user),
+            "agent": format_name("agent", agent),
+        }
         self._recalled: _Recalled | None = None
         self._question_id: str | None = None
 
@@ -91,7 +95,7 @@ class MnemologSession:
             request = await filtered if inspect.isawaitable(filtered) else filtered
             if (question := _find_question(request.input)) is None:
                 return request
-            context = await self._talk.context(question, skip_last=min(len(request.input), PAGE), **options)
+            context = await self._conversation.context(question, skip_last=min(len(request.input), PAGE), **options)
             recalled = self._recalled = self._recalled or _Recalled(question)
             if recalled.is_answered and request.input[-1].get("role") == "user":  # The next question is not stored yet.
                 recalled = self._recalled = _Recalled(question)
@@ -106,16 +110,16 @@ class MnemologSession:
 
     async def get_items(self, limit: int | None = None) -> list[Any]:
         """Return the last `limit` items, oldest first. Without a limit here or in the settings, return all."""
-        wanted = resolve_session_limit(limit, self.session_settings)
-        if wanted == 0:
+        session_limit = resolve_session_limit(limit, self.session_settings)
+        if session_limit == 0:
             return []
-        last = max(wanted or 0, 0)  # as in the SDK, a negative limit is none
+        last = max(session_limit or 0, 0)  # as in the SDK, a negative limit is none
         try:
-            messages = await self._talk.messages(last=last or None)
+            messages = await self._conversation.messages(last=last or None)
         except Invalid:  # more, or larger, than one page holds
-            messages = await self._talk.messages()
+            messages = await self._conversation.messages()
         if last and any(message.withdrawn for message in messages):
-            messages = await self._talk.messages()
+            messages = await self._conversation.messages()
         return [_to_item(message) for message in _drop_withdrawn(messages)[-last:]]
 
     async def add_items(self, items: list[Any]) -> None:
@@ -132,7 +136,7 @@ class MnemologSession:
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
     def _attach_given(self, messages: list[Item]) -> list[Item]:
@@ -156,7 +160,7 @@ class MnemologSession:
             self._question_id = None
             for message in reversed(added):
                 with suppress(NotFound):
-                    await self._talk.delete_message(message.id)
+                    await self._conversation.delete_message(message.id)
             raise
 
     async def _add_batch(self, batch: list[Item]) -> list[Message]:
@@ -170,27 +174,29 @@ class MnemologSession:
         if self._recalled and any("given" in message for message in batch):
             # The question goes without its text, so that its erasure takes the answer in any case.
             texts = self._recalled.texts | ({self._question_id: None} if self._question_id else {})
-            page = await self._memory.send(turns.append(batch, texts, **self._whose))
+            page = await self._memory.send(turns.append(batch, texts, **self._address))
             added = list(page)
         else:
-            added = await self._talk.add_many(batch)
-        self._question_id = next((new.id for new in reversed(added) if new.role == "user"), self._question_id)
+            added = await self._conversation.add_many(batch)
+        self._question_id = next(
+            (message.id for message in reversed(added) if message.role == "user"), self._question_id
+        )
         return added
 
     async def _pop(self) -> Any | None:
         self._question_id = None
-        while last := await self._talk.messages(last=1):
-            if last[0].withdrawn and not (last := _drop_withdrawn(await self._talk.messages())[-1:]):
+        while last := await self._conversation.messages(last=1):
+            if last[0].withdrawn and not (last := _drop_withdrawn(await self._conversation.messages())[-1:]):
                 break
             with suppress(NotFound):  # somebody else has taken it
-                await self._talk.delete_message(last[0].id)
+                await self._conversation.delete_message(last[0].id)
                 return _to_item(last[0])
         return None
 
     async def _clear(self) -> None:
         self._question_id = None
         with suppress(NotFound):
-            await self._talk.delete()
+            await self._conversation.delete()
 
 
 def _find_question(items: list[Any]) -> str | None:
@@ -204,18 +210,18 @@ def _drop_withdrawn(messages: list[Message]) -> list[Message]:
     if not any(message.withdrawn for message in messages):
         return messages
     items = [_to_item(message) for message in messages]
-    calls = [
+    withdrawn_call_ids = [
         item["call_id"]
         for message, item in zip(messages, items, strict=True)
         if message.withdrawn and "call_id" in item
     ]
-    kept: list[Message] = []
+    remaining: list[Message] = []
     is_dropped = False
     for message, item in zip(reversed(messages), reversed(items), strict=True):
         is_orphan = is_dropped and item.get("type") == "reasoning"
-        is_dropped = message.withdrawn or is_orphan or item.get("call_id") in calls
-        kept += [] if is_dropped else [message]
-    return kept[::-1]
+        is_dropped = message.withdrawn or is_orphan or item.get("call_id") in withdrawn_call_ids
+        remaining += [] if is_dropped else [message]
+    return remaining[::-1]
 
 
 def _split_batches(messages: list[Item]) -> Iterator[list[Item]]:
@@ -237,13 +243,17 @@ def _split_batches(messages: list[Item]) -> Iterator[list[Item]]:
 def _to_message(item: Item) -> Item:
     """Return an item as a message, with a readable text, and the exact item as JSON in the metadata."""
     try:
-        exact = json.dumps(item, allow_nan=False, ensure_ascii=False)
+        item_json = json.dumps(item, allow_nan=False, ensure_ascii=False)
     except (TypeError, ValueError, RecursionError) as error:
         raise NotJson(error) from None
-    if repair_text(exact) != exact:  # only an escape can say half a character
-        exact = json.dumps(item)
+    if repair_text(item_json) != item_json:  # only an escape can say half a character
+        item_json = json.dumps(item)
     role = _ROLES.get(str(item.get("role")), "tool" if str(item.get("type")).endswith("_output") else "assistant")
-    return {"role": role, "text": fit_text(_describe(item), exact), "metadata": {"item": exact, "format": _FORMAT}}
+    return {
+        "role": role,
+        "text": fit_text(_describe(item), item_json),
+        "metadata": {"item": item_json, "format": _FORMAT},
+    }
 
 
 def _describe(item: Item) -> str:
@@ -263,11 +273,11 @@ def _join_texts(content: object, field: str = "text") -> str:
 
 def _to_item(message: Message) -> Any:
     """Return an item as it was given, or another writer's message with its role."""
-    exact = message.metadata.get("item")
+    item_json = message.metadata.get("item")
     with suppress(ValueError, RecursionError):
-        if isinstance(exact, str) and isinstance(item := json.loads(exact), dict):
+        if isinstance(item_json, str) and isinstance(item := json.loads(item_json), dict):
             # Earlier releases set no format. Their messages are known by how the text was made.
-            earlier_text = repair_text((_join_texts(item.get("content")) or exact)[:10_000])
+            earlier_text = repair_text((_join_texts(item.get("content")) or item_json)[:10_000])
             if message.metadata.get("format") == _FORMAT or message.text == earlier_text:
                 return item
     # The API takes a tool's output only together with its call.

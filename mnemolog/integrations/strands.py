@@ -35,9 +35,9 @@ from mnemolog.integrations._shared import (
     to_json_values,
 )
 
-_HITS = 10
+_DEFAULT_HITS = 10
 _MAX_TOOL_NAME = 64
-_RETIRES = "Remove something from memory, when the user asks to forget it. It can be restored for a while."
+_RETIRE_DESCRIPTION = "Remove something from memory, when the user asks to forget it. It can be restored for a while."
 
 
 class MnemologMemoryStore(MemoryStore):
@@ -75,7 +75,7 @@ class MnemologMemoryStore(MemoryStore):
         self.max_search_results = max_search_results
         self.writable = writable
         self.extraction = extraction
-        self._memory, self._own = open_memory(memory, token)
+        self._memory, self._owns_memory = open_memory(memory, token)
         self._user = user
         self._agent = agent
         self._retire = retire
@@ -87,7 +87,7 @@ class MnemologMemoryStore(MemoryStore):
         _check_limit(limit)
         if not query.strip():
             return []
-        limit = min(limit or self.max_search_results or _HITS, MAX_HITS)  # a model chooses it
+        limit = min(limit or self.max_search_results or _DEFAULT_HITS, MAX_HITS)  # a model chooses it
         hits = await self._memory.search(query[:LONGEST_QUERY], user=self._user, agent=self._agent, limit=limit)
         entries = [MemoryEntry(hit.text, metadata={**hit.metadata, "id": hit.id, "score": hit.score}) for hit in hits]
         if not self._chats:
@@ -124,12 +124,12 @@ class MnemologMemoryStore(MemoryStore):
 
     def get_tools(self) -> list[AgentTool]:
         """Return the tool that erases memories, if the agent may write."""
-        decorate = tool(name=_name_tool(self.name), description=_RETIRES if self._retire else None)
+        decorate = tool(name=_name_tool(self.name), description=_RETIRE_DESCRIPTION if self._retire else None)
         return [decorate(self._delete)] if self.writable else []
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
     async def _delete(self, memory_id: str) -> str:

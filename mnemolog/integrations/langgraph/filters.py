@@ -23,8 +23,10 @@ def matches_filter(found: Any, wanted: Any) -> bool:
     if not isinstance(wanted, dict):
         return bool(found == wanted)
     if any(name.startswith("$") for name in wanted):
-        return all(_compare(found, how, operand) for how, operand in wanted.items())
-    return isinstance(found, dict) and all(matches_filter(_get_field(found, name), one) for name, one in wanted.items())
+        return all(_compare(found, operator_name, operand) for operator_name, operand in wanted.items())
+    return isinstance(found, dict) and all(
+        matches_filter(_get_field(found, name), field_filter) for name, field_filter in wanted.items()
+    )
 
 
 def _get_field(value: Any, name: str) -> Any:
@@ -35,44 +37,48 @@ def _get_field(value: Any, name: str) -> Any:
     return value
 
 
-def _compare(found: Any, how: str, operand: Any) -> bool:
-    if how in {"$eq", "$ne"}:
-        return (found == operand) is (how == "$eq")
-    if how == "$in" and isinstance(operand, list):
-        return any(one in operand for one in (found if isinstance(found, list) else [found]))
-    if how not in _ORDERS:
-        message = f"Unsupported operator: {how}; there are {', '.join(_OPERATORS)}, and $in takes a list"
+def _compare(value: Any, operator_name: str, operand: Any) -> bool:
+    if operator_name in {"$eq", "$ne"}:
+        return (value == operand) is (operator_name == "$eq")
+    if operator_name == "$in" and isinstance(operand, list):
+        return any(element in operand for element in (value if isinstance(value, list) else [value]))
+    if operator_name not in _ORDERS:
+        message = f"Unsupported operator: {operator_name}; there are {', '.join(_OPERATORS)}, and $in takes a list"
         raise Invalid(message)
     try:
-        return bool(_ORDERS[how](float(found), float(operand)))
+        return bool(_ORDERS[operator_name](float(value), float(operand)))
     except (TypeError, ValueError, OverflowError):
-        return isinstance(found, str) and isinstance(operand, str) and _ORDERS[how](found, operand)
+        return isinstance(value, str) and isinstance(operand, str) and _ORDERS[operator_name](value, operand)
 
 
 def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[str, Any]:
     """Return a condition on the metadata that all matching values meet. It ignores the `skipped` fields."""
-    found = (one for name, field in wanted.items() if name not in skipped for one in _narrow_field(name, field))
-    conditions = list(islice(found, _MAX_CONDITIONS))
+    all_conditions = (
+        condition for name, field in wanted.items() if name not in skipped for condition in _narrow_field(name, field)
+    )
+    conditions = list(islice(all_conditions, _MAX_CONDITIONS))
     return {"$and": conditions} if conditions else {}
 
 
-def _narrow_field(name: str, wanted: Any) -> Iterator[dict[str, Any]]:
+def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
     path = f"value.{name}"
-    if isinstance(wanted, list):
-        wanted = {"$in": wanted}  # an equal list has one of these items
-    for how, operand in (wanted if isinstance(wanted, dict) else {"$eq": wanted}).items():
+    if isinstance(field_filter, list):
+        field_filter = {"$in": field_filter}  # an equal list has one of these items
+    for operator_name, operand in (field_filter if isinstance(field_filter, dict) else {"$eq": field_filter}).items():
         options = operand if isinstance(operand, list) else [operand]
-        if not how.startswith("$"):
-            yield from () if "." in name else _narrow_field(f"{name}.{how}", operand)
+        if not operator_name.startswith("$"):
+            yield from () if "." in name else _narrow_field(f"{name}.{operator_name}", operand)
         elif not (0 < len(options) <= _MAX_OPTIONS and all(map(_is_plain, options))):
             continue
-        elif how in {"$eq", "$in"}:
-            twins = [kind(one) for one in options if one in {0, 1} for kind in (int, bool)]  # in Python, True is 1
+        elif operator_name in {"$eq", "$in"}:
+            twins = [
+                kind(option) for option in options if option in {0, 1} for kind in (int, bool)
+            ]  # in Python, True is 1
             yield {path: {"$in": options + twins}}
-        elif how == "$ne" and not isinstance(operand, list) and "." not in name:
+        elif operator_name == "$ne" and not isinstance(operand, list) and "." not in name:
             yield {"$or": [{path: {"$ne": operand}}, {"lists": name}]}
-        elif how in _ORDERS and type(operand) in {int, float}:  # any text or flag may be read as a number
-            yield {"$or": [{path: {how: operand}}, {path: {"$gte": ""}}, {path: {"$in": [True, False]}}]}
+        elif operator_name in _ORDERS and type(operand) in {int, float}:  # any text or flag may be read as a number
+            yield {"$or": [{path: {operator_name: operand}}, {path: {"$gte": ""}}, {path: {"$in": [True, False]}}]}
 
 
 def _is_plain(operand: object) -> bool:

@@ -24,8 +24,8 @@ class Layout:
 
     def __init__(self, user_from: Sequence[str] | Sequence[Sequence[str]]) -> None:
         """Takes one pattern or several. Raises Invalid."""
-        single = tuple(label for label in user_from if isinstance(label, str))
-        self._patterns = [single] if single else [tuple(pattern) for pattern in user_from]
+        single_pattern = tuple(label for label in user_from if isinstance(label, str))
+        self._patterns = [single_pattern] if single_pattern else [tuple(pattern) for pattern in user_from]
         if any(pattern.count(_USER) != 1 for pattern in self._patterns):
             message = 'user_from must be a namespace with one label "{user}", such as ("memories", "{user}"), or a list'
             raise Invalid(message)
@@ -49,7 +49,7 @@ class Layout:
         return [
             pattern
             for pattern in self._patterns
-            if all(wanted in {label, "*", _USER} for wanted, label in zip(pattern, prefix, strict=False))
+            if all(pattern_label in {label, "*", _USER} for pattern_label, label in zip(pattern, prefix, strict=False))
         ]
 
 

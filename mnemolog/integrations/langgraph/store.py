@@ -80,7 +80,7 @@ class MnemologStore(BaseStore):
         `AsyncMemory`.
         """
         self._layout = Layout(user_from)
-        self._memory, self._own = open_memory(memory, token)
+        self._memory, self._owns_memory = open_memory(memory, token)
         self._agent = agent
         self._fields = fields
         self._retire = retire
@@ -92,11 +92,11 @@ class MnemologStore(BaseStore):
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
         """Run several operations; return their results in the same order."""
-        wanted = list(ops)
-        for op in wanted:
+        operations = list(ops)
+        for op in operations:
             validate_op_namespace(op)
-        results = await map_concurrently(self._read, wanted)
-        writes = {(tuple(op.namespace), op.key): op for op in wanted if isinstance(op, PutOp)}
+        results = await map_concurrently(self._read, operations)
+        writes = {(tuple(op.namespace), op.key): op for op in operations if isinstance(op, PutOp)}
         await map_concurrently(self._write, list(writes.values()))
         return results
 
@@ -109,17 +109,19 @@ class MnemologStore(BaseStore):
 
     async def amigrate(self) -> int:
         """Do the same as `migrate`."""
-        moved = 0
+        moved_count = 0
         for user in await self._list_users(""):
             if self._layout.find_person(tuple(user.split("."))) is not None:
                 entries = iter_entries(self._memory, user, self._agent, _Source(user).where)
                 # What others wrote stays: "ann.lee" may be a person, not a namespace of "ann".
-                moved += len(await map_concurrently(self._move, [one async for one in entries if has_value(one)]))
-        return moved
+                moved_count += len(
+                    await map_concurrently(self._move, [entry async for entry in entries if has_value(entry)])
+                )
+        return moved_count
 
     async def close(self) -> None:
         """Close the memory, unless the caller provided it."""
-        if self._own:
+        if self._owns_memory:
             await self._memory.close()
 
     # ---- one item ----------------------------------------------------------------------------------------------------
@@ -223,19 +225,19 @@ class MnemologStore(BaseStore):
         """Return the ranked items, then unranked ones by user and age: without a query, or past a search's limit."""
         if op.limit <= 0:
             return []
-        wanted, end = to_json_values(op.filter or {}), op.offset + op.limit
-        where = narrow_filter(wanted, {*TEXT_FIELDS, *self._fields})  # a corrected text is not in the metadata
+        value_filter, end = to_json_values(op.filter or {}), op.offset + op.limit
+        where = narrow_filter(value_filter, {*TEXT_FIELDS, *self._fields})  # a corrected text is not in the metadata
         sources = await self._find_sources(tuple(op.namespace_prefix))
-        found: dict[tuple[Namespace, str], SearchItem] = {}
+        items: dict[tuple[Namespace, str], SearchItem] = {}
 
         async def collect(entry: Entry, score: float | None) -> None:
             item = SearchItem(**await self._describe(entry), score=score)
-            if matches_filter(item.value, wanted):
-                found.setdefault((item.namespace, item.key), item)
+            if matches_filter(item.value, value_filter):
+                items.setdefault((item.namespace, item.key), item)
 
         if query := (op.query or "").strip()[:LONGEST_QUERY]:
             where["hidden"] = {"$ne": True}
-            limit = MAX_HITS if wanted else min(MAX_HITS, end)
+            limit = MAX_HITS if value_filter else min(MAX_HITS, end)
             results = await map_concurrently(
                 lambda source: self._memory.search(
                     query, user=source.user, agent=self._agent, where=where | source.where, limit=limit, mode=self._mode
@@ -244,13 +246,14 @@ class MnemologStore(BaseStore):
             )
             for hit in sorted(chain.from_iterable(results), key=lambda hit: -hit.score):
                 await collect(hit, hit.score)
+            # Only a source whose search reached the limit can have further matches.
             sources = [source for source, hits in zip(sources, results, strict=True) if len(hits) == MAX_HITS]
-        for source in takewhile(lambda _: len(found) < end, sources):
+        for source in takewhile(lambda _: len(items) < end, sources):
             async for entry in iter_entries(self._memory, source.user, self._agent, where | source.where):
                 await collect(entry, None)
-                if len(found) >= end:
+                if len(items) >= end:
                     break
-        return list(found.values())[op.offset : end]
+        return list(items.values())[op.offset : end]
 
     async def _find_sources(self, prefix: Namespace) -> list[_Source]:
         name = ".".join(prefix)
@@ -266,32 +269,38 @@ class MnemologStore(BaseStore):
 
     async def _list_namespaces(self, op: ListNamespacesOp) -> list[Namespace]:
         conditions, end = op.match_conditions or (), op.offset + op.limit
-        path = next((one.path for one in conditions if one.match_type == "prefix"), ())
+        path = next((condition.path for condition in conditions if condition.match_type == "prefix"), ())
         sources = await self._find_sources(tuple(takewhile(lambda label: label != "*", path)))
 
-        async def read(some: list[_Source]) -> set[Namespace]:
-            namespaces = chain.from_iterable(await map_concurrently(self._read_namespaces, some))
-            return {one[: op.max_depth] for one in namespaces if _matches_all(one, conditions)}
+        async def read(batch: list[_Source]) -> set[Namespace]:
+            namespaces = chain.from_iterable(await map_concurrently(self._read_namespaces, batch))
+            return {namespace[: op.max_depth] for namespace in namespaces if _matches_all(namespace, conditions)}
 
         personal = await read([source for source in sources if source.prefix is not None])
         # A plain namespace is known from its user's name, so only as many are checked as are needed.
         names = (tuple(source.user.split(".")) for source in sources if source.prefix is None)
-        candidates = sorted(one for one in names if _matches_all(one, conditions))
+        candidates = sorted(namespace for namespace in names if _matches_all(namespace, conditions))
         plain: set[Namespace] = set()
         for start in range(0, len(candidates), CONCURRENCY):
-            some = candidates[start : start + CONCURRENCY]
-            plain |= await read([_Source(".".join(one)) for one in some if one[: op.max_depth] not in plain])
+            next_candidates = candidates[start : start + CONCURRENCY]
+            plain |= await read(
+                [
+                    _Source(".".join(namespace))
+                    for namespace in next_candidates
+                    if namespace[: op.max_depth] not in plain
+                ]
+            )
             if len(plain) >= end:
                 break
         return sorted(personal | plain)[op.offset : end]
 
     async def _read_namespaces(self, source: _Source) -> set[Namespace]:
-        found = set()
+        namespaces = set()
         async for entry in iter_entries(self._memory, source.user, self._agent, source.where):
-            found.add(locate_entry(entry)[0])
+            namespaces.add(locate_entry(entry)[0])
             if source.prefix is None:
                 break
-        return found
+        return namespaces
 
 
 def _matches_all(namespace: Namespace, conditions: Iterable[MatchCondition]) -> bool:
@@ -303,4 +312,4 @@ def _matches(namespace: Namespace, condition: MatchCondition) -> bool:
     if len(path) > len(namespace):
         return False
     part = namespace[: len(path)] if condition.match_type == "prefix" else namespace[len(namespace) - len(path) :]
-    return all(wanted in {"*", label} for wanted, label in zip(path, part, strict=True))
+    return all(pattern_label in {"*", label} for pattern_label, label in zip(path, part, strict=True))
