@@ -36,12 +36,12 @@ class FileLock:
 
         if self._descriptor is not None:
             return False
-        since = time.monotonic()
+        started = time.monotonic()
         descriptor = self._open()
         locked = False
         try:
             while not (locked := lock_descriptor(descriptor, blocking=False)):
-                overdue = time.monotonic() - since - timeout
+                overdue = time.monotonic() - started - timeout
                 if overdue >= _PROBE_SECONDS or (overdue >= 0 and _has_holder(descriptor)):
                     break
                 time.sleep(_POLL_SECONDS)
@@ -160,12 +160,12 @@ def call_after_fork(reset: Callable[[], None]) -> None:
 def detach_descriptors(paths: Iterable[Path]) -> None:
     """Let go of files that a library has open, after a fork. Their descriptors stay valid, and lead nowhere."""
     files = set(map(identify_file, paths))
-    with suppress(OSError), Path(os.devnull).open("rb") as nothing:
+    with suppress(OSError), Path(os.devnull).open("rb") as null_device:
         for descriptor in [int(entry.name) for entry in Path("/dev/fd").iterdir()]:
             with suppress(OSError):
                 status = os.fstat(descriptor)
                 if (status.st_dev, status.st_ino) in files:
-                    os.dup2(nothing.fileno(), descriptor, inheritable=False)
+                    os.dup2(null_device.fileno(), descriptor, inheritable=False)
 
 
 def _close_inherited_locks() -> None:

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from mnemolog.client.transport import Transport
 
 _LINGER_SECONDS = 300
-_OK, _REFUSED = 200, 300
-_BUSY = frozenset({429, 502, 503})
+_OK, _FIRST_FAILING_STATUS = 200, 300
+_BUSY_STATUSES = frozenset({429, 502, 503})
 _PAUSE_SECONDS = 0.2
 _PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
 """Any other name is left to the client, which checks it."""
@@ -34,7 +34,7 @@ class Refused(MnemologError):
             problem.update(json.loads(reply.body))
         super().__init__(problem.get("detail") or f"the answer has the status {reply.status}")
         self.reason = problem.get("reason")
-        self.is_temporary = reply.status in _BUSY
+        self.is_temporary = reply.status in _BUSY_STATUSES
 
 
 class Caller:
@@ -52,7 +52,7 @@ class Caller:
         """Return the result of a use case. Raises Refused, and what opening a memory raises."""
         arguments = {name: value for name, value in arguments.items() if value is not None}
         reply = self._ask_holder(operation, arguments, key) or self._ask_client(operation, arguments, key)
-        if reply.status >= _REFUSED:
+        if reply.status >= _FIRST_FAILING_STATUS:
             raise Refused(reply)
         return json.loads(reply.body)
 
@@ -84,9 +84,9 @@ class Caller:
             return None
         with suppress(HolderGone):
             if self._tenant is None:
-                if (opened := self._guest.call(Call(OPEN))).status != _OK:
+                if (open_reply := self._guest.call(Call(OPEN))).status != _OK:
                     return None
-                self._tenant = opened.body.decode()
+                self._tenant = open_reply.body.decode()
             body = json.dumps(arguments, ensure_ascii=False).encode()
             return self._guest.call(Call(operation, self._tenant, key, body))
         return None

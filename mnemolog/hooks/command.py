@@ -31,9 +31,9 @@ _USED_SHARE = 0.8
 
 def add_hook_options(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hook`, which `mnemolog hooks install` passes on."""
-    where = parser.add_mutually_exclusive_group()
-    where.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
-    where.add_argument("--to", metavar="URL", help="a server; its token is read from MNEMOLOG_TOKEN")
+    location = parser.add_mutually_exclusive_group()
+    location.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
+    location.add_argument("--to", metavar="URL", help="a server; its token is read from MNEMOLOG_TOKEN")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
@@ -64,14 +64,15 @@ class _Hook(threading.Thread):
         super().__init__(daemon=True)
         self.output: dict[str, Any] | None = None
         self._notes: Notes | None = None
-        self._mistake: MnemologError | None = None
+        self._option_error: MnemologError | None = None
         parser = _Parser(add_help=False)
         add_hook_options(parser)
         self._options = parser.parse_args([])
         try:
             parser.parse_args(arguments, self._options)
         except MnemologError as error:
-            self._mistake = error
+            # It is raised once the notes are known, so that a conversation is warned only once.
+            self._option_error = error
         self.patience_seconds = (self._options.timeout or TIMEOUT_SECONDS) * _USED_SHARE
 
     def run(self) -> None:
@@ -96,8 +97,8 @@ class _Hook(threading.Thread):
             return
         memory = locate_memory(options.data, options.to)
         self._notes = Notes(memory, event["session_id"])
-        if self._mistake:
-            raise self._mistake
+        if self._option_error:
+            raise self._option_error
         user = options.user or ("local" if isinstance(memory, Path) else None)
         caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds)
         try:
@@ -131,4 +132,5 @@ def run_hook(arguments: Sequence[str]) -> NoReturn:
         sys.stdout.write(f"{json.dumps(output)}\n")
         sys.stdout.flush()
     finally:
+        # This ends the process at once and with 0, even after an error or while the hook's thread still waits.
         os._exit(0)

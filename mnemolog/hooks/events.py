@@ -53,12 +53,12 @@ class Conversation:
             self._notes.clear_history()
             self._notes.save()
         request = {"query": _GREETING, "conversation": self._name, "previous": _PREVIOUS_MESSAGES}
-        return self._give(self._caller.call_patiently("recall.context", request | self._describe_context()))
+        return self._record_context(self._caller.call_patiently("recall.context", request | self._describe_context()))
 
     def _begin_turn(self) -> str:
-        sent = self._event.get("prompt") or ""
-        prompt = prepare_text(strip_injected(sent))
-        if not prompt or sent.lstrip().startswith(_NOTIFICATION):
+        raw_prompt = self._event.get("prompt") or ""
+        prompt = prepare_text(strip_injected(raw_prompt))
+        if not prompt or raw_prompt.lstrip().startswith(_NOTIFICATION):
             return ""
         self._notes.question = None
         self._notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
@@ -72,7 +72,7 @@ class Conversation:
             self._notes.question = question["id"] if question else None
             raise
         self._notes.question = turn["question"]["id"]
-        return self._give(turn["context"])
+        return self._record_context(turn["context"])
 
     def _finish_turn(self) -> str:
         answer = prepare_text(self._event.get("last_assistant_message") or "")
@@ -111,7 +111,7 @@ class Conversation:
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
         }
 
-    def _give(self, context: dict[str, Any]) -> str:
+    def _record_context(self, context: dict[str, Any]) -> str:
         self._notes.add_given(context["items"])
         return str(context["text"])
 

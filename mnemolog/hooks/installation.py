@@ -18,7 +18,7 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import WINDOWS, fsync_path
 from mnemolog.hooks.events import EVENTS
 
-_OURS = re.compile(
+_HOOK_COMMAND = re.compile(
     r"""(?:'[^']*?|"[^"]*?|\S*?)(?:(?<![\w.-])mnemolog(?:\.exe)?['"]?|['"]? (?:-P )?-m mnemolog\.runtime\.cli) +hook"""
     r"""(?: +(?:'[^']*+'|"[^"]*+"|[^\s'"&|;])++)*+ *"""
 )
@@ -63,9 +63,9 @@ def install_hooks(path: Path, command: str, timeout_seconds: int) -> bool:
     for event in EVENTS:
         groups = settings.setdefault("hooks", {}).setdefault(event, [])
         # An earlier one keeps its place, by which Codex knows the hooks that the person has approved.
-        if earlier := _find_ours(groups):
-            earlier[0].update(hook)
-            _remove_hooks(groups, earlier[1:])
+        if installed := _find_own_hooks(groups):
+            installed[0].update(hook)
+            _remove_hooks(groups, installed[1:])
         else:
             groups.append({"hooks": [hook]})
     return _write_settings(path, settings, text)
@@ -75,35 +75,37 @@ def uninstall_hooks(path: Path) -> bool:
     """Remove our hooks, and return whether there were any. Raises MnemologError, OSError."""
     text, settings = _read_settings(path)
     events = settings.get("hooks", {})
-    ours = {event: hooks for event in EVENTS if (hooks := _find_ours(events.get(event, [])))}
-    for event, hooks in ours.items():
+    hooks_by_event = {event: hooks for event in EVENTS if (hooks := _find_own_hooks(events.get(event, [])))}
+    for event, hooks in hooks_by_event.items():
         _remove_hooks(events[event], hooks)
         if not events[event]:
             del events[event]
-    if ours and not events:
+    if hooks_by_event and not events:
         del settings["hooks"]
-    return bool(ours) and _write_settings(path, settings, text)
+    return bool(hooks_by_event) and _write_settings(path, settings, text)
 
 
 def has_hooks(path: Path) -> bool:
     """Return whether a file has hooks of ours. A file that cannot be read has none."""
     with suppress(MnemologError, OSError):
         events = _read_settings(path)[1].get("hooks", {})
-        return any(_find_ours(events.get(event, [])) for event in EVENTS)
+        return any(_find_own_hooks(events.get(event, [])) for event in EVENTS)
     return False
 
 
-def _find_ours(groups: list[Any]) -> list[dict[str, Any]]:
-    return [hook for group in groups for hook in group.get("hooks", []) if _OURS.fullmatch(str(hook.get("command")))]
+def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:
+    return [
+        hook for group in groups for hook in group.get("hooks", []) if _HOOK_COMMAND.fullmatch(str(hook.get("command")))
+    ]
 
 
 def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:
     """Remove these very hooks, and the groups that they leave empty."""
-    unwanted = set(map(id, hooks))
+    removed_ids = set(map(id, hooks))
     for group in groups.copy():
-        if not unwanted.isdisjoint(map(id, group.get("hooks", []))):
-            group["hooks"] = [hook for hook in group["hooks"] if id(hook) not in unwanted]
-            groups[:] = [other for other in groups if other is not group or group["hooks"]]
+        if not removed_ids.isdisjoint(map(id, group.get("hooks", []))):
+            group["hooks"] = [hook for hook in group["hooks"] if id(hook) not in removed_ids]
+            groups[:] = [candidate for candidate in groups if candidate is not group or group["hooks"]]
 
 
 def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:

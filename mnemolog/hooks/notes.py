@@ -56,6 +56,7 @@ class Notes:
     def save(self) -> None:
         """Write the notes, if the disk allows it."""
         notes = {name: getattr(self, name) for name in ("agent", "question", "given", "erased", "in_view")}
+        # The file is replaced in one step, so that another hook never reads half of it.
         draft = self._path.with_suffix(f".{os.getpid()}")
         with suppress(OSError):
             self._path.parent.mkdir(parents=True, exist_ok=True)

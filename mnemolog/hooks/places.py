@@ -20,8 +20,8 @@ def locate_memory(data: str | None, url: str | None) -> Path | str:
 
 def locate_folder() -> Path:
     """Return the default folder. A relative MNEMOLOG_DATA is ignored, because it would lead into each project."""
-    if (named := Path(os.environ.get("MNEMOLOG_DATA", "")).expanduser()).is_absolute():
-        return named.resolve()
+    if (configured_folder := Path(os.environ.get("MNEMOLOG_DATA", "")).expanduser()).is_absolute():
+        return configured_folder.resolve()
     from platformdirs import user_data_path
 
     return (user_data_path("mnemolog", appauthor=False) / "memory").resolve()
@@ -43,8 +43,8 @@ def name_project(folder: Path) -> str:
 def _find_repository(root: Path) -> Path:
     """Return the main work tree or the bare repository of a linked work tree, or else `root`."""
     try:
-        private = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
-        common = (private / os.fsdecode((private / "commondir").read_bytes()).strip()).resolve()
+        git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
+        common_folder = (git_folder / os.fsdecode((git_folder / "commondir").read_bytes()).strip()).resolve()
     except (OSError, ValueError):
         return root
-    return common.parent if common.name == ".git" else common
+    return common_folder.parent if common_folder.name == ".git" else common_folder
