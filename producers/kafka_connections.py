@@ -17,7 +17,7 @@ from kafka.errors import KafkaError, KafkaTimeoutError, SaslAuthenticationFailed
 from mnemolog.producers.errors import Away, NotAllowed, PublishError
 
 _LOGGER = logging.getLogger("kafka.net.manager")
-_LOGINS = (SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
+_LOGIN_ERRORS = (SaslAuthenticationFailedError, UnsupportedSaslMechanismError)
 
 
 class _LastErrorHandler(logging.Handler):
@@ -25,16 +25,20 @@ class _LastErrorHandler(logging.Handler):
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
-        self.told: BaseException | None = None
+        self.last_error: BaseException | None = None
 
     def emit(self, record: logging.LogRecord) -> None:
         """Store the error in a log record.
 
         Timeouts, and errors after a refused login, are less informative and ignored.
         """
-        for one in record.args if isinstance(record.args, tuple) else ():
-            if isinstance(one, Exception) and not isinstance(one, KafkaTimeoutError) and not _refuses(self.told):
-                self.told = one
+        for argument in record.args if isinstance(record.args, tuple) else ():
+            if (
+                isinstance(argument, Exception)
+                and not isinstance(argument, KafkaTimeoutError)
+                and not _is_refused_login(self.last_error)
+            ):
+                self.last_error = argument
 
 
 class Connections:
@@ -44,17 +48,17 @@ class Connections:
     """
 
     def __init__(self) -> None:
-        self._made: list[Any] = []
+        self._connections: list[Any] = []
 
     def __call__(self, **options: Any) -> Any:
         """Make the connections for a client."""
-        self._made.append(KafkaProducer.DEFAULT_CONFIG["kafka_client"](**options))
-        return self._made[-1]
+        self._connections.append(KafkaProducer.DEFAULT_CONFIG["kafka_client"](**options))
+        return self._connections[-1]
 
     def close(self) -> None:
         """Close them."""
-        for one in self._made:
-            one.close()
+        for connection in self._connections:
+            connection.close()
 
 
 @contextmanager
@@ -63,32 +67,33 @@ def opening(servers: str) -> Iterator[Connections]:
 
     Raises NotAllowed if the login is refused, otherwise Away with the reason.
     """
-    listening = _LastErrorHandler()
+    handler = _LastErrorHandler()
     connections = Connections()
-    _LOGGER.addHandler(listening)
+    _LOGGER.addHandler(handler)
     try:
         yield connections
     except BaseException as error:
         connections.close()
         if isinstance(error, KafkaError):
-            raise _explain_error(servers, error, listening.told) from error
+            raise _explain_error(servers, error, handler.last_error) from error
         raise
     finally:
-        _LOGGER.removeHandler(listening)
+        _LOGGER.removeHandler(handler)
 
 
-def _explain_error(servers: str, error: KafkaError, told: BaseException | None) -> PublishError:
-    why = repr(error) if told is None else str(told)
-    if _refuses(told):
+def _explain_error(servers: str, error: KafkaError, logged_error: BaseException | None) -> PublishError:
+    reason = repr(error) if logged_error is None else str(logged_error)
+    if _is_refused_login(logged_error):
         return NotAllowed(
-            f"Kafka at {servers} refuses this login: {why}; check sasl_mechanism, sasl_plain_username and the password"
+            f"Kafka at {servers} refuses this login: {reason}; check sasl_mechanism, sasl_plain_username and the"
+            " password"
         )
     return Away(
-        f"Kafka at {servers} does not answer: {why}; look whether it runs, is reached from here, and wants TLS or a"
+        f"Kafka at {servers} does not answer: {reason}; look whether it runs, is reached from here, and wants TLS or a"
         " login"
     )
 
 
-def _refuses(told: BaseException | None) -> bool:
+def _is_refused_login(error: BaseException | None) -> bool:
     """Return whether an error is a refused login, or contains one."""
-    return isinstance(told, _LOGINS) or any(kind.__name__ in str(told) for kind in _LOGINS)
+    return isinstance(error, _LOGIN_ERRORS) or any(kind.__name__ in str(error) for kind in _LOGIN_ERRORS)

@@ -54,16 +54,16 @@ class KafkaOutcomes:
         """Connect. Raises NotAllowed, Away."""
         self._servers = servers
         self._topic = prefix + OUTCOMES
-        own = shared_options(options, KafkaConsumer.DEFAULT_CONFIG)
+        consumer_options = shared_options(options, KafkaConsumer.DEFAULT_CONFIG)
         with opening(servers) as connections:
-            settings = {"kafka_client": connections, **_SETTINGS, **own}
+            settings = {"kafka_client": connections, **_SETTINGS, **consumer_options}
             self._consumer = KafkaConsumer(bootstrap_servers=servers.split(","), **settings)
         self._lock = threading.Lock()
         self.expected = Expected()
-        self._next: dict[TopicPartition, int] = {}
-        self._deaf = ""
-        self._opened = time.time()
-        self._late: list[TopicPartition] = []
+        self._next_offsets: dict[TopicPartition, int] = {}
+        self._unreadable_reason = ""
+        self._opened_at = time.time()
+        self._unpositioned: list[TopicPartition] = []
 
     def partitions_of(self, commands: str) -> int:
         """Return the number of partitions of the command topic, and start reading. Raises TopicMissing, NotAllowed."""
@@ -75,6 +75,7 @@ class KafkaOutcomes:
                     " `mnemolog topics create`, check topic_prefix, or ask for an ACL"
                 )
                 raise TopicMissing(message)
+            # This raises ValueError for a number of partitions that a command topic cannot have.
             partition_of(0, count)
         except ValueError as error:
             message = f"{commands}: {error}; this is no command topic of mnemolog's"
@@ -86,11 +87,12 @@ class KafkaOutcomes:
         """Read until all these receipts have outcomes, or until the deadline. Raises NotAllowed, Away."""
         waiting = [receipt for receipt in receipts if receipt.outcome() is None]
         while waiting and time.monotonic() < deadline:
-            if self._deaf:
-                raise NotAllowed(self._deaf)
+            if self._unreadable_reason:
+                raise NotAllowed(self._unreadable_reason)
             with self._lock:
+                # Another thread may have read these outcomes while this one waited for the lock.
                 waiting = [receipt for receipt in waiting if receipt.outcome() is None]
-                if self._late:
+                if self._unpositioned:
                     self._begin_late()
                 if waiting:
                     self._read(min(_POLL_SECONDS, max(0.0, deadline - time.monotonic())))
@@ -105,61 +107,68 @@ class KafkaOutcomes:
         partitions = [TopicPartition(self._topic, number) for number in range(count)]
         try:
             if len(self._consumer.partitions_for_topic(self._topic)) < count:
-                self._deaf = f"{self._topic} cannot be seen: ask for an ACL to read it, or look whether it was made"
+                self._unreadable_reason = (
+                    f"{self._topic} cannot be seen: ask for an ACL to read it, or look whether it was made"
+                )
                 return
-            self._next = dict(self._consumer.end_offsets(partitions))
+            self._next_offsets = dict(self._consumer.end_offsets(partitions))
         except AuthorizationError as error:
-            self._deaf = f"this publisher may not read {self._topic}: {error}; ask for an ACL that allows it"
+            self._unreadable_reason = (
+                f"this publisher may not read {self._topic}: {error}; ask for an ACL that allows it"
+            )
             return
         except KafkaError:  # perhaps a partition has no leader; publishing may still work
-            self._late = partitions
+            self._unpositioned = partitions
             return
         self._seek_positions()
 
     def _begin_late(self) -> None:
         """Start shortly before the time when this publisher was opened. Raises Away."""
-        since = round((self._opened - _CLOCK_SKEW_SECONDS) * 1_000)
+        since_ms = round((self._opened_at - _CLOCK_SKEW_SECONDS) * 1_000)
         try:
-            ends = self._consumer.end_offsets(self._late)
-            then = self._consumer.offsets_for_times(dict.fromkeys(self._late, since))
+            end_offsets = self._consumer.end_offsets(self._unpositioned)
+            offsets_at_opening = self._consumer.offsets_for_times(dict.fromkeys(self._unpositioned, since_ms))
         except KafkaError as error:
             message = f"{self._topic} does not say where it ends: {error!r}; ask for the outcomes again"
             raise Away(message) from error
-        self._next = {at: then[at].offset if then.get(at) else end for at, end in ends.items()}
-        self._late = []
+        self._next_offsets = {
+            partition: offsets_at_opening[partition].offset if offsets_at_opening.get(partition) else end
+            for partition, end in end_offsets.items()
+        }
+        self._unpositioned = []
         self._seek_positions()
 
     def _seek_positions(self) -> None:
-        self._consumer.assign(list(self._next))
-        for at, offset in self._next.items():
-            self._consumer.seek(at, offset)
+        self._consumer.assign(list(self._next_offsets))
+        for partition, offset in self._next_offsets.items():
+            self._consumer.seek(partition, offset)
 
     def _read(self, seconds: float) -> None:
         try:
-            found = self._poll_records(seconds)
+            records_by_partition = self._poll_records(seconds)
         except AuthorizationError as error:
             message = f"this publisher may not read {self._topic}: {error}; ask for an ACL that allows it"
             raise NotAllowed(message) from error
         except KafkaError as error:
             message = f"outcomes cannot be read from Kafka at {self._servers}: {error!r}; ask for them again"
             raise Away(message) from error
-        for at, records in found.items():
+        for partition, records in records_by_partition.items():
             for record in records:
                 identifier = (record.key or b"").decode("utf-8", "replace")
                 self.expected.tell(OutcomeRecord(identifier, record.value or b""))
-            self._next[at] = records[-1].offset + 1
+            self._next_offsets[partition] = records[-1].offset + 1
 
     def _poll_records(self, seconds: float) -> Mapping[TopicPartition, Sequence[Any]]:
         try:
             return self._consumer.poll(timeout_ms=round(seconds * 1_000), max_records=_PAGE_RECORDS)  # type: ignore[no-any-return]
         except OffsetOutOfRangeError:  # the records were deleted by retention, or the topic was created again
-            self._seek_oldest(self._next)
+            self._seek_oldest(self._next_offsets)
         except LogTruncationError as error:  # a broker has lost its newest records
-            self._seek_oldest(at for at in self._next if at in error.divergent_offsets)
+            self._seek_oldest(partition for partition in self._next_offsets if partition in error.divergent_offsets)
         return {}
 
-    def _seek_oldest(self, lost: Iterable[TopicPartition]) -> None:
+    def _seek_oldest(self, partitions: Iterable[TopicPartition]) -> None:
         """Continue with the oldest outcomes in these partitions."""
-        for at, offset in self._consumer.beginning_offsets(list(lost)).items():
-            self._next[at] = offset
-            self._consumer.seek(at, offset)
+        for partition, offset in self._consumer.beginning_offsets(list(partitions)).items():
+            self._next_offsets[partition] = offset
+            self._consumer.seek(partition, offset)

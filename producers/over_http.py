@@ -25,14 +25,14 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import OutcomeRecord
 from mnemolog.producers.errors import Away, Invalid, PublishError
-from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
 from mnemolog.producers.receipt import Placed, Receipt, await_all
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
 
 _log = logging.getLogger(__name__)
 _LINGER_SECONDS = 0.005
-_BYTES = 1 << 20
-_MOST_BYTES = 64 << 20
+_BATCH_BYTES = 1 << 20
+_MAX_QUEUED_BYTES = 64 << 20
 _PATIENCE_SECONDS = 120.0
 _FIRST_PAUSE_SECONDS = 0.1
 _MAX_PAUSE_SECONDS = 5.0
@@ -43,10 +43,10 @@ _WAIT_SECONDS = 10
 __all__ = ["Credentials", "OverHttp"]
 
 
-class _Sent:
-    """A command that is being sent. `found` is the server's answer."""
+class _SentCommand:
+    """A command that is being sent. `placement` is the server's answer."""
 
-    __slots__ = ("found", "identifier", "queued", "raw", "receipt", "user")
+    __slots__ = ("identifier", "placement", "queued", "raw", "receipt", "user")
 
     def __init__(self, identifier: str, raw: bytes, *, user: bool) -> None:
         """`raw` is the event in JSON; `user` says whether it needs an API token."""
@@ -54,37 +54,37 @@ class _Sent:
         self.raw = raw
         self.user = user
         self.queued = time.monotonic()
-        self.found: Future[Placed] = Future()
+        self.placement: Future[Placed] = Future()
         self.receipt = Receipt(identifier, self)
 
     def placed(self) -> Placed:
         """Wait for the server's answer."""
-        return self.found.result()
+        return self.placement.result()
 
     def settled(self, seconds: float) -> bool:
         """Wait for the answer up to `seconds`; return whether it is there."""
-        return bool(wait([self.found], seconds).done)
+        return bool(wait([self.placement], seconds).done)
 
-    def answered(self, item: dict[str, Any]) -> None:
+    def answered(self, answer: dict[str, Any]) -> None:
         """Store the receipt, and the outcome if it has come.
 
         The outcome of a repeated command has a place of its own.
         """
-        placed = Placed(item["command"], item["topic"], item["partition"], item["offset"], item["slot"])
-        if "outcome" in item:
-            record = OutcomeRecord(item["command"], canonical_json.dumps(item["outcome"]))
+        placed = Placed(answer["command"], answer["topic"], answer["partition"], answer["offset"], answer["slot"])
+        if "outcome" in answer:
+            record = OutcomeRecord(answer["command"], canonical_json.dumps(answer["outcome"]))
             self.receipt.tell(decode_outcome(record))
-        if not self.found.done():
-            self.found.set_result(placed)
-        elif "outcome" in item:
+        if not self.placement.done():
+            self.placement.set_result(placed)
+        elif "outcome" in answer:
             repeat: Future[Placed] = Future()
             repeat.set_result(placed)
-            self.found = repeat
+            self.placement = repeat
 
     def failed(self, error: PublishError) -> None:
         """Store the reason why the command was not accepted."""
-        if not self.found.done():
-            self.found.set_exception(error)
+        if not self.placement.done():
+            self.placement.set_exception(error)
 
 
 class OverHttp:
@@ -97,8 +97,8 @@ class OverHttp:
         self._tenant = tenant
         self._entropy = Entropy()
         self._changed = threading.Condition()
-        self._queue: deque[_Sent] = deque()
-        self._bytes = 0
+        self._queue: deque[_SentCommand] = deque()
+        self._queued_bytes = 0
         self._busy = 0
         self._lost: list[Receipt] = []
         self._closing = False
@@ -107,29 +107,31 @@ class OverHttp:
 
     def send(self, wish: PreparedCommand) -> Receipt:
         """Queue a command. Blocks while the queue is full."""
-        identifier = wish.key or self._entropy.new_id()
-        slot_for(self._tenant, identifier, wish.command)
-        raw = bounded(
-            wish,
+        prepared = wish  # The keyword is released.
+        identifier = prepared.key or self._entropy.new_id()
+        # The slot is not needed here. The call refuses a target that cannot exist, before it is queued.
+        slot_for(self._tenant, identifier, prepared.command)
+        raw = encode_within_limit(
+            prepared,
             lambda: cloud_event.encode_event(
                 identifier,
-                wish.command.TYPE,
-                wish.target,
-                wish.parts,
+                prepared.command.TYPE,
+                prepared.target,
+                prepared.parts,
                 source="mnemolog-publisher",
                 tenant=self._tenant,
-                trace=wish.trace,
+                trace=prepared.trace,
             ),
         )
-        sent = _Sent(identifier, raw, user="user" in wish.target)
+        sent = _SentCommand(identifier, raw, user="user" in prepared.target)
         with self._changed:
             if self._closing:
                 message = "this publisher has been closed"
                 raise Away(message)
-            while self._bytes > _MOST_BYTES:
+            while self._queued_bytes > _MAX_QUEUED_BYTES:
                 self._changed.wait()
             self._queue.append(sent)
-            self._bytes += len(raw)
+            self._queued_bytes += len(raw)
             self._changed.notify_all()
         return sent.receipt
 
@@ -146,15 +148,16 @@ class OverHttp:
         """Wait for the answers, and ask again for missing outcomes."""
         await_all(receipts, deadline)
         pause = 0.0
-        while late := [one for one in receipts if one.outcome() is None]:
+        while unanswered := [receipt for receipt in receipts if receipt.outcome() is None]:
             time.sleep(max(0.0, min(pause, deadline - time.monotonic())))
             if time.monotonic() >= deadline:
                 return
             pause = min(2 * pause, _MAX_PAUSE_SECONDS) or _FIRST_PAUSE_SECONDS
+            # A request carries one credential, so commands that need the API token are sent apart from the others.
             for user in (True, False):
-                several = [sent for sent in map(_get_sent_command, late) if sent.user is user]
-                for start in range(0, len(several), cloud_event.BATCH_MOST):
-                    self._deliver(several[start : start + cloud_event.BATCH_MOST], deadline)
+                commands = [sent for sent in map(_get_sent_command, unanswered) if sent.user is user]
+                for start in range(0, len(commands), cloud_event.BATCH_MOST):
+                    self._deliver(commands[start : start + cloud_event.BATCH_MOST], deadline)
 
     def close(self) -> None:
         """Send the queued commands, stop the thread and disconnect."""
@@ -168,33 +171,33 @@ class OverHttp:
 
     def _run(self) -> None:
         """Send batches. While the server is unavailable, the time limit starts when a command was queued."""
-        away = False
-        while several := self._take():
-            deadline = (several[0].queued if away else time.monotonic()) + _PATIENCE_SECONDS
+        is_unavailable = False
+        while batch := self._take_batch():
+            deadline = (batch[0].queued if is_unavailable else time.monotonic()) + _PATIENCE_SECONDS
             for user in (True, False):
-                if chosen := [one for one in several if one.user is user]:
-                    self._deliver(chosen, deadline)
-            reasons = [one.found.exception() for one in several]
-            away = all(isinstance(reason, Away) for reason in reasons)
+                if same_credential := [sent for sent in batch if sent.user is user]:
+                    self._deliver(same_credential, deadline)
+            reasons = [sent.placement.exception() for sent in batch]
+            is_unavailable = all(isinstance(reason, Away) for reason in reasons)
             with self._changed:
-                self._lost += [one.receipt for one, reason in zip(several, reasons, strict=True) if reason is not None]
-                if away:
+                self._lost += [sent.receipt for sent, reason in zip(batch, reasons, strict=True) if reason is not None]
+                if is_unavailable:
                     self._give_up()
                 self._busy = 0
                 self._changed.notify_all()
 
     def _give_up(self) -> None:
         """Give up the commands that have been queued for too long."""
-        why = Away(
+        error = Away(
             f"this command was not sent: none before it was answered for {_PATIENCE_SECONDS:g} s; publish it again"
         )
         while self._queue and self._queue[0].queued + _PATIENCE_SECONDS <= time.monotonic():
-            one = self._queue.popleft()
-            self._bytes -= len(one.raw)
-            one.failed(why)
-            self._lost.append(one.receipt)
+            sent = self._queue.popleft()
+            self._queued_bytes -= len(sent.raw)
+            sent.failed(error)
+            self._lost.append(sent.receipt)
 
-    def _take(self) -> list[_Sent]:
+    def _take_batch(self) -> list[_SentCommand]:
         """Wait for commands; return a batch of them, empty when closing."""
         with self._changed:
             while not self._queue:
@@ -202,54 +205,55 @@ class OverHttp:
                     return []
                 self._changed.wait()
             if len(self._queue) == 1 and not self._closing:
+                # A lone command waits a moment, so that the next one can share its request.
                 self._changed.wait(_LINGER_SECONDS)
-            several: list[_Sent] = []
+            batch: list[_SentCommand] = []
             size = 0
-            while self._queue and len(several) < cloud_event.BATCH_MOST and size < _BYTES:
-                if several and size + len(self._queue[0].raw) > _BYTES:
+            while self._queue and len(batch) < cloud_event.BATCH_MOST and size < _BATCH_BYTES:
+                if batch and size + len(self._queue[0].raw) > _BATCH_BYTES:
                     break
-                several.append(self._queue.popleft())
-                size += len(several[-1].raw)
-            self._bytes -= size
-            self._busy = len(several)
+                batch.append(self._queue.popleft())
+                size += len(batch[-1].raw)
+            self._queued_bytes -= size
+            self._busy = len(batch)
             self._changed.notify_all()
-            return several
+            return batch
 
-    def _deliver(self, several: Sequence[_Sent], deadline: float) -> None:
+    def _deliver(self, batch: Sequence[_SentCommand], deadline: float) -> None:
         """Send commands with the same credential until they are answered or refused, or until the deadline.
 
         Raises nothing: the result is stored in each command.
         """
         try:
-            for one, item in zip(several, self._send_with_retry(several, deadline), strict=True):
-                one.answered(item)
+            for sent, answer in zip(batch, self._send_with_retry(batch, deadline), strict=True):
+                sent.answered(answer)
         except RequestRefused as refusal:
-            if len(several) == 1:
-                several[0].failed(refusal.reason)
+            if len(batch) == 1:
+                batch[0].failed(refusal.reason)
                 return
-            for one in several:
-                self._deliver([one], deadline)
+            for sent in batch:
+                self._deliver([sent], deadline)
         except Away as error:
-            for one in several:
-                one.failed(error)
+            for sent in batch:
+                sent.failed(error)
         except Exception as error:  # noqa: BLE001 -- whatever it is, callers wait for these commands
-            why = Away(f"this is not answered as a mnemolog server does: {error!r}; look what is at the address")
-            for one in several:
-                one.failed(why)
+            failure = Away(f"this is not answered as a mnemolog server does: {error!r}; look what is at the address")
+            for sent in batch:
+                sent.failed(failure)
 
-    def _send_with_retry(self, several: Sequence[_Sent], deadline: float) -> Sequence[dict[str, Any]]:
+    def _send_with_retry(self, batch: Sequence[_SentCommand], deadline: float) -> Sequence[dict[str, Any]]:
         """Send a request, with repetitions if necessary; return its items. Raises RequestRefused, Away."""
-        single = len(several) == 1
-        body = several[0].raw if single else b"[" + b",".join(one.raw for one in several) + b"]"
-        kind = cloud_event.STRUCTURED if single else cloud_event.BATCH
+        is_single = len(batch) == 1
+        body = batch[0].raw if is_single else b"[" + b",".join(sent.raw for sent in batch) + b"]"
+        content_type = cloud_event.STRUCTURED if is_single else cloud_event.BATCH
         pause = _FIRST_PAUSE_SECONDS
         while True:
             try:
-                found = self._server.post(body, kind, wait=_compute_wait_limit(deadline), user=several[0].user)
+                response = self._server.post(body, content_type, wait=_compute_wait_limit(deadline), user=batch[0].user)
             except Away as error:
                 if time.monotonic() + pause > deadline:
                     message = (
-                        f"{error}; {len(several)} commands, the first of them {several[0].identifier}, may have been"
+                        f"{error}; {len(batch)} commands, the first of them {batch[0].identifier}, may have been"
                         " taken all the same, and publishing them again under the same keys is safe"
                     )
                     raise Away(message) from error
@@ -258,7 +262,7 @@ class OverHttp:
                 time.sleep(pause)
                 pause = min(2 * pause, _MAX_PAUSE_SECONDS)
             else:
-                return [found] if single else found["items"]
+                return [response] if is_single else response["items"]
 
 
 def _compute_wait_limit(deadline: float) -> int:
@@ -266,9 +270,9 @@ def _compute_wait_limit(deadline: float) -> int:
     return max(1, min(_WAIT_SECONDS, round(deadline - time.monotonic())))
 
 
-def _get_sent_command(receipt: Receipt) -> _Sent:
+def _get_sent_command(receipt: Receipt) -> _SentCommand:
     """Return the sent command of a receipt. Raises Invalid if it is another publisher's."""
-    if not isinstance(receipt.answer, _Sent):
+    if not isinstance(receipt.answer, _SentCommand):
         message = f"{receipt} is not of this publisher"
         raise Invalid(message)
     return receipt.answer

@@ -4,7 +4,7 @@
 2. If the broker does not acknowledge a record, the client sends it again, numbered so that it is not duplicated. It
    gives up after `delivery_timeout_ms`. Then the command can safely be published again with the same key.
 3. If a client has given up or was refused, it is closed with its waiting commands. The next command opens a new one.
-4. At most `_MOST_COMMANDS` commands and `_MOST_BYTES` are in transit. Faster callers wait for the oldest command.
+4. At most `_MAX_PENDING_COMMANDS` and `_MAX_PENDING_BYTES` are in transit. Faster callers wait for the oldest command.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from mnemolog.domain.values.topics import COMMANDS, LARGEST_REQUEST
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
 from mnemolog.producers.kafka_connections import opening
 from mnemolog.producers.kafka_outcomes import KafkaOutcomes, shared_options
-from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
 from mnemolog.producers.receipt import Placed, Receipt, await_all
 
 _SECRET_BYTES = 32
 Signs = Callable[[Mapping[str, str], bytes], Mapping[str, str]]
 """(headers of a command, its value): returns the headers that sign it. Raises NotAllowed."""
-_MOST_COMMANDS = 20_000
-_MOST_BYTES = 64 << 20
+_MAX_PENDING_COMMANDS = 20_000
+_MAX_PENDING_BYTES = 64 << 20
 _SETTINGS: Mapping[str, Any] = {
     "enable_idempotence": True,
     "acks": "all",
@@ -91,10 +91,10 @@ class _Acknowledged:
         """Wait for the broker; the client gives up after its own delivery timeout."""
         if self._placed is None:
             try:
-                found = self._future.get()
+                metadata = self._future.get()
             except KafkaError as error:
                 raise _translate_error(self._command, error) from error
-            self._placed = Placed(self._command, found.topic, found.partition, found.offset, self._slot)
+            self._placed = Placed(self._command, metadata.topic, metadata.partition, metadata.offset, self._slot)
         return self._placed
 
     def settled(self, seconds: float) -> bool:
@@ -150,46 +150,47 @@ class OverKafka:
             raise
         self._entropy = Entropy()
         self._headers: dict[str, list[tuple[str, bytes]]] = {}
-        self._opening = threading.Lock()
+        self._client_lock = threading.Lock()
         self._lock = threading.Lock()
-        self._under_way: deque[tuple[Receipt, _Acknowledged]] = deque()
+        self._pending: deque[tuple[Receipt, _Acknowledged]] = deque()
         self._bytes = 0
         self._closed = False
         self._lost: list[Receipt] = []
 
     def send(self, wish: PreparedCommand) -> Receipt:
         """Pass a command to the client, which sends it within 5 ms. Raises Away if no new client can be opened."""
-        identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
-        slot = slot_for(self._tenant, identifier, wish.command)
+        prepared = wish  # The keyword is released.
+        identifier = command_id(self._tenant, self._actor, prepared.key) if prepared.key else self._entropy.new_id()
+        slot = slot_for(self._tenant, identifier, prepared.command)
         secret = self._entropy.take(_SECRET_BYTES)
-        value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
-        kind = wish.command.TYPE
+        value = encode_within_limit(prepared, lambda: command_value(secret, prepared.target, prepared.parts))
+        kind = prepared.command.TYPE
         headers = [*(self._headers.get(kind) or self._make_headers(kind)), ("ce_id", identifier.encode())]
-        if wish.trace:
-            headers.append(("traceparent", wish.trace.encode()))
+        if prepared.trace:
+            headers.append(("traceparent", prepared.trace.encode()))
         if self._signs is not None:
-            said = command_headers(identifier, kind, self._tenant, self._actor)
-            headers += [(name, text.encode()) for name, text in self._signs(said, value).items()]
+            unsigned_headers = command_headers(identifier, kind, self._tenant, self._actor)
+            headers += [(name, text.encode()) for name, text in self._signs(unsigned_headers, value).items()]
         client = self._ensure_client()
         try:
             future = client.send(self._topic, value, b"%d" % slot, headers, partition_of(slot, self._partitions))
         except KafkaError as error:
             raise _translate_error(identifier, error) from error
         future.add_errback(client.end)
-        answer = _Acknowledged(identifier, slot, len(value), future)
-        receipt = Receipt(identifier, answer)
+        acknowledgement = _Acknowledged(identifier, slot, len(value), future)
+        receipt = Receipt(identifier, acknowledgement)
         self._outcomes.expected.add(receipt)
-        self._note(receipt, answer)
+        self._track_pending(receipt, acknowledgement)
         return receipt
 
     def flush(self) -> Sequence[Receipt]:
         """Send waiting commands, wait for all answers, and return the commands without one."""
         with self._lock:
-            open_ = len(self._under_way)
-            if open_:
+            pending_count = len(self._pending)
+            if pending_count:
                 self._client.flush()
-            for _ in range(open_):
-                self._settle()
+            for _ in range(pending_count):
+                self._settle_oldest()
             lost = self._lost
             self._lost = []
         return lost
@@ -209,14 +210,14 @@ class OverKafka:
         self._outcomes.close()
 
     def _connect_client(self) -> _Client:
-        own = shared_options(self._options, KafkaProducer.DEFAULT_CONFIG)
+        producer_options = shared_options(self._options, KafkaProducer.DEFAULT_CONFIG)
         with opening(self._servers) as connections:
-            settings = {"kafka_client": connections, **_SETTINGS, **own}
+            settings = {"kafka_client": connections, **_SETTINGS, **producer_options}
             return _Client(bootstrap_servers=self._servers.split(","), **settings)
 
     def _ensure_client(self) -> _Client:
         """Return the client, or a new one if it was closed after an error."""
-        with self._opening:
+        with self._client_lock:
             if self._closed:
                 message = "this publisher has been closed"
                 raise Away(message)
@@ -230,18 +231,18 @@ class OverKafka:
         self._headers[kind] = [(name, text.encode()) for name, text in headers.items() if name != "ce_id"]
         return self._headers[kind]
 
-    def _note(self, receipt: Receipt, answer: _Acknowledged) -> None:
+    def _track_pending(self, receipt: Receipt, acknowledgement: _Acknowledged) -> None:
         with self._lock:
-            self._under_way.append((receipt, answer))
-            self._bytes += answer.size
-            while len(self._under_way) > _MOST_COMMANDS or self._bytes > _MOST_BYTES:
-                self._settle()
+            self._pending.append((receipt, acknowledgement))
+            self._bytes += acknowledgement.size
+            while len(self._pending) > _MAX_PENDING_COMMANDS or self._bytes > _MAX_PENDING_BYTES:
+                self._settle_oldest()
 
-    def _settle(self) -> None:
+    def _settle_oldest(self) -> None:
         """Wait for the answer to the oldest command. If it is lost, `flush` returns it."""
-        receipt, answer = self._under_way.popleft()
-        self._bytes -= answer.size
-        if answer.failed():
+        receipt, acknowledgement = self._pending.popleft()
+        self._bytes -= acknowledgement.size
+        if acknowledgement.failed():
             self._lost.append(receipt)
 
 
@@ -251,8 +252,8 @@ def _translate_error(command: str, error: KafkaError) -> PublishError:
         return TooLarge(f"the command {command} is larger than the topic takes (max.message.bytes): {error}")
     if isinstance(error, AuthorizationError):
         return NotAllowed(f"this publisher may not write the command topic: {error}; ask for an ACL that allows it")
-    why = "it was given up with another one" if isinstance(error, IllegalStateError) else repr(error)
+    reason = "it was given up with another one" if isinstance(error, IllegalStateError) else repr(error)
     return Away(
-        f"the command {command} was not acknowledged: {why}; it may be in the log all the same, and publishing it"
+        f"the command {command} was not acknowledged: {reason}; it may be in the log all the same, and publishing it"
         " again under the same key is safe"
     )

@@ -47,17 +47,17 @@ class PreparedCommand(NamedTuple):
     trace: str = ""
 
 
-def wish_of(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
-    """Return the wish for a validated command."""
+def prepare_command(command: Command, key: str = "", trace: str = "") -> PreparedCommand:
+    """Prepare a command that is validated already. Raises Invalid for a bad key."""
     return PreparedCommand(
         command, dump_given(command.target), [dump_given(part) for part in command.parts], _check_key(key), trace
     )
 
 
-def wished(
+def build_command(
     kind: type[Command], target: Mapping[str, Any], parts: Sequence[Mapping[str, Any]] = (), key: str = ""
 ) -> PreparedCommand:
-    """Return the wish for a command with these fields. Raises Invalid with the place of the mistake."""
+    """Validate and prepare a command with these fields. Raises Invalid with the place of the mistake."""
     try:
         command = kind.model_validate({"target": target, "parts": parts})
     except ValidationError as error:
@@ -75,13 +75,18 @@ def _check_key(key: str) -> str:
 
 
 def parsed(document: object) -> PreparedCommand:
-    """Return the wish in a JSON object with `type`, `target`, `parts` and optionally `key`. Raises Invalid."""
+    """Return the command in a JSON object with `type`, `target`, `parts` and optionally `key`. Raises Invalid."""
     if not isinstance(document, dict):
         message = "a command is a JSON object"
         raise Invalid(message)
     if unknown := document.keys() - {"type", "target", "parts", "key"}:
-        named = ", ".join(sorted(name for name in unknown if name.isidentifier() and len(name) <= _MAX_NAME_CHARACTERS))
-        message = f"a command has type, target, parts and key; {len(unknown)} other fields are there: {named or '…'}"
+        # Only names that look like fields are repeated in the message, since any other may be a long or private text.
+        field_names = ", ".join(
+            sorted(name for name in unknown if name.isidentifier() and len(name) <= _MAX_NAME_CHARACTERS)
+        )
+        message = (
+            f"a command has type, target, parts and key; {len(unknown)} other fields are there: {field_names or '…'}"
+        )
         raise Invalid(message)
     kind = COMMANDS.get(str(document.get("type")))
     if kind is None:
@@ -91,7 +96,7 @@ def parsed(document: object) -> PreparedCommand:
     if not isinstance(key, str):
         message = "key: must be a text"
         raise Invalid(message)
-    return wished(kind, document.get("target", {}), document.get("parts", ()), key)
+    return build_command(kind, document.get("target", {}), document.get("parts", ()), key)
 
 
 def slot_for(tenant: str, identifier: str, command: Command) -> int:
@@ -103,16 +108,21 @@ def slot_for(tenant: str, identifier: str, command: Command) -> int:
     return slot
 
 
-def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
+def encode_within_limit(prepared: PreparedCommand, write: Callable[[], bytes]) -> bytes:
     """Return the bytes from `write`. Raises Invalid for values that JSON or UTF-8 do not support, and TooLarge."""
     try:
         raw = write()
     except TypeError:
-        place, what = _find_non_json({"target": wish.target, "parts": wish.parts}) or ("a value", "something else")
-        message = f"{wish.command.TYPE}: {place} is of the type {what}, which JSON does not know; send it as text"
+        place, type_name = _find_non_json({"target": prepared.target, "parts": prepared.parts}) or (
+            "a value",
+            "something else",
+        )
+        message = (
+            f"{prepared.command.TYPE}: {place} is of the type {type_name}, which JSON does not know; send it as text"
+        )
         raise Invalid(message) from None
     except ValueError as error:
-        message = f"{wish.command.TYPE}: this cannot be written as JSON and UTF-8: {error}"
+        message = f"{prepared.command.TYPE}: this cannot be written as JSON and UTF-8: {error}"
         raise Invalid(message) from None
     if len(raw) > COMMAND_LIMIT:
         message = f"the command is {len(raw)} bytes long, and {COMMAND_LIMIT} are the most; send less at once"
@@ -120,17 +130,19 @@ def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
     return raw
 
 
-def _find_non_json(value: object, at: str = "") -> tuple[str, str] | None:
+def _find_non_json(value: object, path: str = "") -> tuple[str, str] | None:
     """Return the place and type of the first value that JSON does not support."""
     if value is None or isinstance(value, str | int | float):
         return None
     if isinstance(value, Mapping):
-        inner: Iterable[tuple[object, object]] = value.items()
+        children: Iterable[tuple[object, object]] = value.items()
     elif isinstance(value, list | tuple):
-        inner = enumerate(value)
+        children = enumerate(value)
     else:
-        return at, type(value).__name__
-    return next((found for name, one in inner if (found := _find_non_json(one, f"{at}.{name}".lstrip(".")))), None)
+        return path, type(value).__name__
+    return next(
+        (culprit for name, child in children if (culprit := _find_non_json(child, f"{path}.{name}".lstrip(".")))), None
+    )
 
 
 class Entropy:
@@ -140,16 +152,16 @@ class Entropy:
         """Start empty."""
         self._lock = threading.Lock()
         self._bytes = b""
-        self._at = 0
+        self._position = 0
 
     def take(self, count: int) -> bytes:
         """Return this number of new random bytes."""
         with self._lock:
-            if self._at + count > len(self._bytes):
+            if self._position + count > len(self._bytes):
                 self._bytes = os.urandom(_FETCH_BYTES)
-                self._at = 0
-            self._at += count
-            return self._bytes[self._at - count : self._at]
+                self._position = 0
+            self._position += count
+            return self._bytes[self._position - count : self._position]
 
     def new_id(self) -> str:
         """Return a new id, a UUIDv4."""
@@ -168,4 +180,13 @@ def set_only(**fields: object) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-Wish = PreparedCommand  # its released name
+# ---- released names, which `mnemolog.producers.wishes` offers too ----------------------------------------------------
+
+Wish = PreparedCommand
+wish_of = prepare_command
+wished = build_command
+
+
+def bounded(wish: PreparedCommand, write: Callable[[], bytes]) -> bytes:
+    """Call `encode_within_limit` under its released name and keywords."""
+    return encode_within_limit(wish, write)

@@ -20,7 +20,7 @@ from mnemolog.domain.aggregates import maintenance, memory, message, policy, ses
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.schema import Command, Json
 from mnemolog.producers.errors import Invalid, Late, NotPublished, PublishError
-from mnemolog.producers.prepared_commands import ABSENT, Absent, given, set_only, wish_of, wished
+from mnemolog.producers.prepared_commands import ABSENT, Absent, build_command, given, prepare_command, set_only
 from mnemolog.producers.receipt import Receipt
 from mnemolog.producers.transport import Transport
 
@@ -106,7 +106,7 @@ class Publisher:
         `key` makes the command safe to repeat, here and in the other methods. For 24 hours, a command with the same
         tenant, actor and key changes nothing. `trace` is a W3C traceparent.
         """
-        return self._transport.send(wish_of(command, key, trace))
+        return self._transport.send(prepare_command(command, key, trace))
 
     def flush(self) -> None:
         """Wait until all commands have been stored in the log.
@@ -141,15 +141,18 @@ class Publisher:
         """
         deadline = time.monotonic() + timeout
         self._transport.listen(receipts, deadline)
-        found = [receipt.outcome() for receipt in receipts]
-        known = [outcome for outcome in found if outcome is not None]
-        if len(known) < len(found):
+        answers = [receipt.outcome() for receipt in receipts]
+        arrived = [outcome for outcome in answers if outcome is not None]
+        if len(arrived) < len(answers):
             text = (
-                f"{len(found) - len(known)} of {len(found)} outcomes have not come within {timeout:g} s; ask again, and"
-                " look whether the server answers and a sequencer runs"
+                f"{len(answers) - len(arrived)} of {len(answers)} outcomes have not come within {timeout:g} s;"
+                " ask again, and look whether the server answers and a sequencer runs"
             )
-            raise Late(text, {r: o for r, o in zip(receipts, found, strict=True) if o is not None})
-        return known
+            raise Late(
+                text,
+                {receipt: outcome for receipt, outcome in zip(receipts, answers, strict=True) if outcome is not None},
+            )
+        return arrived
 
     # ---- spaces and sessions -----------------------------------------------------------------------------------------
 
@@ -172,7 +175,7 @@ class Publisher:
             custom_instructions=custom_instructions,
             deduplication_key=deduplication_key,
         )
-        return self._transport.send(wished(space.CreateSpace, {"user": user}, [part], key=key))
+        return self._transport.send(build_command(space.CreateSpace, {"user": user}, [part], key=key))
 
     def update_space(
         self,
@@ -192,11 +195,13 @@ class Publisher:
             llm_base_url=llm_base_url,
             custom_instructions=custom_instructions,
         )
-        return self._transport.send(wished(space.UpdateSpace, {"space": space_id, "user": user}, [part], key=key))
+        return self._transport.send(
+            build_command(space.UpdateSpace, {"space": space_id, "user": user}, [part], key=key)
+        )
 
     def delete_space(self, *, user: str, space_id: str, key: str = "") -> Receipt:
         """Hide a space with its sessions."""
-        return self._transport.send(wished(space.DeleteSpace, {"space": space_id, "user": user}, key=key))
+        return self._transport.send(build_command(space.DeleteSpace, {"space": space_id, "user": user}, key=key))
 
     def create_session(  # noqa: PLR0913 -- the fields of a session
         self,
@@ -214,11 +219,13 @@ class Publisher:
         part = {"participants": [participant]} | set_only(
             description=description,
             metadata=metadata,
-            lifecycle_strategies=None if lifecycle_strategies is None else [dict(s) for s in lifecycle_strategies],
+            lifecycle_strategies=None
+            if lifecycle_strategies is None
+            else [dict(strategy) for strategy in lifecycle_strategies],
             deduplication_key=deduplication_key,
         )
         return self._transport.send(
-            wished(session_commands.CreateSession, {"space": space_id, "user": user}, [part], key=key)
+            build_command(session_commands.CreateSession, {"space": space_id, "user": user}, [part], key=key)
         )
 
     def update_session(  # noqa: PLR0913 -- the fields of a session
@@ -238,19 +245,19 @@ class Publisher:
         part = given(description=description, metadata=metadata)
         if lifecycle_strategies is not ABSENT:
             part["lifecycle_strategies"] = [dict(strategy) for strategy in lifecycle_strategies]
-        return self._transport.send(wished(session_commands.UpdateSession, target, [part], key=key))
+        return self._transport.send(build_command(session_commands.UpdateSession, target, [part], key=key))
 
     def delete_session(self, *, user: str, space_id: str, session_id: str, key: str = "") -> Receipt:
         """Hide a session with its events."""
         target = {"space": space_id, "user": user, "session": session_id}
-        return self._transport.send(wished(session_commands.DeleteSession, target, key=key))
+        return self._transport.send(build_command(session_commands.DeleteSession, target, key=key))
 
     def complete_extraction(
         self, *, user: str, space_id: str, session_id: str, through: str | None = None, key: str = ""
     ) -> Receipt:
         """Record that the memories of a session have been extracted, unless an event was written after `through`."""
         target = {"space": space_id, "user": user, "session": session_id} | set_only(through=through)
-        return self._transport.send(wished(maintenance.CompleteExtraction, target, key=key))
+        return self._transport.send(build_command(maintenance.CompleteExtraction, target, key=key))
 
     def append_events(
         self, *, user: str, space_id: str, session_id: str, events: Sequence[Mapping[str, Any]], key: str = ""
@@ -260,7 +267,7 @@ class Publisher:
         An event is `{"body": {"content": "…", …}, "emitter": {"type": "user", "id": "ann"}, "type": "message"}`.
         """
         target = {"space": space_id, "user": user, "session": session_id}
-        return self._transport.send(wished(session_commands.AppendEvents, target, events, key=key))
+        return self._transport.send(build_command(session_commands.AppendEvents, target, events, key=key))
 
     def update_events(
         self, *, user: str, space_id: str, session_id: str, changes: Sequence[Mapping[str, Any]], key: str = ""
@@ -271,12 +278,12 @@ class Publisher:
         given as the event had it, the change is refused if the event has changed since.
         """
         target = {"space": space_id, "user": user, "session": session_id}
-        return self._transport.send(wished(session_commands.UpdateEvents, target, changes, key=key))
+        return self._transport.send(build_command(session_commands.UpdateEvents, target, changes, key=key))
 
     def delete_event(self, *, user: str, space_id: str, session_id: str, sequence: int, key: str = "") -> Receipt:
         """Hide an event. Its sequence id is not used again."""
         target = {"space": space_id, "user": user, "session": session_id, "sequence": sequence}
-        return self._transport.send(wished(session_commands.DeleteEvent, target, key=key))
+        return self._transport.send(build_command(session_commands.DeleteEvent, target, key=key))
 
     # ---- memories, messages, policy ----------------------------------------------------------------------------------
 
@@ -297,7 +304,9 @@ class Publisher:
         at which the text became known, if that was earlier than now. A `pinned` memory is part of every context.
         """
         part = {"content": content} | set_only(metadata=metadata, created=_format_time(created), pinned=pinned)
-        return self._transport.send(wished(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key))
+        return self._transport.send(
+            build_command(memory.AddMemory, {"agent": agent, "invoker": invoker}, [part], key=key)
+        )
 
     def update_memory(
         self,
@@ -310,11 +319,11 @@ class Publisher:
     ) -> Receipt:
         """Replace a memory's text, metadata or pin, whatever its version."""
         part = given(content=content, metadata=metadata, pinned=pinned)
-        return self._transport.send(wished(memory.UpdateMemory, {"memory": memory_id}, [part], key=key))
+        return self._transport.send(build_command(memory.UpdateMemory, {"memory": memory_id}, [part], key=key))
 
     def delete_memory(self, *, memory_id: str, key: str = "") -> Receipt:
         """Erase a memory."""
-        return self._transport.send(wished(memory.DeleteMemory, {"memory": memory_id}, key=key))
+        return self._transport.send(build_command(memory.DeleteMemory, {"memory": memory_id}, key=key))
 
     def add_message(  # noqa: PLR0913 -- the fields of a message, by name
         self,
@@ -338,11 +347,11 @@ class Publisher:
         part = {"role": role, "content": content} | set_only(
             metadata=metadata, name=name, created=_format_time(created)
         )
-        return self._transport.send(wished(message.AddMessage, target, [part], key=key))
+        return self._transport.send(build_command(message.AddMessage, target, [part], key=key))
 
     def delete_message(self, *, message_id: str, key: str = "") -> Receipt:
         """Erase a message."""
-        return self._transport.send(wished(message.DeleteMessage, {"message": message_id}, key=key))
+        return self._transport.send(build_command(message.DeleteMessage, {"message": message_id}, key=key))
 
     def set_retention(
         self,
@@ -354,7 +363,7 @@ class Publisher:
     ) -> Receipt:
         """Set for how many days the tenant's records are kept. None means for ever; missing fields stay unchanged."""
         part = given(message_days=message_days, memory_days=memory_days, usage_log_days=usage_log_days)
-        return self._transport.send(wished(policy.SetRetention, {}, [part], key=key))
+        return self._transport.send(build_command(policy.SetRetention, {}, [part], key=key))
 
 
 def _format_time(time: datetime | str | None) -> str | None:

@@ -40,9 +40,10 @@ class Acknowledgement(Protocol):
         ...
 
 
-class _Heard(list[Outcome]):
+class _OutcomeList(list[Outcome]):
     """The outcomes for one id. All receipts with that id share this list."""
 
+    # A plain list cannot be referred to weakly, which `Expected` needs.
     __slots__ = ("__weakref__",)
 
 
@@ -59,7 +60,7 @@ class Receipt:
         """`answer` is the acknowledgement of the log."""
         self.id = identifier
         self.answer = answer
-        self.heard = _Heard()
+        self.heard = _OutcomeList()
 
     def __repr__(self) -> str:
         return f"Receipt({self.id})"
@@ -105,7 +106,9 @@ class Receipt:
         offset = self.placed().offset
         if offset < 0:  # a repeated batch whose offset the broker has forgotten; its commands had the same ids
             return self.heard[0]
-        return next((one for one in self.heard if one.source is not None and one.source.offset == offset), None)
+        return next(
+            (outcome for outcome in self.heard if outcome.source is not None and outcome.source.offset == offset), None
+        )
 
 
 class Expected:
@@ -113,21 +116,21 @@ class Expected:
 
     def __init__(self) -> None:
         """Start empty."""
-        self._heard: weakref.WeakValueDictionary[str, _Heard] = weakref.WeakValueDictionary()
+        self._outcomes_by_id: weakref.WeakValueDictionary[str, _OutcomeList] = weakref.WeakValueDictionary()
 
     def add(self, receipt: Receipt) -> None:
         """Expect the outcome of a command. Others may have the same id."""
-        receipt.heard = self._heard.setdefault(receipt.id, receipt.heard)
+        receipt.heard = self._outcomes_by_id.setdefault(receipt.id, receipt.heard)
 
     def tell(self, record: OutcomeRecord) -> None:
         """Pass an outcome to the receipts with its id; ignore it if there are none.
 
         A record that is no outcome is passed over, as the real one and those of other commands may follow it.
         """
-        if (heard := self._heard.get(record.key)) is None:
+        if (outcomes := self._outcomes_by_id.get(record.key)) is None:
             return
         try:
-            heard.append(decode_outcome(record))
+            outcomes.append(decode_outcome(record))
         except (ValueError, KeyError, TypeError, AttributeError):
             _log.warning("passed over a record for the command %s, which is no outcome", record.key)
 

@@ -17,13 +17,13 @@ import httpx2
 from mnemolog import http_client
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
 
-_SECONDS = 40.0
+_TIMEOUT_SECONDS = 40.0
 _RENEW_MARGIN_SECONDS = 30.0
-_AGAIN = {408, 425, 429}
+_RETRY_STATUSES = {408, 425, 429}
 _UNAUTHENTICATED, _FORBIDDEN, _TOO_LARGE, _SERVER_ERROR = 401, 403, 413, 500
 _FIRST_FAILING_STATUS = 300
-_QUOTED = 500
-_NEAR = {"localhost", "local", "internal", "svc"}
+_QUOTED_BYTES = 500
+_LOCAL_DOMAINS = {"localhost", "local", "internal", "svc"}
 _log = logging.getLogger("mnemolog.producers.http_server")  # programs may have configured the released name
 
 
@@ -57,7 +57,7 @@ def _is_remote(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_global
     except ValueError:
-        return "." in host and host.rpartition(".")[2].lower() not in _NEAR
+        return "." in host and host.rpartition(".")[2].lower() not in _LOCAL_DOMAINS
 
 
 class ServerConnection:
@@ -74,9 +74,9 @@ class ServerConnection:
         self._url = url.rstrip("/")
         self._credentials = credentials
         self._lock = threading.Lock()
-        self._client = http_client.create_client(url, timeout=_SECONDS)
+        self._client = http_client.create_client(url, timeout=_TIMEOUT_SECONDS)
         self._bearer = ""
-        self._until = 0.0
+        self._bearer_deadline = 0.0
 
     def connect(self) -> None:
         """Connect now, to check that the server is there. Raises Away."""
@@ -107,21 +107,21 @@ class ServerConnection:
             self._client.close()
 
     def _authorization(self, *, user: bool) -> dict[str, str]:
-        own = self._credentials
-        if own.token and (user or not own.client_id):
-            return {"Authorization": f"Token {own.token}"}
-        if not own.client_id:
+        credentials = self._credentials
+        if credentials.token and (user or not credentials.client_id):
+            return {"Authorization": f"Token {credentials.token}"}
+        if not credentials.client_id:
             return {}
-        if not self._bearer or time.monotonic() > self._until:
-            pair = f"{own.client_id}:{own.client_secret}".encode()
+        if not self._bearer or time.monotonic() > self._bearer_deadline:
+            login = f"{credentials.client_id}:{credentials.client_secret}".encode()
             headers = {
                 "Content-Type": "application/x-www-form-urlencoded",
-                "Authorization": f"Basic {base64.b64encode(pair).decode()}",
+                "Authorization": f"Basic {base64.b64encode(login).decode()}",
             }
-            found = self._read(*self._send("/oauth/token", b"grant_type=client_credentials", headers))
-            self._bearer, self._until = (
-                found["access_token"],
-                time.monotonic() + found["expires_in"] - _RENEW_MARGIN_SECONDS,
+            token_response = self._read(*self._send("/oauth/token", b"grant_type=client_credentials", headers))
+            self._bearer, self._bearer_deadline = (
+                token_response["access_token"],
+                time.monotonic() + token_response["expires_in"] - _RENEW_MARGIN_SECONDS,
             )
         return {"Authorization": f"Bearer {self._bearer}"}
 
@@ -151,7 +151,7 @@ class ServerConnection:
                 message = f"{self._url} does not answer as a mnemolog server does"
                 raise Away(message) from error
         message = f"{self._url} answers {status}: {_read_error(answer)}"
-        if status >= _SERVER_ERROR or status in _AGAIN:
+        if status >= _SERVER_ERROR or status in _RETRY_STATUSES:
             raise Away(message)
         if status in {_UNAUTHENTICATED, _FORBIDDEN}:
             raise RequestRefused(NotAllowed(message))
@@ -163,4 +163,4 @@ def _read_error(answer: bytes) -> str:
     try:
         return str(json.loads(answer)["error"]["message"])
     except (ValueError, KeyError, TypeError):
-        return answer[:_QUOTED].decode("utf-8", "replace")
+        return answer[:_QUOTED_BYTES].decode("utf-8", "replace")

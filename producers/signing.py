@@ -23,7 +23,7 @@ from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.producers.errors import Away, Invalid, NotAllowed
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
 
-_AGAIN = 60 * SECOND
+_RETRY_MICROSECONDS = 60 * SECOND
 RENEWING = "mnemolog-renewal"
 """The name of the thread that fetches a grant."""
 
@@ -37,18 +37,20 @@ class KeyFile:
     def __init__(self, document: object) -> None:
         """`document` is the JSON of the file. Raises Invalid with what is wrong."""
         try:
-            said: dict[str, Any] = dict(document)  # type: ignore[call-overload] # whatever it is: checked here
-            self.id, self.tenant, self.actor, self.grant = (str(said[n]) for n in ("id", "tenant", "actor", "grant"))
-            self.url = str(said.get("url") or "")
-            self.key = SigningKey(bytes.fromhex(said["key"]))
+            fields: dict[str, Any] = dict(document)  # type: ignore[call-overload] # whatever it is: checked here
+            self.id, self.tenant, self.actor, self.grant = (
+                str(fields[name]) for name in ("id", "tenant", "actor", "grant")
+            )
+            self.url = str(fields.get("url") or "")
+            self.key = SigningKey(bytes.fromhex(fields["key"]))
         except ImportError:
             message = "signing needs a library: pip install cryptography"
             raise Invalid(message) from None
         except (KeyError, ValueError, TypeError) as error:
-            why = f"it has no {error.args[0]}" if isinstance(error, KeyError) else "its key is not 32 bytes in hex"
-            message = f"this is no key file as `mnemolog keys create --json` prints it: {why}"
+            reason = f"it has no {error.args[0]}" if isinstance(error, KeyError) else "its key is not 32 bytes in hex"
+            message = f"this is no key file as `mnemolog keys create --json` prints it: {reason}"
             raise Invalid(message) from None
-        self.document = said
+        self.document = fields
 
     @classmethod
     def read(cls, file: str | Path) -> KeyFile:
@@ -73,9 +75,9 @@ class Signer:
         self._clock = clock or _read_clock
         self._lock = threading.Lock()
         self._renewing: threading.Thread | None = None
-        self._why: object = "the key file names no server to renew it at; `mnemolog keys renew` does"
-        self._ends = self._half = self._tried = 0
-        self._take(key.grant)
+        self._renewal_failure: object = "the key file names no server to renew it at; `mnemolog keys renew` does"
+        self._expires_at = self._renew_at = self._last_attempt_at = 0
+        self._accept_grant(key.grant)
 
     @property
     def tenant(self) -> str:
@@ -90,42 +92,46 @@ class Signer:
     def headers(self, headers: Mapping[str, str], value: bytes) -> dict[str, str]:
         """Return the headers that sign a command. Raises NotAllowed without a valid grant."""
         now = self._clock()
-        if now >= self._half:
-            self._keep(now)
+        if now >= self._renew_at:
+            self._renew_grant(now)
         return signed_headers(self._file.key, self._grant, headers, value, to_text(now))
 
-    def _keep(self, now: int) -> None:
+    def _renew_grant(self, now: int) -> None:
         """Request the next grant if the last try was a minute ago. Only wait for it if the present one has expired."""
         with self._lock:
-            if self._renew is not None and now >= self._half and now - self._tried >= _AGAIN:
-                self._tried = now
-                self._renewing = threading.Thread(target=self._fetch, args=[self._renew], name=RENEWING, daemon=True)
+            if self._renew is not None and now >= self._renew_at and now - self._last_attempt_at >= _RETRY_MICROSECONDS:
+                self._last_attempt_at = now
+                self._renewing = threading.Thread(
+                    target=self._fetch_grant, args=[self._renew], name=RENEWING, daemon=True
+                )
                 self._renewing.start()
-            renewing = self._renewing
-        if now >= self._ends and renewing is not None:
-            renewing.join()
-        if now >= self._ends:
-            message = f"the grant of the key {self._file.id} ended at {to_text(self._ends)}: {self._why}"
+            renewal_thread = self._renewing
+        if now >= self._expires_at and renewal_thread is not None:
+            renewal_thread.join()
+        if now >= self._expires_at:
+            message = (
+                f"the grant of the key {self._file.id} ended at {to_text(self._expires_at)}: {self._renewal_failure}"
+            )
             raise NotAllowed(message)
 
-    def _fetch(self, renew: Renew) -> None:
+    def _fetch_grant(self, renew: Renew) -> None:
         try:
-            self._take(renew(self._file))
+            self._accept_grant(renew(self._file))
         except Exception as error:  # noqa: BLE001 -- the error is raised when signing fails
-            self._why = error
+            self._renewal_failure = error
 
-    def _take(self, text: str) -> None:
+    def _accept_grant(self, text: str) -> None:
         file = self._file
         grant = read_grant(text)
-        ends = None if grant is None else instant(grant.ends)
-        if grant is None or ends is None:
+        expiry = None if grant is None else instant(grant.ends)
+        if grant is None or expiry is None:
             message = f"the grant of the key {file.id} cannot be read; renew it with `mnemolog keys renew`"
             raise Invalid(message)
         if (grant.tenant, grant.actor, grant.key) != (file.tenant, file.actor, file.key.public):
             message = f"the grant of the key {file.id} is of another key, tenant or actor than the key file says"
             raise Invalid(message)
         now = self._clock()
-        self._grant, self._ends, self._half = text, ends, now + max(0, ends - now) // 2
+        self._grant, self._expires_at, self._renew_at = text, expiry, now + max(0, expiry - now) // 2
 
 
 def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
@@ -139,12 +145,16 @@ def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:
 def renewed(key: KeyFile, url: str = "") -> str:
     """Return the next grant of a key from a mnemolog server. Raises NotAllowed, Away, Invalid."""
     server = ServerConnection(url or key.url, Credentials())
-    at = to_text(_read_clock())
-    asked = {"tenant": key.tenant, "time": at, "signature": key.key.sign(renewal_message(key.tenant, key.id, at))}
+    timestamp = to_text(_read_clock())
+    request = {
+        "tenant": key.tenant,
+        "time": timestamp,
+        "signature": key.key.sign(renewal_message(key.tenant, key.id, timestamp)),
+    }
     try:
-        return str(server.ask(f"/keys/{quote(key.id, safe='')}/grant", canonical_json.dumps(asked))["grant"])
-    except RequestRefused as refused:
-        raise refused.reason from None
+        return str(server.ask(f"/keys/{quote(key.id, safe='')}/grant", canonical_json.dumps(request))["grant"])
+    except RequestRefused as refusal:
+        raise refusal.reason from None
     except (KeyError, TypeError):
         message = f"{url or key.url} does not answer as a mnemolog server does"
         raise Away(message) from None

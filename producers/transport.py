@@ -12,7 +12,7 @@ from mnemolog.producers.receipt import Receipt
 class Transport(Protocol):
     """Sends commands and receives outcomes. Thread-safe."""
 
-    def send(self, wish: PreparedCommand) -> Receipt:
+    def send(self, prepared: PreparedCommand, /) -> Receipt:
         """Start sending a command, without waiting for the answer. Blocks while too many are in transit.
 
         Raises TooLarge, Invalid or Away. Later errors are raised by the receipt and by `flush`.

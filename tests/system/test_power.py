@@ -100,13 +100,13 @@ class Machine:
 
 
 def command(dice: random.Random) -> CommandRecord:
-    """Return a wish to keep a text of some length."""
+    """Return a command to keep a text of some length."""
     owner = Owner(agent="bot", invoker=dice.choice(["ann", "bob"]))
-    wish = AddMemory(target=owner, parts=(NewMemory(content="word " * dice.randint(1, 600)),))
+    add_memory = AddMemory(target=owner, parts=(NewMemory(content="word " * dice.randint(1, 600)),))
     identifier = str(uuid.UUID(int=dice.getrandbits(128), version=4))
-    slot = slot_of_command("acme", identifier, wish)
+    slot = slot_of_command("acme", identifier, add_memory)
     assert slot is not None
-    return encode_command(Envelope(identifier, "acme", "test", slot, dice.randbytes(32), wish))
+    return encode_command(Envelope(identifier, "acme", "test", slot, dice.randbytes(32), add_memory))
 
 
 def measured(data: Path) -> Forced:

@@ -77,8 +77,8 @@ def mutate(draw, key, value, headers):
 def make_samples():
     memory = "01a1ee56-5e7b-82f6-8000-000000000000"
     commands = [
-        encode_command(envelope(wish))
-        for wish in (sample_commands.add_message(), sample_commands.delete_memory(memory))
+        encode_command(envelope(command))
+        for command in (sample_commands.add_message(), sample_commands.delete_memory(memory))
     ]
     return {
         COMMANDS: [(command.key.encode(), command.value, headers_of(command.headers)) for command in commands],

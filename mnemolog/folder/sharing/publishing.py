@@ -12,7 +12,7 @@ from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.folder.sharing.command_guest import CommandGuest
 from mnemolog.producers import Away, Receipt
 from mnemolog.producers.over_kafka import Signs
-from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, bounded, slot_for
+from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
 from mnemolog.producers.receipt import Placed
 from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import Settings
@@ -55,13 +55,13 @@ class FolderPublishing:
         self._batch_bytes = 0
         self._guest = CommandGuest(settings)
 
-    def send(self, wish: PreparedCommand) -> Receipt:
+    def send(self, prepared: PreparedCommand) -> Receipt:
         """Add a command to the batch that is sent next."""
-        identifier = command_id(self._tenant, self._actor, wish.key) if wish.key else self._entropy.new_id()
-        slot = slot_for(self._tenant, identifier, wish.command)
+        identifier = command_id(self._tenant, self._actor, prepared.key) if prepared.key else self._entropy.new_id()
+        slot = slot_for(self._tenant, identifier, prepared.command)
         secret = self._entropy.take(32)
-        value = bounded(wish, lambda: command_value(secret, wish.target, wish.parts))
-        headers = command_headers(identifier, wish.command.TYPE, self._tenant, self._actor, wish.trace)
+        value = encode_within_limit(prepared, lambda: command_value(secret, prepared.target, prepared.parts))
+        headers = command_headers(identifier, prepared.command.TYPE, self._tenant, self._actor, prepared.trace)
         queued = _QueuedCommand(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
         receipt = Receipt(identifier, queued)
         self._batch.append((queued, receipt))

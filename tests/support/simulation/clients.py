@@ -169,7 +169,7 @@ class Clients:
         space = self.spaces.get(session, NOBODY)
         return tenant, space, session, self.users.get(space, "u1")
 
-    def _command(self) -> tuple[str, Command | None]:  # noqa: C901, PLR0911, PLR0912, PLR0915 -- a table of wishes
+    def _command(self) -> tuple[str, Command | None]:  # noqa: C901, PLR0911, PLR0912, PLR0915 -- a table of commands
         dice = self.dice
         tenant = dice.choice(TENANTS)
         owner = {"agent": dice.choice(["bot", "cat"]), "invoker": dice.choice(["ann", "bob", "é'\x00"])}

@@ -48,8 +48,8 @@ def test_a_slot_is_read_whole_and_alone(tmp_path: Path) -> None:
         older = await index.slots([])
         ids: list[str] = []
         for turn in range(3):
-            wishes = [add_memory(f"text {n}", invoker=f"{n % 40}") for n in range(120)]
-            ids += await folder.say(*wishes, add_message("hello", invoker=f"{turn}"), create_client(f"c{turn}"))
+            commands = [add_memory(f"text {n}", invoker=f"{n % 40}") for n in range(120)]
+            ids += await folder.say(*commands, add_message("hello", invoker=f"{turn}"), create_client(f"c{turn}"))
             await folder.say(delete_memory(ids[turn]))
             whole = [record for record in await everything(log) if "slot" in record.headers]
             slots = {int(record.headers["slot"]) for record in whole}

@@ -76,9 +76,9 @@ class Waiting(MemoryLog):
         return await super().commands(partition, start, limit)
 
 
-def commands(numbers: Iterable[int], wish: Command | None = None) -> Sequence[CommandRecord]:
+def commands(numbers: Iterable[int], command: Command | None = None) -> Sequence[CommandRecord]:
     """Return commands that add a memory each, or others."""
-    said = wish or sample_commands.add_memory()
+    said = command or sample_commands.add_memory()
     slots = ((f"c{n}", slot_of_command("acme", f"c{n}", said) or 0, n.to_bytes(32, "big")) for n in numbers)
     return [encode_command(Envelope(name, "acme", "client/x", slot, secret, said)) for name, slot, secret in slots]
 

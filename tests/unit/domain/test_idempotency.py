@@ -59,7 +59,7 @@ from tests.support.sample_commands import (
 
 pytestmark = pytest.mark.unit
 
-Wish = Callable[[Story], Command]
+CommandFactory = Callable[[Story], Command]
 
 
 def everything(*, hides: bool = False) -> Story:
@@ -78,12 +78,12 @@ def everything(*, hides: bool = False) -> Story:
     )
 
 
-def inside(make: Callable[..., Command], *rest: object, **fields: object) -> Wish:
+def inside(make: Callable[..., Command], *rest: object, **fields: object) -> CommandFactory:
     """Say a command to the newest session."""
     return lambda s: make(s.id("space"), s.id("session"), *rest, **fields)
 
 
-WISHES: dict[str, Wish] = {
+COMMAND_FACTORIES: dict[str, CommandFactory] = {
     "add memory": lambda _: add_memory("x"),
     "put memory": lambda _: put_memory("diet", "x"),
     "put memory again": lambda _: put_memory("there", "x"),
@@ -118,11 +118,11 @@ WISHES: dict[str, Wish] = {
 }
 
 
-@pytest.mark.parametrize("wish", WISHES.values(), ids=WISHES.keys())
-def test_guarantee_3_a_repeat_gets_the_first_acceptance(wish: Wish) -> None:
+@pytest.mark.parametrize("make_command", COMMAND_FACTORIES.values(), ids=COMMAND_FACTORIES.keys())
+def test_guarantee_3_a_repeat_gets_the_first_acceptance(make_command: CommandFactory) -> None:
     """Whatever was accepted: the same again gets stream, version, subject, time of each fact, and changes nothing."""
     story = everything()
-    command = wish(story)
+    command = make_command(story)
     first = story.when(command, key="K").facts
     before = len(story.log)
     for _ in range(2):
@@ -131,16 +131,18 @@ def test_guarantee_3_a_repeat_gets_the_first_acceptance(wish: Wish) -> None:
 
 
 @pytest.mark.parametrize("large", [False, True], ids=["small", "large"])
-@pytest.mark.parametrize("wish", WISHES.values(), ids=WISHES.keys())
-def test_guarantee_3_a_key_stands_for_one_request(wish: Wish, large: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("make_command", COMMAND_FACTORIES.values(), ids=COMMAND_FACTORIES.keys())
+def test_guarantee_3_a_key_stands_for_one_request(
+    make_command: CommandFactory, large: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Any other request under the same key is refused, or another slot's; it is never taken for the first.
 
     Unless it asks for the very same: a memory can be erased by two commands. What is large is hidden before it goes.
     """
     monkeypatch.setattr(ranges, "ERASE_LIMIT", 1 if large else 500)
-    for other in WISHES.values():
+    for other in COMMAND_FACTORIES.values():
         story = everything(hides=large)
-        command, reuse = wish(story), other(story)
+        command, reuse = make_command(story), other(story)
         first = story.when(command, key="K").facts
         story.when(reuse, key="K")
         if isinstance(story.result, list):
@@ -172,11 +174,13 @@ def test_every_command_is_asked_about_keys() -> None:
         sample_commands.ImportRecords,
         sample_commands.ImportSpace,
     }
-    assert {type(wish(story)) for wish in WISHES.values()} == set(COMMANDS.values()) - proposals - in_test_learning
+    assert {type(make_command(story)) for make_command in COMMAND_FACTORIES.values()} == set(
+        COMMANDS.values()
+    ) - proposals - in_test_learning
 
 
 @pytest.mark.parametrize(
-    ("wish", "reuse"),
+    ("make_command", "reuse"),
     [
         (lambda _: add_memory("x"), lambda _: add_memory("y")),
         (lambda _: add_memory("x"), lambda _: add_memory("x", metadata=None)),
@@ -189,10 +193,10 @@ def test_every_command_is_asked_about_keys() -> None:
         (lambda _: set_retention(memory_days=1), lambda _: set_retention(memory_days=2)),
     ],
 )
-def test_guarantee_3_a_key_with_other_parts_is_refused(wish: Wish, reuse: Wish) -> None:
+def test_guarantee_3_a_key_with_other_parts_is_refused(make_command: CommandFactory, reuse: CommandFactory) -> None:
     """Another body, order, number of items: refused, and nothing is stored."""
     story = everything()
-    story.when(wish(story), key="K")
+    story.when(make_command(story), key="K")
     assert story.facts
     story.when(reuse(story), key="K").refused(Reason.KEY_REUSED)
 

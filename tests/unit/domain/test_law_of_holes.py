@@ -1,6 +1,6 @@
 """The law of holes and determinism, as properties over random histories.
 
-A history is a list of wishes: appends, updates, deletions, erasures, repeats under few idempotency keys, by a few
+A history is a list of commands: appends, updates, deletions, erasures, repeats under few idempotency keys, by a few
 tenants, owners, users; with a clock that stands still, jumps, and runs backwards. The limits are small, so that ranges,
 windows and prunings happen in a dozen commands.
 """
@@ -92,13 +92,13 @@ CLOCK = st.sampled_from([0, 1, 500, 500, 1_500, 4_000, -2_000])
 
 
 def histories(kinds: Sequence[str]) -> st.SearchStrategy[list[Step]]:
-    """Draw a history of such wishes."""
+    """Draw a history of such commands."""
     step = st.tuples(st.sampled_from(kinds), SMALL_INT, SMALL_INT, KEY_NUMBER, st.sampled_from([0, 0, 0, 1]), CLOCK)
     return st.lists(step, min_size=8, max_size=30).map(lambda steps: [*opening(kinds), *steps])
 
 
 def opening(kinds: Sequence[str]) -> list[Step]:
-    """Return what must be there for such wishes to have something to be about."""
+    """Return what must be there for such commands to have something to be about."""
     known = ("add_memory", "add_message", "create_space", "create_session", "append")
     first = [kind for kind in known if kind in kinds or ("append" in kinds and kind[0] == "c")]
     return [(kind, 0, 2, 9, 0, 500) for kind in first]
@@ -130,7 +130,7 @@ class World:
                 for record in proposals(self.state, bytes):
                     self.say(decode_command(record))
             else:
-                self.say(self.wish(step))
+                self.say(self.make_envelope(step))
         return self
 
     def say(self, envelope: Envelope) -> None:
@@ -145,7 +145,7 @@ class World:
         self.folded.extend(decode_fact(fact) for fact in done.facts)
         self.tombstones.update(done.tombstones)
 
-    def wish(self, step: Step) -> Envelope:
+    def make_envelope(self, step: Step) -> Envelope:
         """Make a command of a step; what it names is chosen among all that ever was."""
         kind, a, b, key, tenant_number, _ = step
         if kind == "repeat" and self.said:
@@ -166,12 +166,12 @@ class World:
                 return self.named(kind, a, b, owner), tenant
             case "update_memory" | "delete_memory":
                 tenant, memory = self.pick("memory", a, tenant)
-                wish = (
+                change = (
                     sample_commands.delete_memory(memory)
                     if kind[0] == "d"
                     else sample_commands.update_memory(memory, content="x" * (b + 1))
                 )
-                return wish, tenant
+                return change, tenant
             case "add_message":
                 return sample_commands.add_message(f"text {b % 2}", group=f"chat-{b % 2}", **owner), tenant
             case "delete_message":
@@ -390,8 +390,8 @@ def probes(world: World) -> Iterator[Envelope]:
     for fact in world.folded:
         if kind_of(fact.stream) in {"memory", "session", "space", "owner"}:
             entry = fact.subject if fact.subject.startswith("event/") else None
-            wish = sample_commands.erase_range(kind_of(fact.stream), own_id(fact.stream), entry)  # type: ignore[arg-type]
-            wanted.append((wish, fact.tenant))
+            erasure = sample_commands.erase_range(kind_of(fact.stream), own_id(fact.stream), entry)  # type: ignore[arg-type]
+            wanted.append((erasure, fact.tenant))
     distinct = {(repr(command), tenant): command for command, tenant in wanted}
     for n, ((_, tenant), command) in enumerate(distinct.items()):
         yield envelope(command, tenant, f"probe-{n}", n)

@@ -55,7 +55,7 @@ def test_guarantee_4_a_secret_that_is_used_twice_overwrites_nothing(
 ) -> None:
     """The second command would make the id of the first: it is refused, and accepted when it is sent again."""
     story = given(add_memory(), add_message(), create_space())
-    one, other = (wish(story) for wish in pair)
+    one, other = (make_command(story) for make_command in pair)
     doubled(story, one, other).refused(Reason.INVALID, "secret")
     assert story.when(other).facts
 
@@ -109,8 +109,8 @@ def test_guarantee_7_what_was_doubled_goes_and_the_eraser_ends(
     story = given(create_space(), add_memory(), add_memory(agent=TWIN), rules=BEFORE)
     assert doubled(story, one(story), other(story)).facts
     story.rules = Rules()
-    for wish in (erase("space", story.id("space")), erase_owner(), erase_owner(agent=TWIN)):
-        assert story.when(wish).facts
+    for erasure in (erase("space", story.id("space")), erase_owner(), erase_owner(agent=TWIN)):
+        assert story.when(erasure).facts
     for _ in range(3):
         for record in proposals(story.state, bytes):
             assert story.when(decode_command(record).command, by=ACTOR).facts

@@ -14,8 +14,15 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
-from mnemolog.producers import Invalid
-from mnemolog.producers.prepared_commands import Entropy, bounded, parsed, slot_for, wish_of, wished
+from mnemolog.producers import Invalid, prepared_commands, wishes
+from mnemolog.producers.prepared_commands import (
+    Entropy,
+    build_command,
+    encode_within_limit,
+    parsed,
+    prepare_command,
+    slot_for,
+)
 
 pytestmark = pytest.mark.unit
 GOLDEN = sorted((Path(__file__).parents[2] / "golden" / "commands").glob("*.json"))
@@ -33,13 +40,13 @@ def golden(path: Path) -> Command:
 def test_every_command_is_written_as_the_log_reads_it(path: Path) -> None:
     """What a caller said, sent as it is, decodes to the same command with the same canonical parts."""
     command = golden(path)
-    said = wish_of(command)
-    wish = parsed({"type": command.TYPE, "target": said.target, "parts": said.parts, "key": "k"})
-    headers = command_headers("id", wish.command.TYPE, "acme", "agent/x")
-    read = decode_command(CommandRecord("7", headers, command_value(bytes(32), wish.target, wish.parts)))
-    assert read.command == wish.command == command
+    said = prepare_command(command)
+    prepared = parsed({"type": command.TYPE, "target": said.target, "parts": said.parts, "key": "k"})
+    headers = command_headers("id", prepared.command.TYPE, "acme", "agent/x")
+    read = decode_command(CommandRecord("7", headers, command_value(bytes(32), prepared.target, prepared.parts)))
+    assert read.command == prepared.command == command
     assert [canonical_part(part) for part in read.command.parts] == [canonical_part(part) for part in command.parts]
-    assert (read.id, read.tenant, read.actor, wish.key) == ("id", "acme", "agent/x", "k")
+    assert (read.id, read.tenant, read.actor, prepared.key) == ("id", "acme", "agent/x", "k")
 
 
 @pytest.mark.parametrize(
@@ -70,11 +77,11 @@ def test_what_cannot_exist_is_refused_before_it_leaves() -> None:
     """An id that is none of ours, and two ids of different slots, name nothing."""
     here, there = (make_id(1_795_000_000_000_000, slot, bytes(32), 0) for slot in (7, 8))
     kind = COMMANDS["session.delete-session.v1"]
-    fine = wished(kind, {"space": here, "user": "u", "session": here})
+    fine = build_command(kind, {"space": here, "user": "u", "session": here})
     assert slot_for("acme", "id", fine.command) == 7
     for target in ({"space": here, "session": there}, {"space": "x", "session": here}):
         with pytest.raises(Invalid, match=r"none of mnemolog's"):
-            slot_for("acme", "id", wished(kind, {"user": "u", **target}).command)
+            slot_for("acme", "id", build_command(kind, {"user": "u", **target}).command)
 
 
 def test_no_random_byte_is_given_twice() -> None:
@@ -97,6 +104,15 @@ def test_a_misspelt_field_is_named() -> None:
 
 def test_a_value_that_json_does_not_know_is_named_with_its_place() -> None:
     """A moment in the metadata is Invalid, as everything else that cannot be sent."""
-    wish = wished(COMMANDS[ADD], OWNER, [{"content": "x", "metadata": {"seen": [{"at": datetime.now(UTC)}]}}])
+    prepared = build_command(
+        COMMANDS[ADD], OWNER, [{"content": "x", "metadata": {"seen": [{"at": datetime.now(UTC)}]}}]
+    )
     with pytest.raises(Invalid, match=r"parts\.0\.metadata\.seen\.0\.at is of the type datetime"):
-        bounded(wish, lambda: canonical_json.dumps(wish.parts))
+        encode_within_limit(prepared, lambda: canonical_json.dumps(prepared.parts))
+
+
+@pytest.mark.parametrize("module", [wishes, prepared_commands])
+def test_the_released_names_take_their_released_keywords(module) -> None:
+    prepared = module.wished(kind=COMMANDS[ADD], target=OWNER, parts=[{"content": "x"}], key="k")
+    assert module.wish_of(command=prepared.command, key="k", trace="") == prepared
+    assert module.bounded(wish=prepared, write=lambda: b"{}") == b"{}"

@@ -46,15 +46,15 @@ class Memory:
     """A transport that keeps what it is given."""
 
     def __init__(self) -> None:
-        self.wishes: list[PreparedCommand] = []
+        self.commands: list[PreparedCommand] = []
         self.lost: list[Receipt] = []
         self.closed = False
         self.hears = True
 
-    def send(self, wish: PreparedCommand) -> Receipt:
-        """Keep a wish."""
-        self.wishes.append(wish)
-        return Receipt(wish.key or "id", Told(Placed(wish.key or "id", "t", 0, len(self.wishes) - 1, 7)))
+    def send(self, prepared: PreparedCommand) -> Receipt:
+        """Keep a command."""
+        self.commands.append(prepared)
+        return Receipt(prepared.key or "id", Told(Placed(prepared.key or "id", "t", 0, len(self.commands) - 1, 7)))
 
     def flush(self) -> Sequence[Receipt]:
         """Return what is said to be lost."""
@@ -97,7 +97,7 @@ def test_there_is_a_method_for_every_command_of_an_agent() -> None:
     p.delete_message(message_id=SPACE)
     p.set_retention(memory_days=None)
     p.complete_extraction(**IN_SESSION)
-    said = [wish.command.TYPE for wish in transport.wishes]
+    said = [prepared.command.TYPE for prepared in transport.commands]
     others = ("access.", "budget.", "erasure.", "owner.", "person.", "retention.", "session.execute-strategy.")
     others += ("memory.put-memory.", "message.add-messages.", "message.delete-conversation.")  # `Memory` has these
     others += ("memory.retire-memory.", "memory.restore-memory.", "message.learn.", "space.import-space.")
@@ -112,7 +112,7 @@ def test_absent_differs_from_null() -> None:
     p.update_memory(memory_id=SPACE, content="c", metadata=ABSENT)
     p.set_retention(memory_days=None, message_days=3)
     p.create_session(user="u", space_id=SPACE, participant="u")
-    assert [list(wish.parts) for wish in transport.wishes] == [
+    assert [list(prepared.parts) for prepared in transport.commands] == [
         [{"description": None, "llm_model_name": "m"}],
         [{"content": "c"}],
         [{"message_days": 3, "memory_days": None}],
@@ -230,7 +230,7 @@ def test_a_time_of_creation_and_a_speaker_are_sent_only_if_given():
     publisher.add_memory(**owner)
     publisher.add_memory(**owner, created=datetime.fromisoformat("2020-01-02T05:00+02:00"))
     publisher.add_message(**owner, group="g", role="USER", name="Ann", created="2020-01-02")
-    assert [wish.parts[0] for wish in transport.wishes] == [
+    assert [prepared.parts[0] for prepared in transport.commands] == [
         {"content": "x"},
         {"content": "x", "created": "2020-01-02T03:00:00+00:00"},
         {"content": "x", "role": "USER", "name": "Ann", "created": "2020-01-02"},

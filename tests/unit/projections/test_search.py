@@ -274,14 +274,14 @@ async def test_the_newest_text_of_a_batch_is_indexed_with_its_version() -> None:
     """A change of metadata alone changes no vector; a memory that the batch takes away gets none."""
     plant = Plant()
     story = given()
-    for wish in (
+    for command in (
         sample_commands.add_memory("10"),
         sample_commands.add_memory("20"),
         lambda s: sample_commands.update_memory(s.id("memory", 0), content="30"),
         lambda s: sample_commands.update_memory(s.id("memory", 0), metadata={"n": 1}),
         lambda s: sample_commands.delete_memory(s.id("memory", 1)),
     ):
-        plant.log.tell(story.when(wish))
+        plant.log.tell(story.when(command))
     assert isinstance(story.log[0][0].payload, MemoryAdded)
     assert await plant.wait_indexed() == {story.id("memory", 0): 1}
     (hit,) = await plant.vectors.search(SCOPE, Directions().embed(["30"])[0], 1)

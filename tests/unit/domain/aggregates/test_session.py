@@ -351,9 +351,9 @@ def test_guarantee_10_a_sequence_id_is_one_that_every_store_can_hold() -> None:
     story = opened()
     story.when(update_events(*ids(story), change((1 << 53) - 1, "x"))).refused(Reason.NOT_FOUND)
     story.when(delete_event(*ids(story), (1 << 53) - 1)).refused(Reason.NOT_FOUND)
-    for wish in (lambda: change(1 << 53, "x"), lambda: delete_event(*ids(story), 1 << 53)):
+    for make_command in (lambda: change(1 << 53, "x"), lambda: delete_event(*ids(story), 1 << 53)):
         with pytest.raises(ValidationError, match="less than"):
-            wish()
+            make_command()
 
 
 def test_the_state_holds_no_text() -> None:

@@ -49,9 +49,9 @@ def test_a_text_that_many_memories_have_is_found() -> None:
 def test_the_only_memory_among_many_messages_is_asked_for(messages_before: int) -> None:
     """With no sample, any new index would count as good."""
     plant, embedder = Pipeline(), HashingEmbedder()
-    wishes = [add_message(f"message {number}") for number in range(2_000)]
-    wishes.insert(messages_before, add_memory("likes tea"))
-    plant.say(*wishes)
+    commands = [add_message(f"message {number}") for number in range(2_000)]
+    commands.insert(messages_before, add_memory("likes tea"))
+    plant.say(*commands)
     plant.project()
     work = Reindexer(plant.log, plant.store, 1, ignore_progress, 0)
     new = Index(InMemoryVectors(embedder.dimension), embedder)
