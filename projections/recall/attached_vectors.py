@@ -47,7 +47,7 @@ class AttachedVectors:
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
         """Return those of these messages that have vectors."""
-        vectors = await self.read(partition, _VECTOR, [keys.message(tenant, one) for one in identifiers])
+        vectors = await self.read(partition, _VECTOR, [keys.message(tenant, identifier) for identifier in identifiers])
         return {identifier for identifier, vector in zip(identifiers, vectors, strict=True) if vector}
 
     async def add(self, partition: int, points: Sequence[Point]) -> None:
@@ -124,13 +124,13 @@ class _Matrix:
     async def compare(self, query: PreparedQuery) -> Cosines:
         vectors = np.array(query.list_vectors(), np.float32)[:, None]
         cosines = np.zeros((len(vectors), len(self._table)))
-        known = min(len(self._codes), len(self._table))
+        row_count = min(len(self._codes), len(self._table))
         step = max(_SCANNED_NUMBERS // vectors.shape[-1], 1)
-        for start in range(0, known, step):
-            rows = slice(start, min(start + step, known))
+        for start in range(0, row_count, step):
+            rows = slice(start, min(start + step, row_count))
             # A matrix product would take all cores.
             cosines[:, rows] = np.vecdot(self._codes[rows].astype(np.float32), vectors)
-        cosines[:, :known] *= self._scales[:known]
+        cosines[:, :row_count] *= self._scales[:row_count]
         return Cosines(cosines[0], cosines[-1])
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
@@ -149,13 +149,13 @@ class _Matrix:
         return bool(vectors)
 
     def _set_codes(self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
-        known, dimension = self._codes.shape
-        if known < len(self._table):
-            room = len(self._table) * 9 // 8  # with some to spare, or each new message would copy them all
-            grown = np.zeros((room, codes.shape[1]), np.int8)
-            grown[:known, :dimension] = self._codes
+        row_count, dimension = self._codes.shape
+        if row_count < len(self._table):
+            capacity = len(self._table) * 9 // 8  # with some to spare, or each new message would copy them all
+            grown = np.zeros((capacity, codes.shape[1]), np.int8)
+            grown[:row_count, :dimension] = self._codes
             self._codes = grown
-            self._scales = np.pad(self._scales, (0, room - known))
+            self._scales = np.pad(self._scales, (0, capacity - row_count))
         self._codes[places] = codes
         self._scales[places] = scales
         self._table.embedded[places] = True

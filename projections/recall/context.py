@@ -99,15 +99,18 @@ def pack_context(query: str, candidates: Candidates, budget: int, now: datetime)
     # Of equally good messages, the shorter is taken. The best is never passed over for shorter ones.
     messages = [*messages[:1], *sorted(messages[1:], key=value, reverse=True)]
     packer = _Packer(query, now.tzinfo, longest, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
-    packer.fill(pinned, min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, whole=True)
-    first = len(packer.lines)
+    packer.fill(pinned, min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, uncut=True)
+    pinned_count = len(packer.lines)
     if messages:
-        packer.fill(memories, (packer.tokens + room) // 2, (first + GIVEN_LIMIT) // 2)
+        packer.fill(memories, (packer.tokens + room) // 2, (pinned_count + GIVEN_LIMIT) // 2)
     packer.fill(messages, room, GIVEN_LIMIT)
     packer.fill(memories, room, GIVEN_LIMIT)
 
     while True:  # A chat that another interrupts has a second heading, for which no room was kept.
-        lines = [*packer.lines[:first], *sorted(packer.lines[first:], key=lambda line: (line.time, line.stored))]
+        lines = [
+            *packer.lines[:pinned_count],
+            *sorted(packer.lines[pinned_count:], key=lambda line: (line.time, line.stored)),
+        ]
         headings = _make_headings(lines)
         tokens = frame_tokens + sum(packer.sizes[line.id] for line in lines) + _HEADING_TOKENS * len(headings)
         if tokens <= budget or not lines:
@@ -135,7 +138,7 @@ class _Packer:
         self._texts: set[tuple[str, str]] = set()
         self._chats: set[Hashable] = set()
 
-    def fill(self, lines: Sequence[ContextLine], most_tokens: int, most_given: int, *, whole: bool = False) -> None:
+    def fill(self, lines: Sequence[ContextLine], most_tokens: int, most_given: int, *, uncut: bool = False) -> None:
         """Add those of the lines that fit, until the block has so many tokens, or so many ids for `given`."""
         for line in lines:
             opens_chat = line.chat is not None and line.chat not in self._chats
@@ -147,7 +150,7 @@ class _Packer:
             ids = {line.id, *(identifier for identifier, _ in line.corrections)}
             if len(self._given) + len(ids - self._given) > most_given:
                 continue
-            if (text := _identify(line)) in self._texts or (fitted := self._fit(line, room, whole=whole)) is None:
+            if (text := _identify(line)) in self._texts or (fitted := self._fit(line, room, uncut=uncut)) is None:
                 continue
             line, size = fitted  # noqa: PLW2901 -- the same line, perhaps cut
             if (passage := _identify(line)) not in self._texts:
@@ -158,9 +161,9 @@ class _Packer:
                 self._texts |= {text, passage}
                 self._chats.add(line.chat)
 
-    def _fit(self, line: ContextLine, room: int, *, whole: bool) -> tuple[ContextLine, int] | None:
+    def _fit(self, line: ContextLine, room: int, *, uncut: bool) -> tuple[ContextLine, int] | None:
         """Return a line within `room` tokens and its size. Short texts stay whole: half may say the opposite."""
-        may_cut = not whole and len(line.text.encode()) > _UNCUT_BYTES
+        may_cut = not uncut and len(line.text.encode()) > _UNCUT_BYTES
         if may_cut:
             may_cut = room >= self._least_cut
             room = min(room, self._longest + sum(estimate_tokens(text) for _, text in line.corrections))
@@ -168,15 +171,15 @@ class _Packer:
             return line, size
         if not may_cut:
             return None
-        bare = self._measure(line._replace(text=""))
+        overhead_tokens = self._measure(line._replace(text=""))
         sample = line.text[: room * _TOKEN_BYTES]
-        most_bytes = (room - bare) * len(sample.encode()) // (estimate_tokens(sample) or 1) * 9 // 10
+        most_bytes = (room - overhead_tokens) * len(sample.encode()) // (estimate_tokens(sample) or 1) * 9 // 10
         cut = line
         while most_bytes >= _LEAST_PASSAGE_BYTES:
             cut = cut._replace(text=find_passage(cut.text, self._query, most_bytes))
             if (size := self._measure(cut)) <= room:
                 return cut, size
-            most_bytes = len(cut.text.encode()) * (room - bare) // (size - bare) * 9 // 10
+            most_bytes = len(cut.text.encode()) * (room - overhead_tokens) // (size - overhead_tokens) * 9 // 10
         return None
 
     def _measure(self, line: ContextLine) -> int:

@@ -79,13 +79,13 @@ def find_times(query: str, languages: Iterable[Language], now: datetime, years: 
     text = " ".join(normalize_text(query).replace("\u2019", "'").split())
     grammars = [_load_grammar(language) for language in dict.fromkeys([*languages, ENGLISH])]
     forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
-    for form, grammar in sorted(forms, key=lambda one: "day" not in one[0].groupindex):
+    for form, grammar in sorted(forms, key=lambda form_and_grammar: "day" not in form_and_grammar[0].groupindex):
         matches = list(form.finditer(text))[:_MOST_MENTIONS]
         choices = [periods for match in matches if (periods := _read_date(match, grammar, now, years))]
         if choices:
             rest = form.sub(" ", text)
-            for other in grammars:  # "on Monday, 8 May"
-                rest = other.times["weekday"].sub(" ", rest)
+            for any_grammar in grammars:  # "on Monday, 8 May"
+                rest = any_grammar.times["weekday"].sub(" ", rest)
             return TimeMentions(choices, rest, is_past=all(match.groupdict().get("year") for match in matches))
     return _find_relative_times(text, grammars, now)
 
@@ -129,8 +129,8 @@ def _count_back(kind: str, match: re.Match[str], grammar: _Grammar, today: date)
         back = days_since + 7 if kind == "weekday_of_last_week" else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
     unit = grammar.numbers["unit"][parts["unit"]]
-    written = parts.get("count", "0" if kind == "this" else "1")
-    count = int(written) if written.isdigit() else grammar.numbers["count"][written] + 1
+    count_text = parts.get("count", "0" if kind == "this" else "1")
+    count = int(count_text) if count_text.isdigit() else grammar.numbers["count"][count_text] + 1
     if kind == "recent" and unit != _WEEKEND:
         return today - timedelta(count * _UNIT_DAYS[unit]), today + timedelta(1)
     if kind == "ago" and unit == _WEEK:  # Nobody counts calendar weeks.

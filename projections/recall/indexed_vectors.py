@@ -89,23 +89,25 @@ class _Points:
     async def compare(self, query: PreparedQuery) -> Cosines:
         table = self._table
         vectors = query.list_vectors()
-        asked = sample = np.flatnonzero(table.embedded)
-        if len(asked) > _ALL_UP_TO_MESSAGES:
+        places = sample = np.flatnonzero(table.embedded)
+        if len(places) > _ALL_UP_TO_MESSAGES:
             nearest = await self._find_nearest(vectors[0])
-            sample = np.setdiff1d(np.random.default_rng(0).choice(asked, _SAMPLE_MESSAGES, replace=False), nearest)
-            asked = np.union1d(sample, await self._choose_candidates(query, nearest))
-        ids = self._list_ids(asked)
+            sample = np.setdiff1d(np.random.default_rng(0).choice(places, _SAMPLE_MESSAGES, replace=False), nearest)
+            places = np.union1d(sample, await self._choose_candidates(query, nearest))
+        ids = self._list_ids(places)
         answers = await asyncio.gather(
-            *(self._index.compare_messages(self._scope, one, len(ids), ids) for one in vectors)
+            *(self._index.compare_messages(self._scope, vector, len(ids), ids) for vector in vectors)
         )
         cosines = np.full((len(vectors), len(table)), np.nan)
         for row, answer in zip(cosines, answers, strict=True):
             row[self._find_places(answer)] = list(answer.values())
         compared = ~np.isnan(cosines).any(axis=0)
-        if not compared[asked].all():  # The index has lost points, so no mark can be trusted.
+        if not compared[places].all():  # The index has lost points, so no mark can be trusted.
             table.embedded[:] = compared
-        others = cosines[0, sample[compared[sample]]]
-        mean, variance = (float(others.mean()), float(others.var())) if len(others) else (0.0, 0.0)
+        sample_cosines = cosines[0, sample[compared[sample]]]
+        mean, variance = (
+            (float(sample_cosines.mean()), float(sample_cosines.var())) if len(sample_cosines) else (0.0, 0.0)
+        )
         hidden_share = float(np.mean(~compared[table.embedded])) if compared.any() else 0.0
         return Cosines(
             np.where(compared, cosines[0], mean), np.where(compared, cosines[-1], -1.0), variance * hidden_share
@@ -128,22 +130,22 @@ class _Points:
         candidates: Places = places[(places != NONE) & table.embedded[places]]
         return candidates
 
-    async def _find_nearest(self, vector: Sequence[float], among: Mask | None = None) -> Places:
+    async def _find_nearest(self, vector: Sequence[float], mask: Mask | None = None) -> Places:
         """Return the nearest messages, best first."""
-        ids = None if among is None else self._list_ids(np.flatnonzero(among)[-_MOST_NAMED_MESSAGES:])
+        ids = None if mask is None else self._list_ids(np.flatnonzero(mask)[-_MOST_NAMED_MESSAGES:])
         top = _NEAREST_MESSAGES
         while True:
             answer = await self._index.compare_messages(self._scope, vector, top, ids)
             places = np.array(self._find_places(answer), np.intp)
-            texts = len(set(self._table.text_number[places].tolist()))
-            if len(answer) < top or 2 * texts >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
+            text_count = len(set(self._table.text_number[places].tolist()))
+            if len(answer) < top or 2 * text_count >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
                 return places
             top *= 4  # The copies of a daily request have crowded out the rest.
 
     def _find_places(self, identifiers: Collection[str]) -> list[int]:
         """Return the positions of those messages that the table has. The index may be ahead of it, or behind."""
-        known = len(self._places)
-        self._places.update(zip(self._table.ids[known:], range(known, len(self._table)), strict=True))
+        known_count = len(self._places)
+        self._places.update(zip(self._table.ids[known_count:], range(known_count, len(self._table)), strict=True))
         return [self._places[identifier] for identifier in identifiers if identifier in self._places]
 
     def _list_ids(self, places: Places | Sequence[int]) -> list[str]:

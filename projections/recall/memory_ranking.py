@@ -23,11 +23,11 @@ from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.owners import TextVersion, WordMatches
 from mnemolog.projections.words.scoring import TermIndex, select_best
 
-_BY_MEANING, _BY_WORDS = 3, 2
+_MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
 """Candidates for each wanted memory. If these are too few, more are read."""
-_SCAN = 12
-"""Looking up a memory in the index by id takes as long as comparing so many: if more meet the condition than one in so
-many, all are compared, and those that do not meet it are left out."""
+_COMPARISONS_PER_LOOKUP = 12
+"""Looking up one memory by id takes the index as long as this many comparisons. So ids are named only if a smaller
+share is eligible. Otherwise all are compared, and the hits are filtered."""
 _ROUNDING = 1e-6
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 
@@ -69,53 +69,53 @@ class MemoryRanking:
 
     async def rank(self, query: Encoding | None) -> list[RankedMemory]:
         """Return the best memories; without an encoding, by words."""
-        wanted = limit = self._question.limit
+        count = limit = self._question.limit
         while True:
             if self._question.mode == "meaning":
-                candidates, exhausted = await self._score_meaning(query, wanted) if query else ([], True)
+                candidates, exhausted = await self._score_meaning(query, count) if query else ([], True)
             else:
-                candidates, exhausted = await self._score_both(query, wanted)
+                candidates, exhausted = await self._score_both(query, count)
             candidates = self._sort(candidates)
             hits: list[RankedMemory] = []
-            for at in range(0, len(candidates), wanted):
-                hits += await self._read_hits(candidates[at : at + wanted])
+            for start in range(0, len(candidates), count):
+                hits += await self._read_hits(candidates[start : start + count])
                 hits = _keep_newest_copies(hits) if self._question.for_prompt else hits
                 if len(hits) >= limit:
                     return hits[:limit]
             if exhausted:
                 return hits
-            wanted *= 4
+            count *= 4
 
-    async def _score_meaning(self, query: Encoding, wanted: int) -> tuple[list[Candidate], bool]:
+    async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
         """Return the nearest memories, and whether there are no others."""
-        near, exhausted = await self._find_near(query.vector, wanted + 1)
-        cosines = list(near.values())
+        nearest_cosines, exhausted = await self._find_near(query.vector, count + 1)
+        cosines = list(nearest_cosines.values())
         if len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]:  # only a tie needs the texts
             self._words = await self._match_words()
-            near |= await self._compare(query.vector, self._list_names(self._words.identical[:wanted]))
-        return [Candidate(name, cosine, cosine) for name, cosine in near.items()], exhausted
+            nearest_cosines |= await self._compare(query.vector, self._list_names(self._words.identical[:count]))
+        return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
 
-    async def _score_both(self, query: Encoding | None, wanted: int) -> tuple[list[Candidate], bool]:
+    async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
         """Return the best by meaning and the best by words, and whether there are no others."""
         words = self._words
         threshold = self._question.threshold
         places = select_best(
-            words.scores, _BY_WORDS * wanted, None if words.meeting is None else np.flatnonzero(words.meeting)
+            words.scores, _WORD_CANDIDATES * count, None if words.eligible is None else np.flatnonzero(words.eligible)
         )
-        names = self._list_names([*places, *words.identical[:wanted]])
-        no_more_words = len(places) < _BY_WORDS * wanted or threshold is not None
+        names = self._list_names([*places, *words.identical[:count]])
+        no_more_words = len(places) < _WORD_CANDIDATES * count or threshold is not None
         if query is None:
             return [Candidate(name, self._score_words(name), None) for name in names], no_more_words
         vector = query.vector if threshold else weigh_query(query, words.texts).vector
-        near, exhausted = await self._find_near(vector, _BY_MEANING * wanted)
-        names = list(dict.fromkeys([*near, *names]))
-        cosines = dict(near) if vector is query.vector else {}
-        known = near if self._question.for_prompt else cosines
-        cosines |= await self._compare(query.vector, [name for name in names if name not in known])
+        nearest_cosines, exhausted = await self._find_near(vector, _MEANING_CANDIDATES * count)
+        names = list(dict.fromkeys([*nearest_cosines, *names]))
+        cosines = dict(nearest_cosines) if vector is query.vector else {}
+        compared = nearest_cosines if self._question.for_prompt else cosines
+        cosines |= await self._compare(query.vector, [name for name in names if name not in compared])
         # For those found by words alone, the plain cosine stands in: that saves a third call of the index.
-        farthest = min(near.values(), default=1.0)
+        farthest = min(nearest_cosines.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
-        meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | near
+        meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
         return [
             Candidate(name, share * meaning.get(name, 0) + (1 - share) * self._score_words(name), cosines.get(name))
             for name in names
@@ -125,32 +125,40 @@ class MemoryRanking:
         """Return those that reach the threshold, best first."""
         if (threshold := self._question.threshold) is not None:
             candidates = [
-                one for one in candidates if one.similarity is not None and meets_threshold(one.similarity, threshold)
+                candidate
+                for candidate in candidates
+                if candidate.similarity is not None and meets_threshold(candidate.similarity, threshold)
             ]
         identical = set(self._list_names(self._words.identical))
-        top = max((one.score for one in candidates), default=0.0)
-        least = top - _ROUNDING if self._question.mode == "meaning" else 0.0
-        raised = [
-            one._replace(score=top) if one.name in identical and one.score >= least else one for one in candidates
+        top = max((candidate.score for candidate in candidates), default=0.0)
+        lowest_promoted = top - _ROUNDING if self._question.mode == "meaning" else 0.0
+        promoted = [
+            candidate._replace(score=top)
+            if candidate.name in identical and candidate.score >= lowest_promoted
+            else candidate
+            for candidate in candidates
         ]
-        return sorted(raised, key=lambda one: (-one.score, one.name not in identical, one.name))
+        return sorted(
+            promoted, key=lambda candidate: (-candidate.score, candidate.name not in identical, candidate.name)
+        )
 
     async def _find_near(self, vector: Sequence[float], top: int) -> tuple[Cosines, bool]:
         """Return about `top` nearest memories that meet the condition, and whether no others reach the threshold."""
         words = self._words
-        among = None
-        if words.meeting is not None:
-            fitting = np.flatnonzero(words.meeting)
-            if not len(fitting):
+        candidate_ids = None
+        if words.eligible is not None:
+            eligible_places = np.flatnonzero(words.eligible)
+            if not len(eligible_places):
                 return {}, True
-            if len(fitting) * _SCAN < len(words.meeting):
-                among = [name.id for name in self._list_names(fitting.tolist())]
+            if len(eligible_places) * _COMPARISONS_PER_LOOKUP < len(words.eligible):
+                candidate_ids = [name.id for name in self._list_names(eligible_places.tolist())]
             else:
-                top = top * len(words.meeting) // len(fitting)
-        hits = await self._nearest(vector, top, among)
+                # The hits are filtered afterwards, so proportionally more are needed.
+                top = top * len(words.eligible) // len(eligible_places)
+        hits = await self._nearest(vector, top, candidate_ids)
         exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
-        if words.meeting is not None:
-            hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and words.meeting[place]]
+        if words.eligible is not None:
+            hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and words.eligible[place]]
         return _index_by_name(hits), exhausted
 
     async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> Cosines:
@@ -174,7 +182,7 @@ def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
     newest: dict[str, RankedMemory] = {}
     for hit in hits:
         text = fold_text(hit.memory["content"])
-        newest[text] = max(newest.get(text, hit), hit, key=lambda one: date_memory(one.memory))
+        newest[text] = max(newest.get(text, hit), hit, key=lambda duplicate: date_memory(duplicate.memory))
     return list(newest.values())
 
 

@@ -50,7 +50,7 @@ class MessageRanking:
 
     def __init__(self, table: MessageTable, query: PreparedQuery, cosines: Cosines | None = None) -> None:
         """A query with an encoding needs `cosines`."""
-        question, topic, encoding, self._query, words, self._wanted, self._in_period = query
+        question, topic, encoding, self._query, words, self._selected, self._in_period = query
         self._question = question
         self._table = table = copy(table)  # Growing replaces its arrays.
         self._readable = max(encoding.readable, WEIGHTS.least_readable) if encoding else 0.0
@@ -59,8 +59,10 @@ class MessageRanking:
         self._recent = table.find_recent(question)
 
         lone = find_lone(table)
-        own = score_text(words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable)
-        self._text = standardise(own + self._trust * score_neighbours(table, own, lone))
+        text_scores = score_text(
+            words, cosines, table.embedded, ~self._recent, WEIGHTS.message_meaning * self._readable
+        )
+        self._text = standardise(text_scores + self._trust * score_neighbours(table, text_scores, lone))
         priors = self._trust * (score_speaker(table, question.text) + score_form(table, question, lone))
         scores = self._text + priors + score_periods(table.time, topic.periods)
         scores += self._trust * score_conversation(table, scores, lone)
@@ -70,11 +72,11 @@ class MessageRanking:
         if topic.selects:
             scores += np.ptp(scores) * self._in_period
             matched |= self._in_period
-            self._wanted = self._wanted & (self._in_period | (not question.for_prompt))
+            self._selected = self._selected & (self._in_period | (not question.for_prompt))
         elif question.for_prompt and question.threshold != 0:
             is_readable = encoding is not None and encoding.readable >= WEIGHTS.readable
             plain = cosines.plain if cosines and is_readable else None
-            self._evidence = gather_evidence(table, question.text, topic.subject, plain, self._wanted)
+            self._evidence = gather_evidence(table, question.text, topic.subject, plain, self._selected)
         model_limits = encoding.limits if encoding else NO_LIMITS
         self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
         self._scores: Scores = np.where(matched, scores, -np.inf)
@@ -113,20 +115,20 @@ class MessageRanking:
         if self._question.for_prompt:
             adjacent = np.append(scores, -np.inf)[self._table.neighbours[[PREVIOUS, NEXT]]].max(axis=0)
             scores = np.where(allowed, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
-        scores, further = self._merge_copies(scores)
-        if not self._question.for_prompt and (is_further := np.isfinite(further)).any():
+        scores, copy_scores = self._merge_copies(scores)
+        if not self._question.for_prompt and (is_copy := np.isfinite(copy_scores)).any():
             lowest = scores[np.isfinite(scores)].min()
-            scores[is_further] = further[is_further] - max(further.max() - lowest, 0) - _ROUNDING
+            scores[is_copy] = copy_scores[is_copy] - max(copy_scores.max() - lowest, 0) - _ROUNDING
         places = select_top(scores, count)
         return list(zip(places.tolist(), scores[places].tolist(), strict=True))
 
     def list_copies(self, places: Sequence[int]) -> list[int]:
         """Return the messages that could stand for these, the newest first."""
         numbers = self._table.text_number
-        return list(np.flatnonzero(np.isin(numbers, numbers[places]) & self._wanted)[::-1].tolist())
+        return list(np.flatnonzero(np.isin(numbers, numbers[places]) & self._selected)[::-1].tolist())
 
     def _find_allowed(self, excluded: Collection[int]) -> Mask:
-        allowed = self._wanted.copy()
+        allowed = self._selected.copy()
         allowed[list(excluded)] = False
         return allowed if self._evidence is None else find_relevant(self._evidence, self._limits, allowed)
 
@@ -138,36 +140,36 @@ class MessageRanking:
         has_copies[table.text_number[table.is_repeat]] = True
         places = np.flatnonzero(has_copies[table.text_number] & np.isfinite(scores))
         merged = scores.copy()
-        further = np.full(len(scores), -np.inf)
+        copy_scores = np.full(len(scores), -np.inf)
         if not len(places):
-            return merged, further
+            return merged, copy_scores
         texts = table.text_number[places]
         best = find_best_of_copies(texts, scores[places])
         # "Yes" means something else after each question, so a search keeps to the copies that fit.
         fits = self._in_period[places] if question.for_prompt else scores[places] >= best - WEIGHTS.copy_slack
         by_person = ~table.by_assistant[places] & question.prefer_user
         preference = table.time[places] + (2 * fits + by_person) * _ABOVE_ANY_TIME
-        chosen = choose_among_copies(texts, preference)
+        representatives = choose_among_copies(texts, preference)
         merged[places] = -np.inf
-        merged[places[chosen]] = best[chosen]
-        further[places] = scores[places]
-        further[places[chosen]] = -np.inf
+        merged[places[representatives]] = best[representatives]
+        copy_scores[places] = scores[places]
+        copy_scores[places[representatives]] = -np.inf
         # The replies to a daily request differ, and would crowd out the rest just as its copies would.
         replies = table.neighbours[NEXT, places]
         is_reply = (replies != NONE) & table.by_assistant[replies] & (scores[places] >= scores[replies])
         answered = np.isin(texts, texts[is_reply], kind="table")
         numbers = number_copies(texts[answered], preference[answered])[is_reply[answered]]
         merged[replies[is_reply]] -= WEIGHTS.repeated_reply * np.log2(1 + numbers)
-        return merged, further
+        return merged, copy_scores
 
 
 def gather_evidence(
-    table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None, wanted: Mask
+    table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None, selected: Mask
 ) -> Evidence:
     """Return what speaks for each of the wanted messages."""
     cosines = np.full(len(table), np.nan) if cosines is None else np.where(table.embedded, cosines, np.nan)
     shares_rare_word = find_rare_words(table, subject)
-    shares_word = find_shared_words(table, subject) if (np.isnan(cosines) & wanted).any() else shares_rare_word
+    shares_word = find_shared_words(table, subject) if (np.isnan(cosines) & selected).any() else shares_rare_word
     previous = table.neighbours[PREVIOUS]
     # To an assistant, a request is a question without its mark.
     replies = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
@@ -187,22 +189,24 @@ def score_text(words: Scores, cosines: Cosines | None, embedded: Mask, counted: 
     scores = np.zeros(len(words))
     scores[counted] = standardise(words[counted])
     if cosines is not None:
-        both = counted & embedded
-        scores[both] += meaning * (standardise(cosines.weighted[both], cosines.hidden_variance) - scores[both])
+        comparable = counted & embedded
+        scores[comparable] += meaning * (
+            standardise(cosines.weighted[comparable], cosines.hidden_variance) - scores[comparable]
+        )
     return scores
 
 
 def score_neighbours(table: MessageTable, scores: Scores, lone: Mask) -> Scores:
     """Stage 2. A message that stands alone must not lose for it, so it counts in the place of missing neighbours."""
-    alone = WEIGHTS.alone * scores
+    fallback_scores = WEIGHTS.alone * scores
     answers = np.append(table.asks, False).take(table.neighbours[PREVIOUS])
     total = np.zeros(len(scores))
     for side, (neighbours, weight) in enumerate(zip(table.neighbours, WEIGHTS.neighbours, strict=True)):
-        around = scores.take(neighbours)
-        np.copyto(around, alone, where=neighbours == NONE)
-        np.maximum(around, alone, out=around, where=lone)
-        around *= np.take([weight, WEIGHTS.after_question], answers) if side == PREVIOUS else weight
-        total += around
+        neighbour_scores = scores.take(neighbours)
+        np.copyto(neighbour_scores, fallback_scores, where=neighbours == NONE)
+        np.maximum(neighbour_scores, fallback_scores, out=neighbour_scores, where=lone)
+        neighbour_scores *= np.take([weight, WEIGHTS.after_question], answers) if side == PREVIOUS else weight
+        total += neighbour_scores
     return total
 
 
@@ -210,10 +214,10 @@ def score_speaker(table: MessageTable, query: str) -> Scores:
     """Favour the messages of the only speaker whom the query names, by the whole name or its first word."""
     words = set(re.findall(r"\w+", normalize_text(query)))
     names = {number: re.findall(r"\w+", normalize_text(name)) for name, number in table.speakers.items()}
-    named = [number for number, parts in names.items() if parts and parts[0] in words]
-    if len(named) > 1:
-        named = [number for number in named if words.issuperset(names[number])]
-    return np.where(table.speaker == (named[0] if len(named) == 1 else NONE), WEIGHTS.speaker, 0.0)
+    named_speakers = [number for number, parts in names.items() if parts and parts[0] in words]
+    if len(named_speakers) > 1:
+        named_speakers = [number for number in named_speakers if words.issuperset(names[number])]
+    return np.where(table.speaker == (named_speakers[0] if len(named_speakers) == 1 else NONE), WEIGHTS.speaker, 0.0)
 
 
 def score_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Scores:

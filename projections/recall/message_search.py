@@ -87,14 +87,14 @@ class MessageSearch:
             with suppress(Unavailable, TimeoutError):
                 encoding = await self._encode_query(index, question, query)
             async with index.open_table() as table:
-                wanted = int(np.count_nonzero(table.select(question)))
-                if not wanted:
+                selected_count = int(np.count_nonzero(table.select(question)))
+                if not selected_count:
                     return MessageAnswer([])
                 ranking = None
                 if encoding is not None:
                     with suppress(Unavailable):
                         ranking = await _rank_with_vectors(index.vectors, table, question, topic, encoding)
-                missing = wanted if ranking is None else _count_missing(table, question)
+                unembedded_count = selected_count if ranking is None else _count_missing(table, question)
                 ranking = ranking or MessageRanking(table, prepare_query(table, question, topic, None))
                 with suppress(Unavailable):  # The next search asks again.
                     await index.request_vectors(self._indexing)
@@ -103,7 +103,7 @@ class MessageSearch:
             row_keys = [keys.message(scope.tenant, table.ids[place]) for place in places]
             return dict(zip(places, await self._read_rows(partition, scope, row_keys, question.where), strict=True))
 
-        return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), missing)
+        return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), unembedded_count)
 
     def _use_index(self, partition: int, scope: Scope) -> AbstractAsyncContextManager[MessageIndex]:
         return self._indexes.use(partition, scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
@@ -117,10 +117,10 @@ class MessageSearch:
                 return None
             if len(table) > _AWAITED_MESSAGES and not await index.vectors.has_any():
                 return None
-            missing = _count_missing(table, question)
+            unembedded_count = _count_missing(table, question)
         encoding = await query.get()
         index.remember_query(query.text, encoding)
-        if missing:
+        if unembedded_count:
             with suppress(Unavailable):  # The vectors that there are still serve.
                 await self._wait_for_vectors(index, self._wait, question)
         return encoding
@@ -150,11 +150,11 @@ class MessageSearch:
         """Return the messages with their speech as content; None for those that may not be shown."""
         if not row_keys:
             return []
-        hiding = await erased_owners(self._store, [partition], scope.tenant)
+        erased_below = await erased_owners(self._store, [partition], scope.tenant)
         return [
             cast("MessageRow", {**row, "content": extract_speech(row)})
             if row is not None
-            and is_visible(row, hiding)
+            and is_visible(row, erased_below)
             and not row.get("withdrawn")
             and (where is None or where.holds(read_metadata(row)))
             else None

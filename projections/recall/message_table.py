@@ -119,9 +119,9 @@ class MessageTable:
         """Give each message from `start` on the position of the first one with its text."""
         places = _find_sharing(self.folded_hash, start)
         hashes, texts = np.unique(self.folded_hash[places], return_inverse=True)
-        firsts = np.full(len(hashes), len(self))
-        np.minimum.at(firsts, texts, places)  # `return_index` would need a stable sort, which is much slower.
-        self.text_number = np.append(self.text_number, firsts[texts[places >= start]])
+        first_places = np.full(len(hashes), len(self))
+        np.minimum.at(first_places, texts, places)  # `return_index` would need a stable sort, which is much slower.
+        self.text_number = np.append(self.text_number, first_places[texts[places >= start]])
         self.is_repeat = self.text_number != np.arange(len(self))
 
     def _link_neighbours(self, start: int) -> None:
@@ -134,26 +134,26 @@ class MessageTable:
         for distance in (1, 2):
             earlier = places[:-distance]
             later = places[distance:]
-            together = self.conversation[earlier] == self.conversation[later]
-            neighbours[PREVIOUS + distance - 1, later[together]] = earlier[together]
-            neighbours[NEXT + distance - 1, earlier[together]] = later[together]
+            same_conversation = self.conversation[earlier] == self.conversation[later]
+            neighbours[PREVIOUS + distance - 1, later[same_conversation]] = earlier[same_conversation]
+            neighbours[NEXT + distance - 1, earlier[same_conversation]] = later[same_conversation]
         self.neighbours = neighbours
 
     def find_copies(self, text: str) -> Mask:
         """Return which messages have this text, apart from case and spacing."""
-        same: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
-        return same
+        is_copy: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
+        return is_copy
 
     def select(self, question: MessageQuestion) -> Mask:
         """Return which messages a question is about."""
-        wanted = ~self.find_recent(question)
+        selected = ~self.find_recent(question)
         if question.conversation is not None:
-            wanted &= self.conversation == self.conversations.get(question.conversation, NONE)
+            selected &= self.conversation == self.conversations.get(question.conversation, NONE)
         if question.since is not None:
-            wanted &= self.time >= question.since
+            selected &= self.time >= question.since
         if question.until is not None:
-            wanted &= self.time < question.until
-        return wanted
+            selected &= self.time < question.until
+        return selected
 
     def find_recent(self, question: MessageQuestion) -> Mask:
         """Return the last messages of the ongoing conversation, which the caller has anyway."""

@@ -22,8 +22,8 @@ _REPLY_CHARACTERS = 250
 def cut_for_model(row: Row) -> str:
     """Return the part of a message that is embedded; nothing if it has no speech."""
     speech = extract_speech(row)
-    most = _REPLY_CHARACTERS if row["role"] == "ASSISTANT" else None
-    return speech and embedded_part(label_text(row, speech))[:most]
+    max_characters = _REPLY_CHARACTERS if row["role"] == "ASSISTANT" else None
+    return speech and embedded_part(label_text(row, speech))[:max_characters]
 
 
 class Cosines(NamedTuple):

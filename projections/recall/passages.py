@@ -24,14 +24,14 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
     sizes = [len(piece.encode()) for piece in pieces]
     room -= sizes[start]
     while True:
-        before = room
+        previous_room = room
         if end < len(pieces) and sizes[end] <= room:
             room = room - sizes[end]
             end = end + 1
         if start and sizes[start - 1] <= room:
             room = room - sizes[start - 1]
             start = start - 1
-        if room == before:
+        if room == previous_room:
             break
     goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
     return _CUT * (start > 0) + "".join(pieces[start:end]).strip() + _CUT * goes_on

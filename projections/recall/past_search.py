@@ -30,16 +30,19 @@ class PastSearch:
         self._past = past
         self._nearest_today = nearest_today
         self._today = WordMatches([], {}, np.zeros(0), TermIndex())
-        self._kept = np.zeros(0, bool)
+        self._is_unchanged = np.zeros(0, bool)
         self._replayed: dict[str, PastMemory] = {}
 
     async def run(self, query: Encoding | None, unchanged: Unchanged | None) -> list[RankedMemory]:
         """Return the best memories. Without `unchanged`, all are replayed."""
         changed = None
         if unchanged is not None:
-            self._today, self._kept, changed = unchanged
+            self._today, self._is_unchanged, changed = unchanged
         if changed is None or changed:
-            self._replayed = {one.memory["id"]: one for one in await self._past.read(changed, embed=query is not None)}
+            self._replayed = {
+                past_memory.memory["id"]: past_memory
+                for past_memory in await self._past.read(changed, embed=query is not None)
+            }
         matches = await asyncio.to_thread(self._match_words)
 
         async def get_matches() -> WordMatches:
@@ -56,44 +59,57 @@ class PastSearch:
         today = self._today
         query = self._question.text
         where = self._question.where
-        rows = dict(enumerate((one.memory for one in self._replayed.values()), len(self._kept)))
+        rows = dict(enumerate((past_memory.memory for past_memory in self._replayed.values()), len(self._is_unchanged)))
         today.texts.add([row["content"] for row in rows.values()])
         names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
-        places = {**today.places, **{row["id"]: at for at, row in rows.items()}}
-        meeting = None
+        places = {**today.places, **{row["id"]: place for place, row in rows.items()}}
+        eligible = None
         if where is not None:
-            kept = self._kept if today.meeting is None else self._kept & today.meeting
-            meeting = np.append(kept, Metadata([row["metadata"] for row in rows.values()]).match_condition(where))
-        identical = [at for at in today.identical if self._kept[at]]
-        identical += [at for at, row in rows.items() if row["content"] == query and (meeting is None or meeting[at])]
-        return WordMatches(names, places, today.texts.scores(query), today.texts, meeting, identical)
+            eligible_unchanged = self._is_unchanged if today.eligible is None else self._is_unchanged & today.eligible
+            eligible = np.append(
+                eligible_unchanged, Metadata([row["metadata"] for row in rows.values()]).match_condition(where)
+            )
+        identical = [place for place in today.identical if self._is_unchanged[place]]
+        identical += [
+            place for place, row in rows.items() if row["content"] == query and (eligible is None or eligible[place])
+        ]
+        return WordMatches(names, places, today.texts.scores(query), today.texts, eligible, identical)
 
     async def _find_nearest(
-        self, vector: Sequence[float], top: int, among: Sequence[str] | None
+        self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
     ) -> Sequence[VectorHit]:
-        replayed = self._replayed.keys() if among is None else self._replayed.keys() & among
+        replayed = self._replayed.keys() if candidate_ids is None else self._replayed.keys() & candidate_ids
         hits = [
-            VectorHit(row["id"], row["text_version"], float(np.clip(np.dot(np.asarray(own), vector), 0, 1)))
-            for row, own in (self._replayed[identifier] for identifier in replayed)
+            VectorHit(row["id"], row["text_version"], float(np.clip(np.dot(np.asarray(memory_vector), vector), 0, 1)))
+            for row, memory_vector in (self._replayed[identifier] for identifier in replayed)
         ]
-        return rank_hits([*hits, *await self._find_nearest_unchanged(vector, top, among)], top)
+        return rank_hits([*hits, *await self._find_nearest_unchanged(vector, top, candidate_ids)], top)
 
     async def _find_nearest_unchanged(
-        self, vector: Sequence[float], top: int, among: Sequence[str] | None
+        self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
     ) -> list[VectorHit]:
-        kept = np.flatnonzero(self._kept)
-        wanted = top
-        while len(kept):
-            if among is None and len(kept) <= wanted:
-                among = [self._today.names[at].id for at in kept.tolist()]
-            hits = await self._nearest_today(vector, wanted + 1, among)
-            found = [hit for hit in hits if (at := self._today.place(hit[:2])) is not None and self._kept[at]]
-            if len(found) >= top or len(hits) <= wanted:
-                return found
-            wanted *= 4
+        unchanged_places = np.flatnonzero(self._is_unchanged)
+        count = top
+        while len(unchanged_places):
+            if candidate_ids is None and len(unchanged_places) <= count:
+                candidate_ids = [self._today.names[place].id for place in unchanged_places.tolist()]
+            hits = await self._nearest_today(vector, count + 1, candidate_ids)
+            unchanged_hits = [
+                hit
+                for hit in hits
+                if (position := self._today.place(hit[:2])) is not None and self._is_unchanged[position]
+            ]
+            if len(unchanged_hits) >= top or len(hits) <= count:
+                return unchanged_hits
+            # Newer and changed memories have taken places in today's index, so more are asked for.
+            count *= 4
         return []
 
     async def _read_hits(self, candidates: Sequence[Candidate]) -> list[RankedMemory]:
-        found = await self._past.read({one.name.id for one in candidates}, embed=False)
-        rows = {row["id"]: row for row, _ in found if is_current(row, self._past.time or 0)}
-        return [RankedMemory(rows[one.name.id], one.score, one.similarity) for one in candidates if one.name.id in rows]
+        past_memories = await self._past.read({candidate.name.id for candidate in candidates}, embed=False)
+        rows = {row["id"]: row for row, _ in past_memories if is_current(row, self._past.time or 0)}
+        return [
+            RankedMemory(rows[candidate.name.id], candidate.score, candidate.similarity)
+            for candidate in candidates
+            if candidate.name.id in rows
+        ]

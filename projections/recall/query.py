@@ -27,20 +27,26 @@ class WeightedQuery(NamedTuple):
 def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
     """Average the query's token vectors by the rarity of their words. Without token vectors, keep its vector."""
     tokens = query.tokens
-    if tokens is None or not (kept := [at for at, word in enumerate(tokens.words) if not is_stop_word(word)]):
+    if tokens is None or not (
+        positions := [position for position, word in enumerate(tokens.words) if not is_stop_word(word)]
+    ):
         return WeightedQuery(query.vector)
-    words = [tokens.words[at] for at in kept]
-    vectors = tokens.vectors[kept]
+    words = [tokens.words[position] for position in positions]
+    vectors = tokens.vectors[positions]
     pieces = Counter(words)  # or a word would count more the less the model knows it
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
-    first = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
-    scales = weights[first] / weights[first].sum() / np.linalg.norm(vectors[first], axis=1)
-    return WeightedQuery(cast("Sequence[float]", normalise_vector(weights @ vectors)), vectors[first] * scales[:, None])
+    heaviest = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
+    scales = weights[heaviest] / weights[heaviest].sum() / np.linalg.norm(vectors[heaviest], axis=1)
+    return WeightedQuery(
+        cast("Sequence[float]", normalise_vector(weights @ vectors)), vectors[heaviest] * scales[:, None]
+    )
 
 
-def keep_ends(text: str, most: int) -> str:
+def keep_ends(text: str, max_characters: int) -> str:
     """Shorten a text to its beginning and its end: people ask before or after what they paste."""
-    return text if len(text) <= most else f"{text[: most // 2 - 1]} {text[-(most // 2) :]}"
+    return (
+        text if len(text) <= max_characters else f"{text[: max_characters // 2 - 1]} {text[-(max_characters // 2) :]}"
+    )
 
 
 def fold_text(text: str) -> str:

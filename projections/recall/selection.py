@@ -27,17 +27,17 @@ class Evidence(NamedTuple):
     """The candidate with the question that this one replies to, or -1."""
 
 
-def find_relevant(evidence: Evidence, limits: Limits, among: Mask) -> Mask:
+def find_relevant(evidence: Evidence, limits: Limits, allowed: Mask) -> Mask:
     """Return which candidates have a reason to be in a prompt.
 
     A copy of the query does not show that the others are relevant: the caller may just have stored it.
     """
     cosines = evidence.cosines
-    has_good_match = (cosines[among & ~evidence.repeats_query] >= limits.best).any()
+    has_good_match = (cosines[allowed & ~evidence.repeats_query] >= limits.best).any()
     is_near = cosines >= (limits.each if has_good_match else limits.best)
     by_words = evidence.shares_rare_word | (np.isnan(cosines) & evidence.shares_word)
-    passed = among & (is_near | by_words | evidence.repeats_query)
-    relevant: Mask = passed | (among & np.append(passed, False)[evidence.question])
+    has_evidence = allowed & (is_near | by_words | evidence.repeats_query)
+    relevant: Mask = has_evidence | (allowed & np.append(has_evidence, False)[evidence.question])
     return relevant
 
 
@@ -60,8 +60,8 @@ def choose_among_copies(texts: NDArray[np.int64], preference: NDArray[np.int64])
     preferred = np.flatnonzero(preference == highest[texts])
     last = np.zeros(len(highest), np.intp)
     np.maximum.at(last, texts[preferred], preferred)
-    chosen: Places = preferred[last[texts[preferred]] == preferred]
-    return chosen
+    representatives: Places = preferred[last[texts[preferred]] == preferred]
+    return representatives
 
 
 def find_best_of_copies(texts: NDArray[np.int64], scores: Scores) -> Scores:

@@ -28,9 +28,9 @@ def find_shared_words(table: MessageTable, subject: Sequence[str]) -> Mask:
     stems = [word[: max(_STEM_LETTERS, len(word) - _ENDING_LETTERS)] + "\u00fe" for word in words]
     codes = np.intersect1d(terms(words, asked=True), terms(stems, asked=True))
     word_numbers = codes - (codes >> TEXT_BITS << TEXT_BITS)
-    having = table.texts.list_texts(codes)
+    places_by_term = table.texts.list_texts(codes)
     for number in set(word_numbers.tolist()):
-        lists = [having[at] for at in np.flatnonzero(word_numbers == number)]
+        lists = [places_by_term[position] for position in np.flatnonzero(word_numbers == number)]
         sharing |= np.bincount(np.concatenate(lists), minlength=len(table)) == len(lists)
     return sharing
 
@@ -41,9 +41,9 @@ def _is_common(word: str) -> bool:
 
 
 def _mark_rare(table: MessageTable, codes: Codes) -> Mask:
-    most = max(WEIGHTS.rare_texts, WEIGHTS.rare_share * len(table))
+    max_texts = max(WEIGHTS.rare_texts, WEIGHTS.rare_share * len(table))
     marked = np.zeros(len(table), bool)
     for places in table.texts.list_texts(codes):
-        if np.count_nonzero(~table.is_repeat[places]) <= most:
+        if np.count_nonzero(~table.is_repeat[places]) <= max_texts:
             marked[places] = True
     return marked

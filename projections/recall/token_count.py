@@ -43,8 +43,8 @@ def estimate_tokens(text: str) -> int:
     if not rest.isascii():
         rest = _ASCII.sub("", rest)
         for script, rate in _SCRIPT_RATES:
-            others = script.sub("", rest)
-            tokens += rate * (len(rest) - len(others))
-            rest = others
+            other_scripts = script.sub("", rest)
+            tokens += rate * (len(rest) - len(other_scripts))
+            rest = other_scripts
         tokens += len(rest.encode())
     return math.ceil(tokens)

@@ -19,12 +19,14 @@ def pack_tokens(tokens: Tokens | None) -> bytes:
     """Return the signs of a text's different tokens without stop words; of a long text, of the least common ones."""
     if tokens is None:
         return b""
-    first: dict[int, int] = {}
-    for at, (token, word) in enumerate(zip(tokens.ids, tokens.words, strict=True)):
-        if token not in first and not is_stop_word(word):
-            first[token] = at
-    kept = [first[token] for token in sorted(first)[-_MOST_TOKENS:]]  # vocabularies list common tokens first
-    return np.packbits(tokens.vectors[kept] > 0, axis=1).tobytes()
+    first_positions: dict[int, int] = {}
+    for position, (token, word) in enumerate(zip(tokens.ids, tokens.words, strict=True)):
+        if token not in first_positions and not is_stop_word(word):
+            first_positions[token] = position
+    positions = [
+        first_positions[token] for token in sorted(first_positions)[-_MOST_TOKENS:]
+    ]  # vocabularies list common tokens first
+    return np.packbits(tokens.vectors[positions] > 0, axis=1).tobytes()
 
 
 def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[np.float32]:
@@ -36,7 +38,9 @@ def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[
     if len(packed):
         step = max(_BLOCK_MULTIPLICATIONS // query.size, 1)
         bits = np.unpackbits(packed, axis=1, count=dimension)
-        sums = np.concatenate([bits[at : at + step].astype(np.float32) @ query.T for at in range(0, len(bits), step)])
+        sums = np.concatenate(
+            [bits[start : start + step].astype(np.float32) @ query.T for start in range(0, len(bits), step)]
+        )
         counts = np.array([len(text) // width for text in texts])
         highest = np.maximum.reduceat(sums, (np.cumsum(counts) - counts)[counts > 0])
         best[counts > 0] = (2 * highest - query.sum(axis=1)) / np.sqrt(dimension)  # bits of 0 and 1 stand for -1 and 1

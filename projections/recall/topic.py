@@ -21,7 +21,7 @@ from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.wording import detect_languages, find_subject, load_vocabulary, split_words
 
 _READ_CHARACTERS = 1_000
-_YEARS = 30
+_SEARCHED_YEARS = 30
 """How many years before the newest message a date without a year is looked for."""
 _PAUSE_MICROSECONDS = DAY // 8
 """A longer pause ends a sitting."""
@@ -49,7 +49,7 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
         return Topic(subject)
 
     rest = split_words(mentions.rest)
-    language = min(languages, key=lambda one: len(find_subject(rest, one)))
+    language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
     vocabulary = load_vocabulary(language)
     runs = [run for part in vocabulary.since.split(rest) for run in vocabulary.between.split(part)]
     other_subject = {word for run in runs for word in find_subject(run, language)}
@@ -81,7 +81,7 @@ def _list_years(times: NDArray[np.int64], now: datetime) -> range:
     if not len(times):
         return range(now.year - 1, now.year + 1)
     first, last = (_EPOCH.year + int(time / DAY // 365.25) for time in (times.min(), times.max()))
-    return range(max(first, last - _YEARS) - 1, last + 2)
+    return range(max(first, last - _SEARCHED_YEARS) - 1, last + 2)
 
 
 def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) -> Period:
@@ -95,8 +95,8 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
     ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
     if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
         ongoing = table.conversation[-1]
-    own = earlier & (table.conversation == ongoing)
-    earlier &= ~(own & (table.time >= _find_sitting(np.append(table.time[own], now)).start))
+    in_ongoing = earlier & (table.conversation == ongoing)
+    earlier &= ~(in_ongoing & (table.time >= _find_sitting(np.append(table.time[in_ongoing], now)).start))
     if not earlier.any():
         return []
     newest = np.flatnonzero(earlier & (table.time == table.time[earlier].max()))[-1]

@@ -71,12 +71,12 @@ class Phrases:
     def split(self, words: Words) -> list[Words]:
         """Return the runs of words that are left between the phrases."""
         runs: list[Words] = []
-        run_start = at = 0
-        while at < len(words):
-            if size := self.match(words, at):
-                runs.append(words[run_start:at])
-                run_start = at + size
-            at += size or 1
+        run_start = position = 0
+        while position < len(words):
+            if size := self.match(words, position):
+                runs.append(words[run_start:position])
+                run_start = position + size
+            position += size or 1
         return [run for run in (*runs, words[run_start:]) if run]
 
 
@@ -84,10 +84,10 @@ class Vocabulary:
     """The lists of a language, ready to be matched. English small talk is understood in every language."""
 
     def __init__(self, language: Language) -> None:
-        both = (language, ENGLISH)
-        greetings = [*(one.greetings for one in both), OTHER_GREETINGS]
-        thanks = [one.thanks for one in both]
-        small_talk = [*greetings, *thanks, *(one.acknowledgements for one in both), OTHER_ACKNOWLEDGEMENTS]
+        languages = (language, ENGLISH)
+        greetings = [*(source.greetings for source in languages), OTHER_GREETINGS]
+        thanks = [source.thanks for source in languages]
+        small_talk = [*greetings, *thanks, *(source.acknowledgements for source in languages), OTHER_ACKNOWLEDGEMENTS]
         self.greetings = Phrases(*greetings)
         self.addresses = Phrases(*greetings, *thanks)
         self.small_talk = Phrases(*small_talk)
@@ -122,7 +122,9 @@ def detect_languages(words: Words) -> list[Language]:
     """Return the languages that have the most of these words among their common ones; English first, if it is one."""
     if any(map(_HAN_CHARACTER.match, words)):
         return [CHINESE]
-    counts = {one: len(_collect_common_words(one).intersection(words)) for one in LANGUAGES if one.spaced}
+    counts = {
+        language: len(_collect_common_words(language).intersection(words)) for language in LANGUAGES if language.spaced
+    }
     return [language for language, count in counts.items() if count == max(counts.values())]
 
 
@@ -194,10 +196,14 @@ def continue_request(query: str, turns: Sequence[Turn]) -> str | None:
 
 
 def _classify_backwards(turns: Sequence[Turn]) -> Iterable[tuple[str, Intent]]:
-    for at in reversed(range(len(turns))):
-        if not turns[at].by_assistant:
-            asked = at > 0 and turns[at - 1].by_assistant and turns[at - 1].text.rstrip()[-1:] in set(QUESTION_MARKS)
-            yield turns[at].text, classify_turn(turns[at].text, after_question=asked)
+    for position in reversed(range(len(turns))):
+        if not turns[position].by_assistant:
+            after_question = (
+                position > 0
+                and turns[position - 1].by_assistant
+                and turns[position - 1].text.rstrip()[-1:] in set(QUESTION_MARKS)
+            )
+            yield turns[position].text, classify_turn(turns[position].text, after_question=after_question)
 
 
 def may_continue(query: str) -> bool:

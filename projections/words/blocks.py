@@ -65,8 +65,8 @@ class BlockShelf:
         start = 0
         while True:
             page = await self._store.blocks(self._partition, self._index, name, start=start, limit=_PAGE_BLOCKS)
-            for span, value in page:
-                if (fields := _unpack_block(value, span, seal)) is not None:
+            for span, packed in page:
+                if (fields := _unpack_block(packed, span, seal)) is not None:
                     yield Block(span, fields)
             if len(page) < _PAGE_BLOCKS:
                 return
@@ -214,17 +214,17 @@ def _pack_block(block: Block, seal: int) -> bytes:
     return _compute_checksum(body, block.span, seal) + body
 
 
-def _unpack_block(value: bytes, span: Span, seal: int) -> Fields | None:
+def _unpack_block(packed: bytes, span: Span, seal: int) -> Fields | None:
     """Return fields whose arrays are views of the bytes; None if the checksum is wrong."""
-    if value[:_WORD_BYTES] != _compute_checksum(memoryview(value)[_WORD_BYTES:], span, seal):
+    if packed[:_WORD_BYTES] != _compute_checksum(memoryview(packed)[_WORD_BYTES:], span, seal):
         return None
     start = 2 * _WORD_BYTES
-    head_bytes = int.from_bytes(value[_WORD_BYTES:start])
-    layout, values = json.loads(value[start : start + head_bytes])
+    head_bytes = int.from_bytes(packed[_WORD_BYTES:start])
+    layout, values = json.loads(packed[start : start + head_bytes])
     fields = dict(values)
     start += _align(head_bytes)
-    for name, kind, shape in layout:
-        fields[name] = np.ndarray(shape, kind, value, start)
+    for name, dtype, shape in layout:
+        fields[name] = np.ndarray(shape, dtype, packed, start)
         start += _align(fields[name].nbytes)
     return fields
 

@@ -16,10 +16,10 @@ from numpy.typing import NDArray
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.conditions import AnyOf, Condition, value_at
 
-Meeting = NDArray[np.bool_]
+Mask = NDArray[np.bool_]
 
-_MOST = 8
-"""Keys whose values are kept, and conditions whose result is: callers choose them."""
+_MAX_CACHE_ENTRIES = 8
+"""How many columns, and how many results of conditions, are cached. Callers choose both, so they need a bound."""
 
 
 class _Column:
@@ -27,21 +27,23 @@ class _Column:
 
     def __init__(self, key: str) -> None:
         self._key = key
-        self._known: dict[str, int] = {}
+        self._place_by_json: dict[str, int] = {}
         self.values: list[object] = []
         self.places = np.zeros(0, np.int32)
 
-    def change(self, texts: Mapping[int, str | None], more: Sequence[str | None]) -> None:
+    def change(self, texts: Mapping[int, str | None], added_texts: Sequence[str | None]) -> None:
         """Replace the values of some memories, by position, and add those of further ones."""
-        self.places = np.concatenate([self.places, np.fromiter(map(self._find_place, more), np.int32, len(more))])
+        self.places = np.concatenate(
+            [self.places, np.fromiter(map(self._find_place, added_texts), np.int32, len(added_texts))]
+        )
         for place, text in texts.items():
             self.places[place] = self._find_place(text)
 
     def _find_place(self, text: str | None) -> int:
-        """Return the position of a memory's value. Its JSON tells it apart, as for Python `True` equals 1."""
+        """Return the position of a memory's value. Values are compared as JSON, because in Python `True` equals 1."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
         value = value_at(metadata, self._key)
-        place = self._known.setdefault(canonical_json.text(value), len(self.values))
+        place = self._place_by_json.setdefault(canonical_json.text(value), len(self.values))
         if place == len(self.values):
             self.values.append(value)
         return place
@@ -54,47 +56,49 @@ class Metadata:
         """Keep the texts; nothing is parsed yet."""
         self._texts = list(texts)
         self._columns: OrderedDict[str, _Column] = OrderedDict()
-        self._known: OrderedDict[str, Meeting] = OrderedDict()
+        self._masks: OrderedDict[str, Mask] = OrderedDict()
         self.size = _measure_size(texts)
 
-    def change(self, texts: Mapping[int, str | None], more: Sequence[str | None]) -> None:
-        """Replace some texts, by position, and add `more` at the end."""
+    def change(self, texts: Mapping[int, str | None], added_texts: Sequence[str | None]) -> None:
+        """Replace some texts, by position, and add `added_texts` at the end."""
         self.size += (
-            _measure_size(texts.values()) - _measure_size(self._texts[place] for place in texts) + _measure_size(more)
+            _measure_size(texts.values())
+            - _measure_size(self._texts[place] for place in texts)
+            + _measure_size(added_texts)
         )
         for place, text in texts.items():
             self._texts[place] = text
-        self._texts.extend(more)
+        self._texts.extend(added_texts)
         for column in self._columns.values():
-            column.change(texts, more)
-        self._known.clear()
+            column.change(texts, added_texts)
+        self._masks.clear()
 
-    def match_condition(self, condition: Condition) -> Meeting:
+    def match_condition(self, condition: Condition) -> Mask:
         """Return for each memory whether its metadata meet a condition."""
-        name = repr(condition)  # as conditions, `True` and 1 are equal
-        if name in self._known:
-            self._known.move_to_end(name)
-            return self._known[name]
-        found = self._known[name] = self._evaluate(condition)
-        if len(self._known) > _MOST:
-            self._known.popitem(last=False)
-        return found
+        cache_key = repr(condition)  # The condition itself is no key, because `True` equals 1.
+        if cache_key in self._masks:
+            self._masks.move_to_end(cache_key)
+            return self._masks[cache_key]
+        mask = self._masks[cache_key] = self._evaluate(condition)
+        if len(self._masks) > _MAX_CACHE_ENTRIES:
+            self._masks.popitem(last=False)
+        return mask
 
-    def _evaluate(self, condition: Condition) -> Meeting:
-        found: Meeting = np.ones(len(self._texts), bool)
+    def _evaluate(self, condition: Condition) -> Mask:
+        mask: Mask = np.ones(len(self._texts), bool)
         for test in condition.tests:
             if isinstance(test, AnyOf):
-                found &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
+                mask &= np.logical_or.reduce([self._evaluate(option) for option in test.options])
             else:
                 column = self._get_column(test.key)
-                found &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
-        return found
+                mask &= np.array([test.is_met_by(value) for value in column.values], bool)[column.places]
+        return mask
 
     def _get_column(self, key: str) -> _Column:
         if key not in self._columns:
             self._columns[key] = _Column(key)
             self._columns[key].change({}, self._texts)
-            if len(self._columns) > _MOST:
+            if len(self._columns) > _MAX_CACHE_ENTRIES:
                 self._columns.popitem(last=False)
         self._columns.move_to_end(key)
         return self._columns[key]

@@ -18,13 +18,13 @@ from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.owner_cache import OwnerCache
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.blocks import BlockShelf, Entry, Fields
-from mnemolog.projections.words.metadata import Meeting, Metadata
+from mnemolog.projections.words.metadata import Mask, Metadata
 from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
 
-_FIRST, _FEW = 8, 500
-"""How many changed memories are looked for at first, and at most: with more, the blocks are loaded again."""
-_SUMMARY = ("id", "text_version", "metadata", "created", "updated", "retired")
+_FIRST_PAGE_ROWS, _MAX_CHANGED_ROWS = 8, 500
+"""The rows to spare in the first page of changes, and the largest page. Beyond that, the blocks are loaded again."""
+_SUMMARY_FIELDS = ("id", "text_version", "metadata", "created", "updated", "retired")
 
 
 class TextVersion(NamedTuple):
@@ -35,7 +35,7 @@ class TextVersion(NamedTuple):
 
 
 class WordMatches(NamedTuple):
-    """An owner's texts, the score of each for a query, and whether it meets a condition, if any.
+    """An owner's texts, the score of each for a query, and which are `eligible` as hits (None means all).
 
     `names` and `places` may grow later: only texts with a score were searched. Replaced texts are still in `names`.
     `identical` are the positions of the texts that equal the query.
@@ -45,28 +45,28 @@ class WordMatches(NamedTuple):
     places: Mapping[str, int]
     scores: Scores
     texts: TermIndex
-    meeting: Meeting | None = None
+    eligible: Mask | None = None
     identical: Sequence[int] = ()
 
-    def place(self, name: tuple[str, int]) -> int | None:
+    def place(self, text_version: tuple[str, int]) -> int | None:
         """Return the position of a text, or None."""
-        place = self.places.get(name[0], len(self.scores))
-        return place if place < len(self.scores) and self.names[place] == name else None
+        place = self.places.get(text_version[0], len(self.scores))
+        return place if place < len(self.scores) and self.names[place] == text_version else None
 
 
 class Unchanged(NamedTuple):
     """Today's `matches`, which of its texts are as they were at a time, and the ids of those changed since."""
 
     matches: WordMatches
-    kept: Meeting
+    is_unchanged: Mask
     changed: set[str]
 
 
 class _State(NamedTuple):
-    """Changes whenever the memories do: a new or changed one raises `newest`, a removed one lowers `many`."""
+    """The state of an owner's index. A new or changed memory raises `last_offset`, a removal lowers `row_count`."""
 
-    newest: int
-    many: int
+    last_offset: int
+    row_count: int
 
 
 _UNREAD = _State(-1, -1)
@@ -74,7 +74,7 @@ _UNREAD = _State(-1, -1)
 
 def _summarise(row: Row) -> Row:
     """Return what a search needs of a memory besides its terms."""
-    return {name: row[name] for name in _SUMMARY if name in row} | {"hash": hash_text(row["content"])}
+    return {name: row[name] for name in _SUMMARY_FIELDS if name in row} | {"hash": hash_text(row["content"])}
 
 
 def make_block_fields(rows: Sequence[Row]) -> Fields:
@@ -102,8 +102,11 @@ class _Memories:
         return {self.places[row["id"]]: row for row in rows if row["id"] in self.places}
 
     def register(self, changed: Mapping[int, Row], same_text: Collection[int], added: Sequence[Row]) -> None:
-        """Note the changes of some memories, by position, and list those whose texts were added, by their summaries."""
-        metadata = {at: row.get("metadata") if at in same_text else None for at, row in changed.items()}
+        """Record the `changed` memories, by position, and append the summaries of the `added` ones.
+
+        A memory with a new text is in both: its old position is given up. Those in `same_text` keep their positions.
+        """
+        metadata = {place: row.get("metadata") if place in same_text else None for place, row in changed.items()}
         self.metadata.change(metadata, [row.get("metadata") for row in added])
         self._updated[list(changed)] = [row.get("updated", 0) for row in changed.values()]
         self._hashes = np.append(self._hashes, np.array([row["hash"] for row in added], np.int64))
@@ -121,22 +124,24 @@ class _Memories:
 
     def match(self, query: str, where: Condition | None, *, current: bool = False) -> WordMatches:
         """Return the score of each text for a query, and which meet a condition and, if asked, are `current`."""
-        meeting = None if where is None else self.metadata.match_condition(where)
-        if current and self._retired:  # after a large undo they would otherwise crowd out the candidates
-            meeting = np.ones(len(self.names), np.bool_) if meeting is None else meeting.copy()
-            meeting[list(self._retired)] = False
-        identical = np.flatnonzero((self._hashes == hash_text(query)) & (True if meeting is None else meeting))
-        return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, meeting, identical.tolist())
+        eligible = None if where is None else self.metadata.match_condition(where)
+        if current and self._retired:  # After a large undo, retired memories would crowd out the candidates.
+            # The mask of a condition is cached, so it must not be changed in place.
+            eligible = np.ones(len(self.names), np.bool_) if eligible is None else eligible.copy()
+            eligible[list(self._retired)] = False
+        identical = np.flatnonzero((self._hashes == hash_text(query)) & (True if eligible is None else eligible))
+        return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, eligible, identical.tolist())
 
     def find_unchanged(self, query: str, where: Condition | None, time: int) -> Unchanged:
         """Return what a search at an earlier time (µs) can use."""
-        kept = self._updated <= time
-        changed = {self.names[at].id for at in np.flatnonzero(~kept & (self._created <= time))}
-        kept[self._replaced] = False
+        is_unchanged = self._updated <= time
+        # Memories that were created after that time did not exist yet, so they need no replay.
+        changed = {self.names[place].id for place in np.flatnonzero(~is_unchanged & (self._created <= time))}
+        is_unchanged[self._replaced] = False
         matches = self.match(query, where)._replace(
-            names=self.names.copy(), places=self.places.copy(), texts=self.texts.keep(kept)
+            names=self.names.copy(), places=self.places.copy(), texts=self.texts.keep(is_unchanged)
         )
-        return Unchanged(matches, kept, changed)
+        return Unchanged(matches, is_unchanged, changed)
 
 
 class _Owner:
@@ -146,65 +151,68 @@ class _Owner:
         self._store = store
         self._partition = partition
         self._index = keys.index("changed", *scope)
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._state = _UNREAD
         self._memories = _Memories()
 
     async def is_valid(self) -> bool:
         """Return whether it is certain that no memory was removed since the texts were read."""
-        if self._turn.locked():  # a search is reading them; dropping its work would make the next one as slow
+        if self._lock.locked():  # A search is reading them. Dropping its work would slow the next one, too.
             return True
-        async with self._turn:
+        async with self._lock:
             return await self._is_current() or await self._read_changes() is not None
 
     async def _is_current(self) -> bool:
         """Return whether nothing has changed since the texts were read."""
-        newest = await self._store.page(self._partition, self._index, limit=1, newest_first=True)
+        last_page = await self._store.page(self._partition, self._index, limit=1, newest_first=True)
         count = await self._store.count(self._partition, self._index)
-        return self._state == _State(newest[0][0] if newest else -1, count)
+        return self._state == _State(last_page[0][0] if last_page else -1, count)
 
     async def refresh(self) -> _Memories:
         """Read what has changed. Use the result before the next `await`."""
-        async with self._turn:
+        async with self._lock:
             if not await self._is_current():
-                await self._read()
+                await self._catch_up()
             return self._memories
 
-    async def _read(self) -> None:
-        """Read what has changed. If a memory was removed, if it is too much, or if most are replaced, load all."""
+    async def _catch_up(self) -> None:
+        """Apply the changes. After a removal, too many changes or many replaced texts, load everything again."""
         memories = self._memories
-        worn = len(memories.names) > 2 * len(memories.places) + _FEW
-        fresh = None if worn else await self._read_changes()
-        newest = self._state.newest
-        self._state = _UNREAD  # if this search is cancelled, the next one loads all
-        if fresh is None:
+        # A replaced text keeps its position, and only loading everything again frees it.
+        is_mostly_replaced = len(memories.names) > 2 * len(memories.places) + _MAX_CHANGED_ROWS
+        changes = None if is_mostly_replaced else await self._read_changes()
+        last_offset = self._state.last_offset
+        self._state = _UNREAD  # If this search is cancelled, the next one loads everything.
+        if changes is None:
             self._memories = _Memories()
-            blocks, fresh = await BlockShelf(self._store, self._partition, self._index).load_words(make_block_fields)
+            blocks, changes = await BlockShelf(self._store, self._partition, self._index).load_words(make_block_fields)
             fields = [block.fields for block in blocks]
             memories = self._memories = await asyncio.to_thread(_Memories, fields) if blocks else _Memories()
-            newest = blocks[-1].span.last if blocks else -1
-        rows = list({row["id"]: row for _, _, row in fresh}.values())  # One may have changed between two pages.
-        known = memories.find_known(rows)
-        same = {at for at, row in known.items() if memories.names[at].version == row["text_version"]}
-        added = [row for row in rows if memories.places.get(row["id"]) not in same]
+            last_offset = blocks[-1].span.last if blocks else -1
+        rows = list({row["id"]: row for _, _, row in changes}.values())  # One may have changed between two pages.
+        known_rows = memories.find_known(rows)
+        same_text = {place for place, row in known_rows.items() if memories.names[place].version == row["text_version"]}
+        added = [row for row in rows if memories.places.get(row["id"]) not in same_text]
         if added:
             await asyncio.to_thread(memories.texts.add, [row["content"] for row in added])
-        memories.register(known, same, [_summarise(row) for row in added])
-        self._state = _State(fresh[-1][0] if fresh else newest, len(memories.places))
+        memories.register(known_rows, same_text, [_summarise(row) for row in added])
+        self._state = _State(changes[-1][0] if changes else last_offset, len(memories.places))
 
     async def _read_changes(self) -> Sequence[Entry] | None:
-        """Return what has changed since the last read, oldest first; None if it is too much, or after a removal."""
-        more = await self._store.count(self._partition, self._index) - self._state.many
-        if self._state == _UNREAD or more < 0:
+        """Return what has changed since the last read, oldest first; None after too many changes or a removal."""
+        growth = await self._store.count(self._partition, self._index) - self._state.row_count
+        if self._state == _UNREAD or growth < 0:
             return None
-        most = 2 * more + _FIRST
-        while most <= _FEW:
-            rows = await self._store.page(self._partition, self._index, limit=most, newest_first=True)
-            fresh = [entry for entry in rows if entry[0] > self._state.newest]
-            if len(fresh) < most:
-                added = sum(row["id"] not in self._memories.places for _, _, row in fresh)
-                return fresh[::-1] if added == more else None
-            most *= 4
+        limit = 2 * growth + _FIRST_PAGE_ROWS
+        while limit <= _MAX_CHANGED_ROWS:
+            page = await self._store.page(self._partition, self._index, limit=limit, newest_first=True)
+            changes = [entry for entry in page if entry[0] > self._state.last_offset]
+            # The page reaches back to a row that was read before, or to the start, so no change is missing.
+            if len(changes) < limit:
+                added_count = sum(row["id"] not in self._memories.places for _, _, row in changes)
+                # If the index grew by less than the number of new ids, a memory was removed.
+                return changes[::-1] if added_count == growth else None
+            limit *= 4
         return None
 
     @property

@@ -22,10 +22,10 @@ class Phrase:
 
     def __init__(self, text: str) -> None:
         escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
-        twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
+        escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
         self._folded = _fold_case(text)
         self._loose = _fold_layout(self._folded)
-        self._in_json = {_fold_case(spelling) for spelling in escaped | twice}
+        self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
 
     def is_in(self, text: str) -> bool:
         """Tell whether a text contains the phrase."""

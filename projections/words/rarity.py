@@ -17,12 +17,12 @@ from pathlib import Path
 
 from mnemolog.projections.words.telling import find_telling_words, is_unspaced, split_plain
 
-_UNLISTED = 5.75
+_UNLISTED_RARITY = 5.75
 """The rarity of a word that its language's list lacks."""
-_LISTED = 5.5
+_MAX_LISTED_RARITY = 5.5
 """Lists are read up to this rarity."""
-_RAREST = 10.0
-_LETTER = 3.0
+_MAX_RARITY = 10.0
+_LETTER_RARITY = 3.0
 _YEAR_RARITY = 3.5
 _YEAR = re.compile(r"(?:19|20)\d\d")
 _UNLISTED_ALPHABET = re.compile("[\u0e00-\u17ff]")
@@ -70,28 +70,28 @@ def detect_language(texts: Iterable[str]) -> str:
     votes = defaultdict(float, en=0.0)
     for word in sorted({word for text in texts for word in split_plain(text[:_SAMPLED_CHARACTERS])}):
         for language, rarity in _load_markers().get(word, {}).items():
-            votes[language] += _UNLISTED - rarity
+            votes[language] += _UNLISTED_RARITY - rarity
     return max(votes, key=votes.__getitem__)
 
 
 def _measure_rarity(word: str, language: str) -> float:
     if word.isdigit():  # Years and round numbers are common.
         round_digits = len(word) - len(word.rstrip("0") or "0")
-        return _YEAR_RARITY if _YEAR.fullmatch(word) else min(_RAREST, 2 + 1.25 * len(word) - round_digits)
+        return _YEAR_RARITY if _YEAR.fullmatch(word) else min(_MAX_RARITY, 2 + 1.25 * len(word) - round_digits)
     if any(map(str.isdigit, word)):
-        return min(_RAREST, 2.5 + len(word))
+        return min(_MAX_RARITY, 2.5 + len(word))
     if not is_unspaced(word):  # English words turn up in every language.
-        rarity = min(_load_rarities(code).get(word, _UNLISTED) for code in (language, "en"))
-        return min(rarity, _LETTER) if len(word) == 1 else rarity
+        rarity = min(_load_rarities(code).get(word, _UNLISTED_RARITY) for code in (language, "en"))
+        return min(rarity, _LETTER_RARITY) if len(word) == 1 else rarity
     if _UNLISTED_ALPHABET.match(word):
-        return _LETTER
+        return _LETTER_RARITY
     if language not in {"ja", "ko"}:  # Chinese is also quoted in other languages.
         language = "zh"
         word = word.translate(_load_simplified_characters())
     rarities = _load_rarities(language)
     # Two common characters also meet by chance, at the border of two words.
-    by_chance = sum(rarities.get(character, _UNLISTED) for character in word) - len(word) + 1
-    return min(rarities.get(word, _UNLISTED), by_chance)
+    by_chance = sum(rarities.get(character, _UNLISTED_RARITY) for character in word) - len(word) + 1
+    return min(rarities.get(word, _UNLISTED_RARITY), by_chance)
 
 
 @cache
@@ -142,5 +142,5 @@ def _read_list(language: str) -> Iterator[tuple[str, float]]:
     with gzip.open(_find_lists()[language]) as file:
         unpacker = msgpack.Unpacker(file, read_size=16_384)
         unpacker.read_array_header()
-        for hundredths, entries in enumerate(islice(unpacker, 1, round(100 * _LISTED))):
+        for hundredths, entries in enumerate(islice(unpacker, 1, round(100 * _MAX_LISTED_RARITY))):
             yield from ((entry, hundredths / 100) for entry in entries if not any(map(str.isdigit, entry)))

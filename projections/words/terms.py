@@ -43,7 +43,7 @@ _UNSPACED_RANGES = (
     (0x4E00, 0x9FFF),  # Chinese characters
     (0xAC00, 0xD7AF),  # Korean
 )
-_PLANE = 1 << 16
+_PLANE_CHARACTERS = 1 << 16
 _OPTIONAL = re.compile(
     "[\u0300-\u036f"  # accents
     "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
@@ -57,8 +57,8 @@ _VARIANTS = str.maketrans(
 )
 _OTHER_DIGIT = re.compile(r"(?![0-9])\d")
 _HAN_CHARACTER = re.compile(f"[{HAN}]")
-_ODD = np.uint64(0x9E3779B97F4A7C15)
-_POWERS = np.cumprod(np.full(64, _ODD, np.uint64))
+_HASH_MULTIPLIER = np.uint64(0x9E3779B97F4A7C15)
+_POWERS = np.cumprod(np.full(64, _HASH_MULTIPLIER, np.uint64))
 """Factors for the characters of a sequence by position, for its hash."""
 
 
@@ -68,24 +68,26 @@ def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> 
     A single character of a script without spaces is a term, too, so that it is found alone. In a query (`asked`), it is
     one only if it has no such neighbour. With `whole`, the pieces of words are left out.
     """
-    plains = [normalize_text(text[:MAX_TEXT_CHARACTERS]) for text in texts]
-    joined = "\0".join(["", *plains, ""])
+    normalized_texts = [normalize_text(text[:MAX_TEXT_CHARACTERS]) for text in texts]
+    joined = "\0".join(["", *normalized_texts, ""])
     characters = np.frombuffer(joined.encode("utf-32-le"), np.uint32)
-    places = np.repeat(np.arange(len(plains) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in plains)])
-    kinds = _classify_characters()[np.minimum(characters, _PLANE)]
-    many = characters.astype(np.uint64)
+    places = np.repeat(
+        np.arange(len(normalized_texts) + 1, dtype=np.uint64), [1, *(len(text) + 1 for text in normalized_texts)]
+    )
+    kinds = _classify_characters()[np.minimum(characters, _PLANE_CHARACTERS)]
+    wide_characters = characters.astype(np.uint64)
     words = kinds == _WORD
     symbols = np.flatnonzero(kinds == _SYMBOL)
-    found = [
-        _hash_words(many, words),
-        *([] if whole else [_hash_four_grams(many, words), *_hash_compounds(many, kinds)]),
-        *_hash_pairs(many, kinds == _UNSPACED, asked=asked),
-        (many[symbols] * _POWERS[24], symbols),
+    hashed_terms = [
+        _hash_words(wide_characters, words),
+        *([] if whole else [_hash_four_grams(wide_characters, words), *_hash_compounds(wide_characters, kinds)]),
+        *_hash_pairs(wide_characters, kinds == _UNSPACED, is_query=asked),
+        (wide_characters[symbols] * _POWERS[24], symbols),
     ]
-    codes = np.concatenate([code for code, _ in found])
-    whose = np.concatenate([places[at] for _, at in found]) - np.uint64(1)
-    mixed: Codes = ((codes * _ODD) >> TEXT_BITS << TEXT_BITS) | whose
-    return mixed
+    codes = np.concatenate([code for code, _ in hashed_terms])
+    text_places = np.concatenate([places[positions] for _, positions in hashed_terms]) - np.uint64(1)
+    term_codes: Codes = ((codes * _HASH_MULTIPLIER) >> TEXT_BITS << TEXT_BITS) | text_places
+    return term_codes
 
 
 def hash_text(text: str) -> int:
@@ -101,8 +103,8 @@ def list_han_characters(text: str) -> list[str]:
 def normalize_text(text: str) -> str:
     """Return a text without differences that are ignored in comparisons."""
     if not text.isascii():
-        apart = normalize_unicode("NFKD", text).casefold()
-        text = normalize_unicode("NFKC", _OPTIONAL.sub("", apart)).translate(_VARIANTS)
+        decomposed = normalize_unicode("NFKD", text).casefold()
+        text = normalize_unicode("NFKC", _OPTIONAL.sub("", decomposed)).translate(_VARIANTS)
         text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
     return text.lower().replace("\0", " ")
 
@@ -110,8 +112,8 @@ def normalize_text(text: str) -> str:
 @cache
 def _classify_characters() -> NDArray[np.uint8]:
     """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) are symbols."""
-    kinds = np.zeros(_PLANE + 1, np.uint8)
-    for code in range(_PLANE):
+    kinds = np.zeros(_PLANE_CHARACTERS + 1, np.uint8)
+    for code in range(_PLANE_CHARACTERS):
         character = chr(code)
         if character.isalnum() or unicodedata.category(character)[0] == "M":
             kinds[code] = _WORD
@@ -121,55 +123,59 @@ def _classify_characters() -> NDArray[np.uint8]:
         kinds[list(symbols.encode())] |= kind
     for first, last in _UNSPACED_RANGES:
         kinds[first : last + 1] = _UNSPACED
-    kinds[_PLANE] = _SYMBOL
+    kinds[_PLANE_CHARACTERS] = _SYMBOL
     return kinds
 
 
-def _hash_words(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
+def _hash_words(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
     """Return each word, and where it begins."""
-    begins = np.flatnonzero(within[1:] & ~within[:-1]) + 1
+    begins = np.flatnonzero(mask[1:] & ~mask[:-1]) + 1
     if not len(begins):
         return np.zeros(0, np.uint64), begins
-    at = np.flatnonzero(within)
-    first = np.searchsorted(at, begins)
-    place = np.arange(len(at)) - np.repeat(first, np.diff(first, append=len(at)))
-    return np.add.reduceat(characters[at] * _POWERS[place % len(_POWERS)], first), begins
+    positions = np.flatnonzero(mask)
+    first = np.searchsorted(positions, begins)
+    place = np.arange(len(positions)) - np.repeat(first, np.diff(first, append=len(positions)))
+    return np.add.reduceat(characters[positions] * _POWERS[place % len(_POWERS)], first), begins
 
 
-def _hash_four_grams(characters: Codes, within: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
+def _hash_four_grams(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
     """Return every four consecutive characters whose inner two belong to a word."""
-    at = np.flatnonzero(within[1:-2] & within[2:-1])
-    inside = np.where(within, characters, 0)
-    return sum((inside[at + n] * _POWERS[n + 8] for n in range(4)), np.zeros(len(at), np.uint64)), at + 1
+    positions = np.flatnonzero(mask[1:-2] & mask[2:-1])
+    word_characters = np.where(mask, characters, 0)
+    return sum(
+        (word_characters[positions + n] * _POWERS[n + 8] for n in range(4)), np.zeros(len(positions), np.uint64)
+    ), positions + 1
 
 
 def _hash_compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes, NDArray[Any]]]:
     """Return the words that have symbols attached: each as a whole, and every four characters that include a symbol."""
-    at = np.flatnonzero(kinds >= _BEFORE)
-    if not len(at):
+    positions = np.flatnonzero(kinds >= _BEFORE)
+    if not len(positions):
         return []
     words = kinds == _WORD
-    follows = words[at - 1] | ((characters[at - 1] == ord("+")) & words[at - 2])
-    position = np.where(words[at + 1], np.where(follows, _BETWEEN, _BEFORE), follows * _AFTER)
-    at = at[kinds[at] & position > 0]
-    if not len(at):
+    follows = words[positions - 1] | ((characters[positions - 1] == ord("+")) & words[positions - 2])
+    attachment = np.where(words[positions + 1], np.where(follows, _BETWEEN, _BEFORE), follows * _AFTER)
+    positions = positions[kinds[positions] & attachment > 0]
+    if not len(positions):
         return []
-    within = words.copy()
-    within[at] = True
-    wholes, begins = _hash_words(characters, within)
-    compound = np.flatnonzero(np.bincount(np.searchsorted(begins, at, "right") - 1))  # np.unique imports numpy.ma
-    fours, seconds = _hash_four_grams(characters, within)
-    mixed = ~(words[seconds] & words[seconds + 1])
-    return [(wholes[compound], begins[compound]), (fours[mixed], seconds[mixed])]
+    mask = words.copy()
+    mask[positions] = True
+    word_hashes, begins = _hash_words(characters, mask)
+    compound = np.flatnonzero(
+        np.bincount(np.searchsorted(begins, positions, "right") - 1)
+    )  # np.unique imports numpy.ma
+    four_grams, second_positions = _hash_four_grams(characters, mask)
+    has_symbol = ~(words[second_positions] & words[second_positions + 1])
+    return [(word_hashes[compound], begins[compound]), (four_grams[has_symbol], second_positions[has_symbol])]
 
 
 def _hash_pairs(
-    characters: Codes, within: NDArray[np.bool_], *, asked: bool
+    characters: Codes, mask: NDArray[np.bool_], *, is_query: bool
 ) -> tuple[tuple[Codes, NDArray[Any]], tuple[Codes, NDArray[Any]]]:
     """Return every two consecutive characters, and every single one."""
-    two = np.flatnonzero(within[:-1] & within[1:])
-    one = np.flatnonzero(within)
-    if asked:
-        one = one[~within[one - 1] & ~within[one + 1]]
-    pairs = characters[two] * _POWERS[16] + characters[two + 1] * _POWERS[17]
-    return (pairs, two), (characters[one] * _POWERS[24], one)
+    pair_positions = np.flatnonzero(mask[:-1] & mask[1:])
+    single_positions = np.flatnonzero(mask)
+    if is_query:
+        single_positions = single_positions[~mask[single_positions - 1] & ~mask[single_positions + 1]]
+    pairs = characters[pair_positions] * _POWERS[16] + characters[pair_positions + 1] * _POWERS[17]
+    return (pairs, pair_positions), (characters[single_positions] * _POWERS[24], single_positions)

@@ -75,10 +75,10 @@ class Owner:
 async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
     """Return the score of each text, and whether it meets a condition."""
     found = await words.search(0, SCOPE, query, parse({"topic": {"$ne": 1}}))
-    assert found.meeting is not None
-    assert len(found.scores) == len(found.meeting)
+    assert found.eligible is not None
+    assert len(found.scores) == len(found.eligible)
     return {
-        name.id: (float(found.scores[place]), bool(found.meeting[place]))
+        name.id: (float(found.scores[place]), bool(found.eligible[place]))
         for name in found.names
         if (place := found.place(name)) is not None
     }
@@ -108,7 +108,7 @@ def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int, monkey
 
 def test_what_was_replaced_does_not_pile_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent may write the same memory again and again, and search in between."""
-    monkeypatch.setattr("mnemolog.projections.words.owners._FEW", 20)
+    monkeypatch.setattr("mnemolog.projections.words.owners._MAX_CHANGED_ROWS", 20)
 
     async def story() -> None:
         owner = Owner(0)
