@@ -40,16 +40,16 @@ def view(fact: Fact) -> Sequence[Op]:
             return [Drop(keys.client(tenant, client))]
         case TokenRevoked(token=token):
             return [Drop(keys.token(tenant, token))]
-        case KeyRevoked(key=revoked):
-            return [Drop(keys.key(tenant, revoked))]
+        case KeyRevoked(key=key_id):
+            return [Drop(keys.key(tenant, key_id))]
         case _:
             return []
 
 
-def _index_credential(fact: Fact, key: str, row: dict[str, object], kind: str, found_by: str) -> Sequence[Op]:
+def _index_credential(fact: Fact, key: str, row: dict[str, object], kind: str, lookup_value: str) -> Sequence[Op]:
     return [
         Put(key, row | {"tenant": fact.tenant, "created": fact.time}),
-        Rank(key, "credential", keys.index(kind, found_by), fact.time),
+        Rank(key, "credential", keys.index(kind, lookup_value), fact.time),
         Rank(key, "all", keys.index(f"{kind}s"), fact.time),
         Rank(key, "tenant", keys.index(f"{kind}s", fact.tenant), fact.time),
     ]

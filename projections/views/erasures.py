@@ -46,10 +46,10 @@ def list_as_hidden(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
     ]
 
 
-def list_finished(fact: Fact, kind: str, things: int | None = None) -> Sequence[Op]:
+def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequence[Op]:
     """Return the changes that list the erasure which this fact ends. The row names no person, and stays."""
     key = keys.erasure(fact.tenant, own_id(fact.stream))
-    row = {"id": own_id(fact.stream), "kind": kind, "time": fact.time, "actor": fact.actor, "things": things}
+    row = {"id": own_id(fact.stream), "kind": kind, "time": fact.time, "actor": fact.actor, "things": thing_count}
     return [
         Put(key, row | {"offset": fact.offset}),
         Rank(key, "tenant", keys.index("erasures", fact.tenant), fact.time),

@@ -40,14 +40,14 @@ def prefix(*parts: str) -> str:
     return index(*parts)[:-1] + ","
 
 
-def by_invoker(what: str, tenant: str, invoker: str) -> str:
+def by_invoker(kind: str, tenant: str, invoker: str) -> str:
     """Return the index of a person's memories, messages, spaces, sessions (as participant) or events (as emitter)."""
-    return index(what, tenant, "invoker") + invoker
+    return index(kind, tenant, "invoker") + invoker
 
 
-def by_owner(what: str, tenant: str, agent: str, invoker: str) -> str:
+def by_owner(kind: str, tenant: str, agent: str, invoker: str) -> str:
     """Return the index of an owner's memories, messages or conversations."""
-    return index(what, tenant, "owner", invoker) + agent
+    return index(kind, tenant, "owner", invoker) + agent
 
 
 def find_searched_kind(name: str) -> str | None:
@@ -57,9 +57,9 @@ def find_searched_kind(name: str) -> str | None:
     return "messages" if _MESSAGES_OF_OWNER.match(name) else None
 
 
-def by_name(what: str, tenant: str, field: str, value: str, agent: str, invoker: str) -> str:
+def by_name(kind: str, tenant: str, field: str, value: str, agent: str, invoker: str) -> str:
     """Return the index of an owner's memories with a "key", or messages of a "group"."""
-    return index(what, tenant, field, value, invoker, agent)
+    return index(kind, tenant, field, value, invoker, agent)
 
 
 def memory(tenant: str, identifier: str) -> str:
@@ -162,9 +162,9 @@ def trace(tenant: str, kind: str, identifier: str) -> str:
     return f"{tenant}/trace/{kind}.{identifier}."
 
 
-def traces(tenant: str, *which: str) -> str:
+def traces(tenant: str, *parts: str) -> str:
     """Return an index of traces: all "spaces", or those of a "user", in a "space", or of a "request"."""
-    return index("traces", tenant, *which)
+    return index("traces", tenant, *parts)
 
 
 def due(kind: str) -> str:
@@ -199,19 +199,19 @@ def token(tenant: str, identifier: str) -> str:
 
 def stream_of(row: str) -> str | None:
     """Return the stream whose facts make a row; None if its key does not tell."""
-    above, _, identifier = row.rpartition("/")
-    tenant, _, kind = above.rpartition("/")
+    parent, _, identifier = row.rpartition("/")
+    tenant, _, kind = parent.rpartition("/")
     match kind:
         case "message" | "erasure":
             return None
         case "event":
             return tenant
         case "hidden" | "trace":
-            about, whose, _ = identifier.split(".")
+            subject_kind, subject_id, _ = identifier.split(".")
             return (
                 None
-                if about == "message"
-                else stream_of(f"{tenant}/{'session' if about == 'event' else about}/{whose}")
+                if subject_kind == "message"
+                else stream_of(f"{tenant}/{'session' if subject_kind == 'event' else subject_kind}/{subject_id}")
             )
         case "policy":
             return name_singleton(tenant, "policy")

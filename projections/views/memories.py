@@ -39,11 +39,13 @@ def view(fact: Fact) -> Sequence[Op]:
         case MemoryAdded(agent=agent, invoker=invoker) as added:
             row = make_row(identifier, added, fact.time, fact.version)
             row |= {"ordinal": fact.ordinal, "source": fact.source.packed}
-            named = [] if added.key is None else [keys.by_name("memories", tenant, "key", added.key, agent, invoker)]
+            key_indexes = (
+                [] if added.key is None else [keys.by_name("memories", tenant, "key", added.key, agent, invoker)]
+            )
             return [
                 Put(key, row),
                 *places(key, "memories", tenant, agent, invoker, fact.time),
-                *(Rank(key, "key", index, fact.time) for index in named),
+                *(Rank(key, "key", index, fact.time) for index in key_indexes),
                 Rank(key, "changed", keys.index("changed", tenant, agent, invoker), fact.offset),
                 *_record_origin(key, fact, added),
                 *(_set_expiry(key, tenant, added.expires) if added.expires else ()),
@@ -67,13 +69,13 @@ def view(fact: Fact) -> Sequence[Op]:
                 *(_set_expiry(key, tenant, change.expires) if "expires" in change.model_fields_set else ()),
                 *(_set_pin(key, fact, pinned=change.pinned) if "pinned" in change.model_fields_set else ()),
             ]
-        case MemoryRetired(why=why, by=successor, undo=undo):
+        case MemoryRetired(why=reason, by=successor, undo=undo):
             return [
-                Put(key, {"retired": why, "successor": successor, "moved": fact.version}),
+                Put(key, {"retired": reason, "successor": successor, "moved": fact.version}),
                 Move(key, _CURRENT, _RETIRED),
                 Rescore(key, "changed", fact.offset),
                 Unrank(key, "expiring"),
-                Unrank(key, "due") if why in SUPERSEDED else Rank(key, "due", keys.due("retirement"), fact.time),
+                Unrank(key, "due") if reason in SUPERSEDED else Rank(key, "due", keys.due("retirement"), fact.time),
                 *link_undo(key, fact, undo),
             ]
         case MemoryRestored(expires=expires, kept=kept, undo=undo) as restored:
@@ -150,13 +152,13 @@ def _set_expiry(key: str, tenant: str, expires: str | None) -> list[Op]:
     ]
 
 
-def places(key: str, what: str, tenant: str, agent: str, invoker: str, time: int) -> list[Op]:
+def places(key: str, kind: str, tenant: str, agent: str, invoker: str, time: int) -> list[Op]:
     """Return the changes that list a row by tenant, agent, invoker and owner, in order of creation."""
     return [
-        Rank(key, "tenant", keys.index(what, tenant), time),
-        Rank(key, "agent", keys.index(what, tenant, "agent", agent), time),
-        Rank(key, "invoker", keys.by_invoker(what, tenant, invoker), time),
-        Rank(key, "owner", keys.by_owner(what, tenant, agent, invoker), time),
+        Rank(key, "tenant", keys.index(kind, tenant), time),
+        Rank(key, "agent", keys.index(kind, tenant, "agent", agent), time),
+        Rank(key, "invoker", keys.by_invoker(kind, tenant, invoker), time),
+        Rank(key, "owner", keys.by_owner(kind, tenant, agent, invoker), time),
     ]
 
 

@@ -47,32 +47,35 @@ def view(fact: Fact) -> Sequence[Op]:
             if added.title is not None:
                 ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
             if added.name and added.name != added.invoker and added.role in SPOKEN_ROLES:
-                spoken = keys.spoken_in(tenant, added.name, added.agent, added.invoker, added.group)
-                ops.append(Rank(key, "speaker", spoken, fact.time))
+                speaker_index = keys.spoken_in(tenant, added.name, added.agent, added.invoker, added.group)
+                ops.append(Rank(key, "speaker", speaker_index, fact.time))
             # A row is in one index of a family, so each given id needs a family of its own.
-            for nth, given in enumerate(dict.fromkeys(one.id for one in added.given or ())):
-                ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given), fact.time))
+            for nth, given_id in enumerate(dict.fromkeys(reference.id for reference in added.given or ())):
+                ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given_id), fact.time))
             if added.learn:
                 ops += [Put(key, {"learn": True}), Rank(key, "unlearned", keys.UNLEARNED, fact.time)]
             return ops
-        case MessageRead() as read:
-            return _record_reading(key, read)
+        case MessageRead() as reading:
+            return _record_reading(key, reading)
         case MessageWithdrawn(undo=undo) | MessageReinstated(undo=undo):
             fields = {"withdrawn": isinstance(fact.payload, MessageWithdrawn), "undo": undo}
             return [Put(key, fields), Unrank(key, "unlearned"), *link_undo(key, fact, undo)]
         case MessageErased(took=took, ended=ended):
             conversation = Drop(fact.stream) if ended else Rescore(fact.stream, "recent", UNDATED)
-            return [*(Drop(keys.message(tenant, message_of(gone.subject))) for gone in took), conversation]
+            return [
+                *(Drop(keys.message(tenant, message_of(erased_fact.subject))) for erased_fact in took),
+                conversation,
+            ]
         case _:
             return []
 
 
-def _record_reading(key: str, read: MessageRead) -> list[Op]:
+def _record_reading(key: str, reading: MessageRead) -> list[Op]:
     """A message of the learning worker moves between two indexes, so that it waits again when it becomes unread."""
-    fields: dict[str, object] = {"piece": read.piece}
-    if read.seen_by or read.partly:  # each later reading of the message has `seen_by`, too
-        fields |= {"seen_by": read.seen_by, "partly": read.partly, "unread": read.unread}
-    move = Move(key, keys.LEARNED, keys.UNLEARNED) if read.unread else Move(key, keys.UNLEARNED, keys.LEARNED)
+    fields: dict[str, object] = {"piece": reading.piece}
+    if reading.seen_by or reading.partly:  # each later reading of the message has `seen_by`, too
+        fields |= {"seen_by": reading.seen_by, "partly": reading.partly, "unread": reading.unread}
+    move = Move(key, keys.LEARNED, keys.UNLEARNED) if reading.unread else Move(key, keys.UNLEARNED, keys.LEARNED)
     return [Put(key, fields), move]
 
 

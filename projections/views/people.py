@@ -17,13 +17,13 @@ def view(fact: Fact) -> Sequence[Op]:
     identifier = own_id(fact.stream)
     key = keys.person(fact.tenant, identifier)
     match fact.payload:
-        case PersonHeld() | PersonErasing() as said:
-            what = "hold" if isinstance(said, PersonHeld) else said.what
-            about = {"id": identifier, "tenant": fact.tenant, "what": what, "slot": fact.slot, "created": fact.time}
-            about["actor"] = fact.actor
-            index = keys.index("persons", fact.tenant, said.user)
+        case PersonHeld() | PersonErasing() as payload:
+            kind = "hold" if isinstance(payload, PersonHeld) else payload.what
+            fields = {"id": identifier, "tenant": fact.tenant, "what": kind, "slot": fact.slot, "created": fact.time}
+            fields["actor"] = fact.actor
+            index = keys.index("persons", fact.tenant, payload.user)
             return [
-                Put(key, said.model_dump() | about),
+                Put(key, payload.model_dump() | fields),
                 Rank(key, "user", index, fact.time),
                 Rank(key, "tenant", keys.index("persons", fact.tenant), fact.time),
                 Rank(key, "all", keys.PERSONS, fact.time),

@@ -60,12 +60,12 @@ def deadlines(fact: Fact, key: str) -> Sequence[Op]:
     """Return what a fact about a strategy changes."""
     match fact.payload:
         case StrategyExecuted(type=kind):
-            off = Unrank(key, _name_due_family(kind))
+            cancel_timer = Unrank(key, _name_due_family(kind))
             if kind != "extract_memories":
-                return [off]
-            its = Rank(key, "extraction", keys.index("extractions", fact.tenant), fact.time)
-            everybodys = Rank(key, "extracting", keys.EXTRACTIONS, fact.time)
-            return [off, Put(key, {"extraction_due": fact.time}), its, everybodys]
+                return [cancel_timer]
+            tenant_rank = Rank(key, "extraction", keys.index("extractions", fact.tenant), fact.time)
+            global_rank = Rank(key, "extracting", keys.EXTRACTIONS, fact.time)
+            return [cancel_timer, Put(key, {"extraction_due": fact.time}), tenant_rank, global_rank]
         case StrategyRearmed(type=kind, due=due):
             return [_rank_by_due(key, kind, from_text(due)) if due else Unrank(key, _name_due_family(kind))]
         case ExtractionCompleted():
@@ -97,16 +97,21 @@ def view(fact: Fact) -> Sequence[Op]:
         case SessionCreated() as created:
             row = {"id": identifier, "version": 1, "created": fact.time} | created.model_dump()
             place = Rank(key, "space", keys.index("sessions", tenant, created.space), fact.time)
-            people = [
+            participant_ranks = [
                 Rank(key, f"participant {nth}", keys.by_invoker("sessions", tenant, user), fact.time)
                 for nth, user in enumerate(dict.fromkeys(created.participants))
             ]
-            return [Put(key, row), place, *people, *timers_of_new(key, created.lifecycle_strategies, fact.time)]
+            return [
+                Put(key, row),
+                place,
+                *participant_ranks,
+                *timers_of_new(key, created.lifecycle_strategies, fact.time),
+            ]
         case SessionUpdated() as change:
-            changed = "lifecycle_strategies" in change.model_fields_set
+            has_new_strategies = "lifecycle_strategies" in change.model_fields_set
             return [
                 Put(key, dump_given(change)),
-                *(timers_of_changed(key, change.lifecycle_strategies, fact.time) if changed else []),
+                *(timers_of_changed(key, change.lifecycle_strategies, fact.time) if has_new_strategies else []),
             ]
         case SessionDeleted():
             return [Drop(key), *list_as_hidden(fact, "session")]
@@ -121,15 +126,17 @@ def view(fact: Fact) -> Sequence[Op]:
 
 
 def _drop_erased(fact: Fact, erased: SessionErased, tenant: str, identifier: str) -> Sequence[Op]:
-    whole = fact.subject == identifier
-    gone = [keys.session(tenant, identifier)] if whole else []
+    is_whole_session = fact.subject == identifier
+    dropped_keys = [keys.session(tenant, identifier)] if is_whole_session else []
     if erased.ended:
-        gone.append(keys.hidden_key(tenant, "session", identifier))
-    for entry in sorted({taken.subject for taken in erased.took if taken.subject.startswith("event/")}):
-        gone.append(keys.event(tenant, identifier, sequence_of(entry)))
-        if whole or not erased.left:
-            gone.append(keys.hidden_key(tenant, "event", identifier, str(sequence_of(entry))))
-    return [Drop(row) for row in gone]
+        dropped_keys.append(keys.hidden_key(tenant, "session", identifier))
+    for entry in sorted(
+        {erased_fact.subject for erased_fact in erased.took if erased_fact.subject.startswith("event/")}
+    ):
+        dropped_keys.append(keys.event(tenant, identifier, sequence_of(entry)))
+        if is_whole_session or not erased.left:
+            dropped_keys.append(keys.hidden_key(tenant, "event", identifier, str(sequence_of(entry))))
+    return [Drop(row) for row in dropped_keys]
 
 
 def _view_event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
@@ -137,8 +144,8 @@ def _view_event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
     key = keys.event(tenant, session, sequence)
     match fact.payload:
         case EventAppended() as appended:
-            said = {"body": appended.body, "type": appended.type, "emitter": appended.emitter}
-            row = {"sequence": sequence, "created": fact.time, "source": fact.source.packed, **said}
+            content = {"body": appended.body, "type": appended.type, "emitter": appended.emitter}
+            row = {"sequence": sequence, "created": fact.time, "source": fact.source.packed, **content}
             return [
                 Put(key, row),
                 Rank(key, "session", keys.index("events", tenant, session), sequence),

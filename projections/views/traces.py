@@ -27,7 +27,7 @@ def view(fact: Fact) -> Sequence[Op]:
             return _trace(fact, {"space": own_id(fact.stream)}, ("spaces",), ("user", user))
         case SessionCreated(space=space, participants=people):
             return _trace(fact, {"space": space}, ("space", space), *(("user", user) for user in dict.fromkeys(people)))
-        case SpaceErased(took=took) | SessionErased(took=took) if any(gone.version == 0 for gone in took):
+        case SpaceErased(took=took) | SessionErased(took=took) if any(erased_fact.version == 0 for erased_fact in took):
             return [Drop(_make_key(fact))]
         case (
             PersonErasing(extent=Extent(request=str() as request) as extent)
