@@ -82,6 +82,7 @@ class RedirectedConnection(SSLConnection):
         try:
             await super()._connect()  # type: ignore[no-untyped-call]
         except ssl.SSLCertVerificationError:
+            # The order is kept, so a reconnect tries the other name first.
             self._names.reverse()
             await super()._connect()  # type: ignore[no-untyped-call]
 
@@ -132,12 +133,12 @@ class Client(Redis):
 
     async def confirm_server(self, connection: AbstractConnection) -> None:
         """Raise redis-py's ConnectionError if a connection's server has another role or other data than at first."""
-        confirmed_at, first = self._confirmed[connection]
-        if first and (now := time.monotonic()) - confirmed_at > _CONFIRMED_SECONDS:
-            if await _read_identity(connection, "replication") != first:
+        confirmed_at, first_identity = self._confirmed[connection]
+        if first_identity and (now := time.monotonic()) - confirmed_at > _CONFIRMED_SECONDS:
+            if await _read_identity(connection, "replication") != first_identity:
                 message = "its role or its master has changed"
                 raise LostConnection(message)
-            self._confirmed[connection] = now, first
+            self._confirmed[connection] = now, first_identity
 
     async def _greet(self, connection: AbstractConnection) -> None:
         """Log in, and note which server this is. One that does not tell counts as new."""
@@ -152,15 +153,18 @@ class Client(Redis):
             self.servers_met += 1
 
     def _get_node_pool(self, host: str, port: int) -> BlockingConnectionPool:
-        first = self._first
-        settings = {**first.connection_kwargs, "port": port}
+        first_pool = self._first
+        settings = {**first_pool.connection_kwargs, "port": port}
         if host:  # empty means the same host
             settings["host"] = host
-        kind = first.connection_class
-        if kind is SSLConnection:
-            kind, settings["configured_host"] = RedirectedConnection, first.connection_kwargs.get("host", "localhost")
+        connection_class = first_pool.connection_class
+        if connection_class is SSLConnection:
+            connection_class, settings["configured_host"] = (
+                RedirectedConnection,
+                first_pool.connection_kwargs.get("host", "localhost"),
+            )
         if (host, port) not in self._nodes:
-            self._nodes[host, port] = Pool(first.max_connections, first.timeout, kind, **settings)
+            self._nodes[host, port] = Pool(first_pool.max_connections, first_pool.timeout, connection_class, **settings)
         return self._nodes[host, port]
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:  # noqa: FBT001 -- redis-py's signature
@@ -179,7 +183,7 @@ _CHUNK_BYTES = 1 << 18
 _CHUNK_COMMANDS = 1000
 _KEYLESS = frozenset({"BGREWRITEAOF", "BGSAVE", "CONFIG", "INFO", "PING", "SCAN"})
 TIMEOUT_SECONDS = 10.0
-_MOVES = 5
+_MAX_REDIRECTS = 5
 """How many nodes may name another one, until Redis counts as unavailable."""
 
 
@@ -264,9 +268,9 @@ class RedisTransport:
         self._timeout = timeout
 
     @asynccontextmanager
-    async def link(self, at: RedisNode | None = None) -> AsyncIterator[Link]:
+    async def link(self, node: RedisNode | None = None) -> AsyncIterator[Link]:
         """Reserve a connection to the node that has a key, for one exchange. Raises Unavailable."""
-        pool = at if isinstance(at, BlockingConnectionPool) else self._client.pool(at)
+        pool = node if isinstance(node, BlockingConnectionPool) else self._client.pool(node)
         try:
             connection = await pool.get_connection()  # type: ignore[no-untyped-call]
             try:
@@ -288,32 +292,32 @@ class RedisTransport:
 
     async def ask(self, *commands: RedisCommand) -> list[Any]:
         """Send commands that are safe to repeat to the node that has the first one's key; return their replies."""
-        at = commands[0][1] if commands and commands[0][0] not in _KEYLESS else None
-        return await self._ask_owner(at, lambda link: link.ask(*commands))
+        node = commands[0][1] if commands and commands[0][0] not in _KEYLESS else None
+        return await self._ask_owner(node, lambda link: link.ask(*commands))
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script that is safe to repeat."""
         return await self._ask_owner(keys[0], lambda link: link.run(script, keys, *arguments))
 
-    async def _ask_owner(self, at: RedisNode | None, ask: Callable[[Link], Awaitable[_T]]) -> _T:
+    async def _ask_owner(self, node: RedisNode | None, exchange: Callable[[Link], Awaitable[_T]]) -> _T:
         """Ask the node that has the key, and once more if the connection was lost: Redis may have restarted.
 
         While a slot moves, a node may name its former owner, which names the new one.
         """
         moves = 0
-        lost = False
+        has_retried = False
         while True:
             try:
-                async with self.link(at) as link:
-                    return await ask(link)
+                async with self.link(node) as link:
+                    return await exchange(link)
             except SlotMovedError:
                 moves += 1
-                if moves > _MOVES:
+                if moves > _MAX_REDIRECTS:
                     raise
             except Unavailable as error:
-                if lost or not isinstance(error.__cause__, LostConnection):
+                if has_retried or not isinstance(error.__cause__, LostConnection):
                     raise
-                lost = True
+                has_retried = True
 
     def nodes(self, keys: Iterable[str]) -> Iterable[RedisNode]:
         """Return each node that has some of these keys. Requests for the keys must have been made before."""
@@ -332,8 +336,8 @@ def _explain_error(error: Exception) -> Exception:
         return Unavailable(f"the state store (Redis) is a replica ({text}): MNEMOLOG_REDIS must lead to the master")
     if isinstance(error, AskError | TryAgainError) or "non local key" in text:  # a MovedError is an AskError
         text = f"the partition is on another node of the cluster, or moving there ({text})"
-    kind = SlotMovedError if isinstance(error, MovedError) else Unavailable
-    return kind(f"the state store (Redis) cannot answer: {text}; try again shortly")
+    error_class = SlotMovedError if isinstance(error, MovedError) else Unavailable
+    return error_class(f"the state store (Redis) cannot answer: {text}; try again shortly")
 
 
 def _pack_chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
@@ -351,7 +355,7 @@ def _pack_chunks(commands: Iterable[RedisCommand]) -> Iterable[list[bytes]]:
         yield chunk
 
 
-_SCANNED = 500
+_SCAN_STEP_KEYS = 500
 
 
 async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[bytes]]:
@@ -360,7 +364,7 @@ async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[byt
     pattern = _escape_pattern(prefix) + "*"
     while True:
         async with wire.link(prefix) as link:
-            ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCANNED))
+            ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCAN_STEP_KEYS))
         if keys:
             yield keys
         if cursor == b"0":

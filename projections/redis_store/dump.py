@@ -15,7 +15,7 @@ from mnemolog.projections.redis_store.scripts import OFFSETS
 from mnemolog.projections.redis_store.versions import DISCARDED, VersionTracker, parse_checkpoint
 
 _STEP_ITEMS = 500
-_SHORT = 20
+_SHORT_LIST_OFFSETS = 20
 _ATTEMPTS = 10
 
 
@@ -41,8 +41,8 @@ class RedisDump:
         """Yield rows with their places."""
         names = await self._versions.names(partition)
         async for keys in self._scan_keys(names.rows, None if only is None else [names.row(key) for key in only]):
-            (found,) = await self._wire.ask(("MGET", *keys))
-            for key, row in zip(keys, found, strict=True):
+            (packed_rows,) = await self._wire.ask(("MGET", *keys))
+            for key, row in zip(keys, packed_rows, strict=True):
                 if row is not None:
                     yield _parse_row(key.removeprefix(names.rows.encode()).decode(), row)
 
@@ -51,10 +51,10 @@ class RedisDump:
         names = await self._versions.names(partition)
         prefix = names.index("")
         async for keys in self._scan_keys(prefix, None if only is None else [names.index(name) for name in only]):
-            some = [key.removeprefix(prefix.encode()).decode() for key in keys]
-            firsts = (("ZRANGE", key, 0, _STEP_ITEMS - 1, "WITHSCORES") for key in keys)
-            scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *some), *firsts)
-            for name, score, page in zip(some, scores, pages, strict=True):
+            index_names = [key.removeprefix(prefix.encode()).decode() for key in keys]
+            range_commands = (("ZRANGE", key, 0, _STEP_ITEMS - 1, "WITHSCORES") for key in keys)
+            scores, *pages = await self._wire.ask(("ZMSCORE", names.directory, *index_names), *range_commands)
+            for name, score, page in zip(index_names, scores, pages, strict=True):
                 if page or score is not None:
                     yield StoredIndex(name, *await self._digest_index(names, name, page), listed=score == b"0")
         if only is None:
@@ -64,16 +64,18 @@ class RedisDump:
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
         """Return the names of the lists that lack some of these fact offsets."""
         names = await self._versions.names(partition)
-        lacking = list[str]()
+        incomplete_lists = list[str]()
         # Most lists are a memory's, and short: their first offsets are read together.
-        firsts = await self._wire.ask(*(("LRANGE", names.offsets(name), 0, _SHORT) for name, _ in expected))
-        for (name, offsets), first in zip(expected, firsts, strict=True):
-            if missing := set(offsets).difference(map(int, first)):
+        first_pages = await self._wire.ask(
+            *(("LRANGE", names.offsets(name), 0, _SHORT_LIST_OFFSETS) for name, _ in expected)
+        )
+        for (name, offsets), first_page in zip(expected, first_pages, strict=True):
+            if missing := set(offsets).difference(map(int, first_page)):
                 keys = [names.checkpoint, names.offsets(name)]
-                _, *found = await self._wire.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
-                if missing.difference(int(offset) for page in found for offset in page):
-                    lacking.append(name)
-        return lacking
+                _, *pages = await self._wire.run(OFFSETS, keys, offsets[0], offsets[-1] + 1, NO_END, "first")
+                if missing.difference(int(offset) for page in pages for offset in page):
+                    incomplete_lists.append(name)
+        return incomplete_lists
 
     async def close(self) -> None:
         """Close every connection."""
@@ -87,7 +89,9 @@ class RedisDump:
         while True:
             # Every score must be 0: another one would change the order in which pages are read.
             pairs = zip(page[::2], page[1::2], strict=True)
-            digest += digest_members(unpack_member(one, stem) if score == b"0" else (0, "?") for one, score in pairs)
+            digest += digest_members(
+                unpack_member(member, stem) if score == b"0" else (0, "?") for member, score in pairs
+            )
             size += len(page) // 2
             if len(page) < 2 * _STEP_ITEMS:
                 return digest, size
@@ -105,8 +109,8 @@ class RedisDump:
 
     async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
         if only is not None:
-            for at in range(0, len(only), _STEP_ITEMS):
-                yield [key.encode() for key in only[at : at + _STEP_ITEMS]]
+            for start in range(0, len(only), _STEP_ITEMS):
+                yield [key.encode() for key in only[start : start + _STEP_ITEMS]]
             return
         async for keys in scan_keys(self._wire, prefix):
             yield keys

@@ -24,12 +24,12 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
 
 _log = logging.getLogger(__name__)
-_LOOK_SECONDS = 2.0
+_CHECK_SECONDS = 2.0
 _POLL_SECONDS = 0.2
-_PATIENCE_SECONDS = 3_600.0
+_REWRITE_TIMEOUT_SECONDS = 3_600.0
 """Seconds that a rewrite may take before it counts as failed."""
 
-_DONE = Script("""
+_CLEAR_DROPS = Script("""
 if redis.call('HGET', KEYS[1], 'drops') == ARGV[1] then return redis.call('DEL', KEYS[1]) end
 redis.call('HSET', KEYS[1], 'since', ARGV[2])
 return 0
@@ -56,19 +56,21 @@ class RedisFiles:
     ) -> None:
         """`clock` returns µs, `pause` is the minimum time between rewrites in seconds; 0 switches them off."""
         self.trouble: str | None = None
-        self._mark = f"{app}:dropped"
-        self._turn = f"{app}:rewriting"
+        self._mark_key = f"{app}:dropped"
+        self._turn_key = f"{app}:rewriting"
         self._wire = RedisTransport(client)
         self._clock = clock
         self._pause = pause
 
     async def note_drop(self) -> None:
         """Record that rows are about to be dropped, or were just dropped."""
-        await self._wire.ask(("HINCRBY", self._mark, "drops", 1), ("HSETNX", self._mark, "since", self._clock()))
+        await self._wire.ask(
+            ("HINCRBY", self._mark_key, "drops", 1), ("HSETNX", self._mark_key, "since", self._clock())
+        )
 
     async def find_oldest_drop(self) -> int | None:
         """Return since when (µs) dropped rows may still be in a file; None if there are none."""
-        (since,) = await self._wire.ask(("HGET", self._mark, "since"))
+        (since,) = await self._wire.ask(("HGET", self._mark_key, "since"))
         return None if since is None else int(since)
 
     async def run(self) -> None:
@@ -78,7 +80,7 @@ class RedisFiles:
                 await self.step()
             except Unavailable as error:
                 _log.warning("cannot check whether Redis has to rewrite its files: %s", error)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_CHECK_SECONDS)
 
     async def step(self) -> bool:
         """Rewrite the files if dropped rows wait for it and the pause is over; return whether that was done.
@@ -87,22 +89,22 @@ class RedisFiles:
         2. Note the count of drops, then start each rewrite and wait until Redis has finished it.
         3. Clear the drops that were noted.
         """
-        (drops,) = await self._wire.ask(("HGET", self._mark, "drops"))
+        (drops,) = await self._wire.ask(("HGET", self._mark_key, "drops"))
         if drops is None or not self._pause:
             return False
-        turn = ("SET", self._turn, secrets.token_hex(8), "NX", "PX", int(self._pause * 1_000))
-        (mine,) = await self._wire.ask(turn)
-        if mine is None:
+        take_turn = ("SET", self._turn_key, secrets.token_hex(8), "NX", "PX", int(self._pause * 1_000))
+        (has_turn,) = await self._wire.ask(take_turn)
+        if has_turn is None:
             return False
-        (drops,) = await self._wire.ask(("HGET", self._mark, "drops"))
-        begun = self._clock()
+        (drops,) = await self._wire.ask(("HGET", self._mark_key, "drops"))
+        start_time = self._clock()
         try:
-            async with asyncio.timeout(_PATIENCE_SECONDS):
+            async with asyncio.timeout(_REWRITE_TIMEOUT_SECONDS):
                 await self._rewrite()
         except (Unavailable, TimeoutError) as error:
             self._report_trouble(error)
             return False
-        await self._wire.run(_DONE, [self._mark], drops or b"", begun)
+        await self._wire.run(_CLEAR_DROPS, [self._mark_key], drops or b"", start_time)
         self.trouble = None
         _log.info("Redis has rewritten its files, without the dropped rows")
         return True
@@ -112,13 +114,13 @@ class RedisFiles:
         await self._wire.close()
 
     async def _rewrite(self) -> None:
-        kept = await self._wait_until_idle()
-        if kept.log:
+        persistence = await self._wait_until_idle()
+        if persistence.log:
             await self._wire.ask(("BGREWRITEAOF",))
             if (await self._wait_until_idle()).log_failed:
                 message = "the append-only file could not be rewritten; Redis' log says why"
                 raise Unavailable(message)
-        if kept.snapshots:
+        if persistence.snapshots:
             await self._wire.ask(("BGSAVE",))
             if (await self._wait_until_idle()).snapshot_failed:
                 message = "the snapshot could not be written; Redis' log says why"
@@ -127,17 +129,17 @@ class RedisFiles:
     async def _wait_until_idle(self) -> Persistence:
         """Wait until Redis is not writing a file, and return the status then."""
         while True:
-            kept = await self._read_persistence()
-            if not kept.busy:
-                return kept
+            persistence = await self._read_persistence()
+            if not persistence.busy:
+                return persistence
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _read_persistence(self) -> Persistence:
         texts = await self._wire.ask(("INFO", "persistence"), ("INFO", "server"))
-        told = dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
-        return _read(told, saves=await self._saves())
+        info = dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
+        return _parse_persistence(info, saves=await self._saves_snapshots())
 
-    async def _saves(self) -> bool:
+    async def _saves_snapshots(self) -> bool:
         """Return whether Redis saves snapshots by itself; True if it does not reveal that."""
         try:
             ((_, value),) = await self._wire.ask(("CONFIG", "GET", "save"))
@@ -148,30 +150,30 @@ class RedisFiles:
         return bool(value)
 
     def _report_trouble(self, error: Exception) -> None:
-        said = f"Redis did not rewrite its files: {str(error) or 'it took too long'}"
-        if said != self.trouble:
-            _log.warning("%s; erased data may still be in them, see docs/erasure.md", said)
-        self.trouble = said
+        message = f"Redis did not rewrite its files: {str(error) or 'it took too long'}"
+        if message != self.trouble:
+            _log.warning("%s; erased data may still be in them, see docs/erasure.md", message)
+        self.trouble = message
 
 
-def _read(told: Mapping[str, str], *, saves: bool) -> Persistence:
-    busy = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress")
+def _parse_persistence(info: Mapping[str, str], *, saves: bool) -> Persistence:
+    busy_fields = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress")
     return Persistence(
-        log=told.get("aof_enabled") == "1",
+        log=info.get("aof_enabled") == "1",
         # With an append-only file, Redis does not report an older snapshot, which may still be on disk.
-        snapshots=told.get("aof_enabled") == "1" or saves or _has_snapshot(told),
-        busy=any(told.get(name, "0") != "0" for name in busy),
-        log_failed=told.get("aof_last_bgrewrite_status") != "ok",
-        snapshot_failed=told.get("rdb_last_bgsave_status") != "ok",
+        snapshots=info.get("aof_enabled") == "1" or saves or _has_snapshot(info),
+        busy=any(info.get(name, "0") != "0" for name in busy_fields),
+        log_failed=info.get("aof_last_bgrewrite_status") != "ok",
+        snapshot_failed=info.get("rdb_last_bgsave_status") != "ok",
     )
 
 
-def _has_snapshot(told: Mapping[str, str]) -> bool:
+def _has_snapshot(info: Mapping[str, str]) -> bool:
     """Return whether there is a snapshot: it was loaded at the start, or saved later.
 
     Without a save, the time of the last one is that of the start.
     """
-    if int(told.get("rdb_last_load_keys_loaded", 0)):
+    if int(info.get("rdb_last_load_keys_loaded", 0)):
         return True
-    started = int(told.get("server_time_usec", 0)) // 1_000_000 - int(told.get("uptime_in_seconds", 0))
-    return int(told.get("rdb_saves", 0)) > 0 or int(told.get("rdb_last_save_time", 0)) > started + 1
+    started = int(info.get("server_time_usec", 0)) // 1_000_000 - int(info.get("uptime_in_seconds", 0))
+    return int(info.get("rdb_saves", 0)) > 0 or int(info.get("rdb_last_save_time", 0)) > started + 1

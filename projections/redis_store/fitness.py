@@ -29,20 +29,20 @@ class FitnessCheck:
     def __init__(self, wire: RedisTransport, every: float = _CHECK_SECONDS) -> None:
         """`every` is for how many seconds a check is valid."""
         self._wire = wire
-        self._every = every
-        self._until = 0.0
-        self._runs = self._silent = False
+        self._valid_seconds = every
+        self._valid_until = 0.0
+        self._scripts_checked = self._has_warned = False
 
     async def check(self, key: str) -> None:
         """Raise Unavailable, with the remedy, unless the node that has this key keeps what is written."""
-        if time.monotonic() < self._until:
+        if time.monotonic() < self._valid_until:
             return
-        if not self._runs:
-            await self._run(key)
-            self._runs = True
-        if said := explain_eviction(await self._read_info(key)):
-            raise Unavailable(said)
-        self._until = time.monotonic() + self._every
+        if not self._scripts_checked:
+            await self._check_scripts(key)
+            self._scripts_checked = True
+        if problem := explain_eviction(await self._read_info(key)):
+            raise Unavailable(problem)
+        self._valid_until = time.monotonic() + self._valid_seconds
 
     async def _read_info(self, key: str) -> dict[str, str]:
         try:
@@ -51,13 +51,13 @@ class FitnessCheck:
         except Unavailable as error:
             if not isinstance(error.__cause__, ResponseError):
                 raise
-            if not self._silent:
+            if not self._has_warned:
                 _log.warning("cannot check whether Redis evicts keys, because it refuses INFO: %s", error)
-            self._silent = True
+            self._has_warned = True
             return {}
         return dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
 
-    async def _run(self, key: str) -> None:
+    async def _check_scripts(self, key: str) -> None:
         try:
             await self._wire.run(_OTHER_KEY, [key], f"{key}:other")
         except Unavailable as error:
@@ -70,14 +70,18 @@ class FitnessCheck:
             raise Unavailable(message) from error
 
 
-def explain_eviction(told: dict[str, str]) -> str:
+def explain_eviction(info: dict[str, str]) -> str:
     """Return why a Redis with this INFO cannot be used, or "" if it can."""
-    policy = told.get("maxmemory_policy", "")
-    if not policy.startswith("allkeys-") or told.get("maxmemory") == "0":
+    policy = info.get("maxmemory_policy", "")
+    if not policy.startswith("allkeys-") or info.get("maxmemory") == "0":
         return ""
-    gone = int(told.get("evicted_keys", 0))
-    lost = f"; it has already evicted {gone} keys, so run mnemolog projections rebuild afterwards" if gone else ""
+    evicted_count = int(info.get("evicted_keys", 0))
+    rebuild_advice = (
+        f"; it has already evicted {evicted_count} keys, so run mnemolog projections rebuild afterwards"
+        if evicted_count
+        else ""
+    )
     return (
         f"Redis may evict keys (maxmemory-policy is {policy}), and lists would silently be incomplete: set"
-        f" maxmemory-policy to noeviction{lost}"
+        f" maxmemory-policy to noeviction{rebuild_advice}"
     )

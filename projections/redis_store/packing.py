@@ -75,8 +75,8 @@ def pack_name(name: str) -> bytes:
 def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
     """Return a row as it is stored. Raises ValueError or TypeError for values that are not JSON."""
     lines = b"".join([b"\n%b\t%b" % (pack_name(name), _pack_value(value)) for name, value in fields.items()])
-    if lines.startswith(repeated := _pack_id_line(key)):
-        lines = _OWN_ID + lines.removeprefix(repeated)
+    if lines.startswith(id_line := _pack_id_line(key)):
+        lines = _OWN_ID + lines.removeprefix(id_line)
     deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
     return lines + _END + deflate.compress(canonical_json.dumps_without_fractions(places)) + deflate.flush()
 
@@ -105,8 +105,8 @@ def unpack_places(row: bytes) -> Places:
 @lru_cache(1_024)
 def stem_of(index: str) -> str:
     """Return what the keys in an index are expected to have before their ids. A wrong guess only costs memory."""
-    found = _INDEX.match(index)
-    return f"{found[2]}/{_KINDS[found[1]]}/" if found else ""
+    match = _INDEX.match(index)
+    return f"{match[2]}/{_KINDS[match[1]]}/" if match else ""
 
 
 def pack_member(score: int, key: str, stem: str) -> bytes:
@@ -114,8 +114,8 @@ def pack_member(score: int, key: str, stem: str) -> bytes:
     if not -_ZERO <= score < _ZERO:
         message = f"a score must fit in 64 bits, {score} does not"
         raise ValueError(message)
-    short = key.startswith(stem) and _UUID.fullmatch(key, len(stem))
-    packed = _BINARY + bytes.fromhex(short[0].replace("-", "")) if short else key.encode()
+    uuid_match = key.startswith(stem) and _UUID.fullmatch(key, len(stem))
+    packed = _BINARY + bytes.fromhex(uuid_match[0].replace("-", "")) if uuid_match else key.encode()
     return (score + _ZERO).to_bytes(_SCORE_BYTES, "big") + packed
 
 

@@ -29,7 +29,7 @@ from mnemolog.projections.redis_store.packing import (
 from mnemolog.projections.views import VERSION
 from mnemolog.projections.views.keys import find_searched_kind
 
-_ARGUMENTS = 1000
+_MAX_COMMAND_ARGUMENTS = 1000
 LAST_UNMARKED_RELEASE = 8
 """Up to this `views.VERSION`, all releases used the same keys."""
 
@@ -147,12 +147,12 @@ class Plan:
             yield from _split(("ZREM", names.index(index)), members)
         for index, members in self._entering.items():
             yield from _split(("ZADD", names.index(index)), members)
-        if searched := [index for index in self._leaving | self._entering if find_searched_kind(index)]:
+        if searched_indexes := [index for index in self._leaving | self._entering if find_searched_kind(index)]:
             keys = [
                 names.block_queue,
-                *(key for index in searched for key in (names.index(index), names.blocks(index))),
+                *(key for index in searched_indexes for key in (names.index(index), names.blocks(index))),
             ]
-            yield ("EVAL", UPDATE_QUEUE.text, len(keys), *keys, *searched)
+            yield ("EVAL", UPDATE_QUEUE.text, len(keys), *keys, *searched_indexes)
         emptied = [index for index, size in sizes.items() if size <= len(self._leaving[index])]
         yield from _split(("ZREM", names.directory), emptied)
         yield from _split(("ZADD", names.directory), [part for index in self._entering for part in ("0", index)])
@@ -188,4 +188,7 @@ def _fold(row: _Row, op: RowOp) -> None:
 
 def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> Iterator[RedisCommand]:
     """Yield the command as often as its arguments need; not at all if there are none."""
-    return ((*command, *arguments[at : at + _ARGUMENTS]) for at in range(0, len(arguments), _ARGUMENTS))
+    return (
+        (*command, *arguments[start : start + _MAX_COMMAND_ARGUMENTS])
+        for start in range(0, len(arguments), _MAX_COMMAND_ARGUMENTS)
+    )

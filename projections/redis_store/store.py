@@ -85,7 +85,7 @@ class RedisStore:
         self._find_end = find_end
         self._origins: dict[int, tuple[int, str]] = {}
         """By partition, the server and the filling for which the log's end was asked."""
-        self._asking: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._log_end_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def expect(self, partition: int, offset: int) -> None:
         """Refuse reads of a partition until its checkpoint has reached this fact offset; 0 for an empty log."""
@@ -104,19 +104,20 @@ class RedisStore:
         2. Read the affected rows, and combine the changes of the batch.
         3. Write them with the new checkpoint. If another projector has moved the checkpoint meanwhile, start again.
         """
-        drops = self._dropping if any(isinstance(op, Drop) for op in ops) else None
-        if drops is not None:
-            await drops()
+        note_drop = self._dropping if any(isinstance(op, Drop) for op in ops) else None
+        if note_drop is not None:
+            await note_drop()
         try:
-            answer = await self._apply(partition, follows, ops, checkpoint)
+            outcome = await self._apply(partition, follows, ops, checkpoint)
+        # Nothing was written, and the client now knows the right node, so one repeat is safe.
         except SlotMovedError:
-            answer = await self._apply(partition, follows, ops, checkpoint)
-        if drops is not None:
-            await drops()
-        return answer
+            outcome = await self._apply(partition, follows, ops, checkpoint)
+        if note_drop is not None:
+            await note_drop()
+        return outcome
 
     async def _apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
-        sure: PartitionKeys | None = None  # names without a checkpoint, although their version is live
+        empty_partition: PartitionKeys | None = None  # names without a checkpoint, although their version is live
         for _ in range(_ATTEMPTS):
             names = await self._versions.names(partition)
             await self._fitness.check(names.checkpoint)
@@ -126,22 +127,25 @@ class RedisStore:
                 if stored == redis_discard.DISCARDED:
                     await redis_discard.remove(link, names)
                     continue
-                lost = stored is None and names != sure
-                answer = None if lost or isinstance(stored, str) else _judge_batch(stored, follows, checkpoint)
-                if answer == "applied":
+                # Without a checkpoint, a rebuild may have deleted this version, so the live one is looked up.
+                may_have_moved = stored is None and names != empty_partition
+                outcome = (
+                    None if may_have_moved or isinstance(stored, str) else _judge_batch(stored, follows, checkpoint)
+                )
+                if outcome == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
-                    following = text_of(checkpoint, parse_filling(text) or secrets.token_hex(4))
-                    if await _write(link, names, ops, start, following):
+                    checkpoint_text = text_of(checkpoint, parse_filling(text) or secrets.token_hex(4))
+                    if await _write(link, names, ops, start, checkpoint_text):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue
                 await link.ask(("UNWATCH",))
-            if answer is not None:
-                return answer
+            if outcome is not None:
+                return outcome
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
             elif not await self._versions.refresh_version(partition):
-                sure = names
+                empty_partition = names
         message = f"the checkpoint of partition {partition} keeps changing: too many projectors work on it"
         raise Unavailable(message)
 
@@ -199,8 +203,8 @@ class RedisStore:
         async def ask(names: PartitionKeys) -> Any:
             return await self._wire.run(ROWS, [names.checkpoint, *map(names.row, keys)])
 
-        _, found = await self._read(partition, ask)
-        return [None if row is None else unpack_fields(row, key) for key, row in zip(keys, found, strict=True)]
+        _, packed_rows = await self._read(partition, ask)
+        return [None if row is None else unpack_fields(row, key) for key, row in zip(keys, packed_rows, strict=True)]
 
     async def page(  # noqa: PLR0913 -- options, by name
         self,
@@ -216,13 +220,14 @@ class RedisStore:
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
         del unwanted  # a script would have to visit each of them all the same
-        cut = 0 if matches or after else skip
-        end = None if limit is None else skip + limit - cut
-        found: list[tuple[int, str, Row]] = []
+        # Redis can skip by rank only if every member counts and the scan begins at an end of the index.
+        redis_skip = 0 if matches or after else skip
+        end = None if limit is None else skip + limit - redis_skip
+        entries: list[tuple[int, str, Row]] = []
         scan = _Scan(self, partition, index, "rows", matches, newest_first=newest_first, after=after)
-        while not scan.done and (end is None or len(found) < end):
-            found += await scan.step(cut, None if end is None or matches else end - len(found))
-        return found[skip - cut : end]
+        while not scan.done and (end is None or len(entries) < end):
+            entries += await scan.step(redis_skip, None if end is None or matches else end - len(entries))
+        return entries[skip - redis_skip : end]
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
         """Return the number of rows in an index that match."""
@@ -243,19 +248,21 @@ class RedisStore:
         self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
     ) -> Sequence[tuple[str, int]]:
         """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
-        found: list[tuple[str, int]] = []
+        indexes: list[tuple[str, int]] = []
 
         async def ask(names: PartitionKeys) -> Any:
-            last = found[-1][0] if found else after
+            last = indexes[-1][0] if indexes else after
             low, high = f"({last}" if last >= beginning else f"[{beginning}", b"(%b\xff" % beginning.encode()
-            most = _STEP_ROWS if limit is None else min(_STEP_ROWS, limit - len(found))
-            return await self._wire.run(NAMES, [names.checkpoint, names.directory], names.index(""), low, high, most)
+            step_limit = _STEP_ROWS if limit is None else min(_STEP_ROWS, limit - len(indexes))
+            return await self._wire.run(
+                NAMES, [names.checkpoint, names.directory], names.index(""), low, high, step_limit
+            )
 
         while True:
             _, (page, sizes) = await self._read(partition, ask)
-            found += [(name.decode(), size) for name, size in zip(page, sizes, strict=True)]
+            indexes += [(name.decode(), size) for name, size in zip(page, sizes, strict=True)]
             if len(page) < _STEP_ROWS:
-                return found
+                return indexes
 
     async def offsets(
         self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
@@ -266,8 +273,8 @@ class RedisStore:
             keys = [names.checkpoint, names.offsets(name)]
             return await self._wire.run(OFFSETS, keys, start, below, limit, "last" if last else "first")
 
-        _, (found,) = await self._read(partition, ask)
-        return [int(offset) for offset in found]
+        _, (raw_offsets,) = await self._read(partition, ask)
+        return [int(offset) for offset in raw_offsets]
 
     async def blocks(
         self, partition: int, index: str, name: str, *, start: int = 0, limit: int
@@ -294,7 +301,7 @@ class RedisStore:
         Only what was expected before the request counts: of two simultaneous reads, the later may be answered first.
         """
         for _ in range(_ATTEMPTS):
-            wanted = self._seen.get(partition)
+            expected_offset = self._seen.get(partition)
             known_origin = self._origins.get(partition)
             names = await self._versions.names(partition)
             await self._fitness.check(names.checkpoint)
@@ -304,14 +311,21 @@ class RedisStore:
                 self._versions.follow(partition, stored)
             elif self._find_end and (origin := (self._client.servers_met, parse_filling(text))) != known_origin:
                 await self._expect_end(partition, origin, self._find_end)
-            elif wanted == 0 if stored is None else stored.offset >= (wanted or 0):
+            elif expected_offset == 0 if stored is None else stored.offset >= (expected_offset or 0):
                 if stored is not None:
                     self.expect(partition, stored.offset)
                 return stored, answer
             elif not await self._versions.refresh_version(partition):
-                has = f"facts below offset {stored.offset}" if stored and stored.offset > 0 else "nothing"
-                need = "the end of the log is not known yet" if wanted is None else f"offset {wanted} is needed"
-                message = f"the projection of partition {partition} is being refilled: it has {has}, {need}; try again"
+                progress = f"facts below offset {stored.offset}" if stored and stored.offset > 0 else "nothing"
+                requirement = (
+                    "the end of the log is not known yet"
+                    if expected_offset is None
+                    else f"offset {expected_offset} is needed"
+                )
+                message = (
+                    f"the projection of partition {partition} is being refilled:"
+                    f" it has {progress}, {requirement}; try again"
+                )
                 raise Unavailable(message)
         raise _make_moving_error(partition)
 
@@ -320,7 +334,7 @@ class RedisStore:
     ) -> None:
         """Expect all that the log has now, and give the views a moment to show it. Raises Unavailable."""
         try:
-            async with asyncio.timeout(_LOG_SECONDS), self._asking[partition]:
+            async with asyncio.timeout(_LOG_SECONDS), self._log_end_locks[partition]:
                 if self._origins.get(partition) == origin:
                     return
                 self.expect(partition, end := await find_end(partition))
@@ -342,7 +356,7 @@ class _Scan:
         store: RedisStore,
         partition: int,
         index: str,
-        what: Literal["rows", "count"],
+        mode: Literal["rows", "count"],
         matches: Sequence[Match],
         *,
         newest_first: bool = False,
@@ -352,7 +366,7 @@ class _Scan:
         self._partition = partition
         self._index = index
         self._stem = stem_of(index)
-        self._what = what
+        self._mode = mode
         self._matches = matches
         self._reverse = newest_first
         self._last = None if after is None else pack_member(*after, self._stem)
@@ -364,33 +378,39 @@ class _Scan:
         reach = _STEP_ROWS if limit is None else min(limit, _STEP_ROWS)
         skip = min(skip, NO_END)
         reverse = ("REV",) if self._reverse else ()
-        way: tuple[str | bytes | int, ...]
+        range_arguments: tuple[str | bytes | int, ...]
         if self._last is None:
-            way = (skip, skip + reach - 1, *reverse)
+            range_arguments = (skip, skip + reach - 1, *reverse)
         else:
             ends = (b"(" + self._last, b"-" if self._reverse else b"+")
-            way = (*ends, "BYLEX", *reverse, "LIMIT", 0, reach)
-        wanted = [part for match in self._matches for part in (pack_name(match.field), match.how, trace(match))]
+            range_arguments = (*ends, "BYLEX", *reverse, "LIMIT", 0, reach)
+        match_arguments = [
+            part for match in self._matches for part in (pack_name(match.field), match.how, trace(match))
+        ]
 
         async def ask(names: PartitionKeys) -> Any:
             keys = [names.checkpoint, names.index(self._index)]
             # A condition on metadata needs the parsed JSON, so the rows must be read.
-            what = "rows" if any(match.condition for match in self._matches) else self._what
-            budget = (what, _STEP_BYTES, len(self._matches), self._stem)
-            return await self._store._wire.run(PAGE, keys, names.rows, *budget, *wanted, *way)  # noqa: SLF001
+            mode = "rows" if any(match.condition for match in self._matches) else self._mode
+            budget = (mode, _STEP_BYTES, len(self._matches), self._stem)
+            return await self._store._wire.run(PAGE, keys, names.rows, *budget, *match_arguments, *range_arguments)  # noqa: SLF001
 
-        _, (members, seen, last, sure, found, lost) = await self._store._read(self._partition, ask)  # noqa: SLF001
-        self._last = last
-        self.done = seen == members < reach
-        self.sure += sure
-        if lost:
+        _, reply = await self._store._read(self._partition, ask)  # noqa: SLF001
+        member_count, seen_count, last_member, certain_count, members_and_rows, missing_count = reply
+        self._last = last_member
+        self.done = seen_count == member_count < reach
+        self.sure += certain_count
+        if missing_count:
             message = (
                 f"rows of partition {self._partition} are missing in Redis, but its indexes have them: did it evict"
                 " keys, or did somebody delete them? mnemolog projections rebuild restores them"
             )
             raise Unavailable(message)
-        places = [unpack_member(member, self._stem) for member in found[::2]]
-        entries = [(score, key, unpack_fields(row, key)) for (score, key), row in zip(places, found[1::2], strict=True)]
+        places = [unpack_member(member, self._stem) for member in members_and_rows[::2]]
+        entries = [
+            (score, key, unpack_fields(row, key))
+            for (score, key), row in zip(places, members_and_rows[1::2], strict=True)
+        ]
         return [entry for entry in entries if fits(entry[2], self._matches)]
 
 
@@ -409,11 +429,11 @@ async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int
     keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
     dropped = {op.key for op in ops if isinstance(op, Drop)}
     stored: dict[str, bytes | None] = dict.fromkeys(keys)
-    for at in range(0, len(keys), _STEP_ROWS):
-        some = keys[at : at + _STEP_ROWS]
-        parts = ["places" if key in dropped else "all" for key in some]
-        _, *found = await link.run(ROWS, [names.checkpoint, *map(names.row, some)], *parts)
-        stored |= zip(some, found, strict=False)  # none if the checkpoint has changed: then nothing is written
+    for chunk_start in range(0, len(keys), _STEP_ROWS):
+        chunk = keys[chunk_start : chunk_start + _STEP_ROWS]
+        parts = ["places" if key in dropped else "all" for key in chunk]
+        _, *packed_rows = await link.run(ROWS, [names.checkpoint, *map(names.row, chunk)], *parts)
+        stored |= zip(chunk, packed_rows, strict=False)  # none if the checkpoint has changed: then nothing is written
     plan = Plan(ops, stored, start)
     sizes = await link.ask(*(("ZCARD", names.index(index)) for index in plan.shrinking))
     commands = list(plan.commands(names, dict(zip(plan.shrinking, sizes, strict=True))))

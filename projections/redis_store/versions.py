@@ -47,29 +47,30 @@ _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PE
 
 @contextlib.asynccontextmanager
 async def hold_lease(
-    wire: RedisTransport, key: str, name: str, what: str, seconds: float = SECONDS
+    wire: RedisTransport, key: str, name: str, activity: str, seconds: float = SECONDS
 ) -> AsyncIterator[None]:
     """Hold a lease during the body. Raises Unavailable if another owner has it, or if it is lost meanwhile."""
     loop = asyncio.get_running_loop()
-    length = round(seconds * 1_000)
-    limit = asyncio.timeout_at(loop.time() + seconds)
-    new, holder = await wire.ask(("SET", key, name, "NX", "PX", length), ("GET", key))
+    duration_ms = round(seconds * 1_000)
+    lease_timeout = asyncio.timeout_at(loop.time() + seconds)
+    is_acquired, holder = await wire.ask(("SET", key, name, "NX", "PX", duration_ms), ("GET", key))
     if holder != name.encode():
-        message = f"{what} is already running; if its process was killed, try again in {seconds:.0f} s"
+        message = f"{activity} is already running; if its process was killed, try again in {seconds:.0f} s"
         raise Unavailable(message)
 
     async def renew() -> None:
-        held = True
-        while held:
+        is_held = True
+        while is_held:
             await asyncio.sleep(seconds / _RENEWALS)
+            # The time is taken before the request, so this process never outlasts the lease in Redis.
             until = loop.time() + seconds
             with contextlib.suppress(Unavailable):
-                held = bool(await wire.run(_RENEW, [key], name, length))
-                if not limit.expired():
-                    limit.reschedule(until if held else loop.time())
+                is_held = bool(await wire.run(_RENEW, [key], name, duration_ms))
+                if not lease_timeout.expired():
+                    lease_timeout.reschedule(until if is_held else loop.time())
 
     try:
-        async with limit:
+        async with lease_timeout:
             renewing = asyncio.create_task(renew(), name=f"mnemolog-lease {key}")
             try:
                 yield
@@ -77,12 +78,12 @@ async def hold_lease(
                 renewing.cancel()
                 await asyncio.wait([renewing])
     except TimeoutError as error:
-        if not limit.expired():
+        if not lease_timeout.expired():
             raise
-        message = f"{what} was stopped because it lost its lease in Redis; start it again"
+        message = f"{activity} was stopped because it lost its lease in Redis; start it again"
         raise Unavailable(message) from error
     finally:
-        if new:  # processes that share it may end earlier
+        if is_acquired:  # processes that share it may end earlier
             with contextlib.suppress(Unavailable):
                 await wire.run(_RENEW, [key], name, 0)
 
@@ -96,8 +97,8 @@ _STEP_KEYS = 500
 
 def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
     """Return a checkpoint as it is stored."""
-    between = " " if checkpoint == DISCARDED else f"{CURRENT}{filling} "
-    return f"{checkpoint.offset}{between}{checkpoint.position}"
+    separator = " " if checkpoint == DISCARDED else f"{CURRENT}{filling} "
+    return f"{checkpoint.offset}{separator}{checkpoint.position}"
 
 
 def parse_filling(text: bytes | None) -> str:
@@ -112,14 +113,14 @@ def parse_checkpoint(text: bytes | None) -> Checkpoint | str | None:
     """
     if text is None:
         return None
-    said = text.decode()
-    if said.startswith(_MOVED):
-        return said.removeprefix(_MOVED)
-    offset, *version, position = said.split(" ")
+    decoded = text.decode()
+    if decoded.startswith(_MOVED):
+        return decoded.removeprefix(_MOVED)
+    offset, *version, position = decoded.split(" ")
     if version and int(version[0].removeprefix("v")) > VERSION:
         message = "the views in Redis were made by a later release of mnemolog: update this process"
         raise Unavailable(message)
-    return Checkpoint(int(offset), Position.parse(position)) if CURRENT in said else DISCARDED
+    return Checkpoint(int(offset), Position.parse(position)) if CURRENT in decoded else DISCARDED
 
 
 def _get_offset(checkpoint: Checkpoint | None) -> int:
@@ -150,7 +151,7 @@ class VersionTracker:
     async def names(self, partition: int) -> PartitionKeys:
         """Return the keys of a partition in its current version."""
         if self._live is None:
-            self._live = await self._ask()
+            self._live = await self._read_live_version()
         return PartitionKeys(self._app, self._moved.get(partition, self._live), partition)
 
     def follow(self, partition: int, version: str) -> None:
@@ -162,12 +163,12 @@ class VersionTracker:
         if self._pinned is not None:
             return False
         before = self._moved.pop(partition, self._live)
-        self._live = await self._ask()
+        self._live = await self._read_live_version()
         return self._live != before
 
-    async def _ask(self) -> str:
-        (said,) = await self._wire.ask(("GET", self._key))
-        return FIRST if said is None else str(said.decode())
+    async def _read_live_version(self) -> str:
+        (version,) = await self._wire.ask(("GET", self._key))
+        return FIRST if version is None else str(version.decode())
 
 
 class RedisVersions:
@@ -187,8 +188,8 @@ class RedisVersions:
 
     async def live(self) -> str:
         """Return the live version."""
-        (said,) = await self._wire.ask(("GET", self._key))
-        return FIRST if said is None else said.decode()
+        (version,) = await self._wire.ask(("GET", self._key))
+        return FIRST if version is None else version.decode()
 
     async def find_successor(self, partition: int, version: str) -> str | None:
         """Return the version to which a partition was handed over, or None."""
@@ -201,11 +202,15 @@ class RedisVersions:
         keys = [PartitionKeys(self._app, version, partition).checkpoint for version in (old, new)]
         async with self._wire.link(keys[0]) as link:
             _, *texts = await link.ask(("WATCH", *keys), *(("GET", key) for key in keys))
-            here, there = map(parse_checkpoint, texts)
-            if here == new:
+            old_checkpoint, new_checkpoint = map(parse_checkpoint, texts)
+            if old_checkpoint == new:
                 await link.ask(("UNWATCH",))
                 return True
-            if isinstance(here, str) or isinstance(there, str) or _get_offset(there) < _get_offset(here):
+            if (
+                isinstance(old_checkpoint, str)
+                or isinstance(new_checkpoint, str)
+                or _get_offset(new_checkpoint) < _get_offset(old_checkpoint)
+            ):
                 await link.ask(("UNWATCH",))
                 return False
             return await link.transaction([("SET", keys[0], _MOVED + new)]) is not None
@@ -223,7 +228,7 @@ class RedisVersions:
             message = f"version {version} of the projections is live"
             raise ValueError(message)
         pattern = f"{name_release(self._app)}:{version}:*"
-        gone = 0
+        deleted_count = 0
         for node in self._wire.nodes(
             PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
         ):
@@ -231,9 +236,9 @@ class RedisVersions:
             while cursor != b"0":
                 async with self._wire.link(node) as link:
                     ((cursor, keys),) = await link.ask(("SCAN", cursor or b"0", "MATCH", pattern, "COUNT", _STEP_KEYS))
-                    gone += sum(await link.ask(*(("UNLINK", key) for key in keys)))
+                    deleted_count += sum(await link.ask(*(("UNLINK", key) for key in keys)))
                 if keys:
-                    yield gone
+                    yield deleted_count
 
 
 DISCARDED = Checkpoint(-1, START)
@@ -243,8 +248,8 @@ DISCARDED = Checkpoint(-1, START)
 async def discard(link: Link, names: PartitionKeys) -> None:
     """Mark a partition's views as discarded. Nothing is done if they are lost, or have moved to another version."""
     _, text = await link.ask(("WATCH", names.checkpoint), ("GET", names.checkpoint))
-    here = isinstance(parse_checkpoint(text), Checkpoint)
-    await link.transaction([("SET", names.checkpoint, text_of(DISCARDED))] if here else [])
+    has_views = isinstance(parse_checkpoint(text), Checkpoint)
+    await link.transaction([("SET", names.checkpoint, text_of(DISCARDED))] if has_views else [])
 
 
 async def remove(link: Link, names: PartitionKeys) -> None:
@@ -255,11 +260,11 @@ async def remove(link: Link, names: PartitionKeys) -> None:
         scan = ("SCAN", cursor, "MATCH", f"{names.prefix}*", "COUNT", _STEP_KEYS)
         # SCAN before WATCH: some services refuse it while a key is watched. The transaction checks the result anyway.
         (cursor, keys), _, text = await link.ask(scan, ("WATCH", mark), ("GET", mark))
-        last = cursor == b"0"
-        gone = [("UNLINK", key) for key in [key for key in keys if key != mark] + [mark] * last]
-        here = parse_checkpoint(text) == DISCARDED
+        is_last_page = cursor == b"0"
+        unlink_commands = [("UNLINK", key) for key in [key for key in keys if key != mark] + [mark] * is_last_page]
+        is_discarded = parse_checkpoint(text) == DISCARDED
         # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
-        refuse = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
-        done = await link.transaction([*refuse, *gone] if here else [])
-        if last or not here or done is None:
+        mark_commands = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
+        replies = await link.transaction([*mark_commands, *unlink_commands] if is_discarded else [])
+        if is_last_page or not is_discarded or replies is None:
             return

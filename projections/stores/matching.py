@@ -32,8 +32,8 @@ def _meets_match(row: Row, match: Match) -> bool:
 def read_metadata(row: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """Return the metadata of a memory or message, which its row has as JSON text, or None."""
     text = row.get(_METADATA)
-    found: Mapping[str, Any] | None = None if text is None else canonical_json.reread(text)
-    return found
+    metadata: Mapping[str, Any] | None = None if text is None else canonical_json.reread(text)
+    return metadata
 
 
 def trace(match: Match) -> str:
@@ -41,8 +41,8 @@ def trace(match: Match) -> str:
 
     JSON escapes each character by itself, so a part of a text becomes a part of the escaped text.
     """
-    spelled = canonical_json.text(match.text)
-    return spelled if match.how == "equals" else spelled[1:-1]
+    json_text = canonical_json.text(match.text)
+    return json_text if match.how == "equals" else json_text[1:-1]
 
 
 def build_matches(condition: Condition | None) -> tuple[Match, ...]:
@@ -61,6 +61,6 @@ def _list_required_texts(condition: Condition) -> Iterator[str]:
         if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # these need no certain key
             continue
         yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
-        only = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
-        if isinstance(only, str) and parse_time(only) is None:  # a time has many spellings
-            yield canonical_json.text(only)
+        single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
+        if isinstance(single_value, str) and parse_time(single_value) is None:  # a time has many spellings
+            yield canonical_json.text(single_value)

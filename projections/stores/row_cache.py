@@ -1,8 +1,8 @@
-"""What reads ask for most, in memory: rows that were just written, and who may come in.
+"""Cache the most frequent reads in memory: rows that were just written, and credentials.
 
 Only for a store whose tables one process alone writes, through one connection.
 
-1. Who has written something is answered with it: its row is read once more, just after the commit.
+1. A write is answered with its row, so that row is read just after the commit.
 2. Every request asks for a credential's row. These rows change seldom; while a batch changes any of them, and until it
    is committed and known here, the table itself is asked. So nothing is answered that a finished commit has taken away.
 """
@@ -24,12 +24,12 @@ _MAX_PAGES = 10_000
 
 
 class RowCache:
-    """Any thread reads; the one that writes tells of each batch before its commit and after it."""
+    """Any thread may read. The writer calls `begin_batch` before each commit and `finish_batch` after it."""
 
     def __init__(self, kinds: Sequence[str] = ()) -> None:
         """Take the kinds of rows whose indexes are read all the time."""
-        self._within = tuple(f"/{kind}/" for kind in kinds)
-        self._named = tuple(f'["{kind}",' for kind in kinds)
+        self._key_parts = tuple(f"/{kind}/" for kind in kinds)
+        self._index_prefixes = tuple(f'["{kind}",' for kind in kinds)
         self._lock = threading.Lock()
         self._rows = OrderedDict[str, str]()
         self._pages: dict[object, Page] | None = {}
@@ -37,15 +37,15 @@ class RowCache:
     def rows(self, keys: Sequence[str]) -> Sequence[Row | None]:
         """Return all of these rows as the last batch has left them; nothing if one is not known."""
         with self._lock:
-            found = [self._rows[key] for key in keys if key in self._rows]
-        return [canonical_json.reread(text) for text in found] if len(found) == len(keys) else ()
+            texts = [self._rows[key] for key in keys if key in self._rows]
+        return [canonical_json.reread(text) for text in texts] if len(texts) == len(keys) else ()
 
     def pages(self, index: str) -> dict[object, Page] | None:
-        """Return where pages of an index are kept, for as long as they are right; None if they are not kept.
+        """Return the cache for the pages of an index; None if they are not cached at present.
 
-        Who reads the table puts the page into what was returned here before: that is given up if it has changed since.
+        Call this before reading the table. A change replaces the whole dictionary, so a stale page is never served.
         """
-        pages = self._pages if index.startswith(self._named) else None
+        pages = self._pages if index.startswith(self._index_prefixes) else None
         if pages is not None and len(pages) >= _MAX_PAGES:
             pages.clear()
         return pages
@@ -55,7 +55,7 @@ class RowCache:
         with self._lock:
             for op in ops:
                 self._rows.pop(op.key, None)
-        if any(part in op.key for op in ops for part in self._within):
+        if any(part in op.key for op in ops for part in self._key_parts):
             self._pages = None
 
     def finish_batch(self, rows: Mapping[str, str]) -> None:

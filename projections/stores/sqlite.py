@@ -54,10 +54,10 @@ OFFSET ?3 - (SELECT count(*) FROM view_places WHERE {_OF_INDEX} AND score {{befo
 _NOT_IN = """ AND NOT (p.score < ? AND EXISTS (SELECT 1 FROM view_places
 WHERE "index" = (SELECT id FROM view_indexes WHERE name = ?) AND score = p.score AND "row" = p.row))"""
 _DISTRUSTED = "distrusted"
-_MAX = (1 << 63) - 1
-_FEW_ROWS = 32
+_MAX_INTEGER = (1 << 63) - 1
+_INLINE_ROWS = 32
 """Rows that are read on the caller's thread: enough for the last messages of a chat."""
-_FEW_NAMES = 200
+_INLINE_NAMES = 200
 _T = TypeVar("_T")
 
 
@@ -107,16 +107,16 @@ class SqliteStore:
         with self._transaction():
             stored = self._load_checkpoint()
             if stored is not None and stored.offset >= checkpoint.offset:
-                answer: Applied = "duplicate"
+                outcome: Applied = "duplicate"
             elif (stored.offset if stored else 0) < follows:
-                answer = "behind"
+                outcome = "behind"
             else:
-                answer = "applied"
+                outcome = "applied"
                 batch.write(ops)
                 self._put_meta("checkpoint", f"{checkpoint.offset} {checkpoint.position}")
         if self._fresh:
             self._fresh.finish_batch(batch.written)
-        return answer
+        return outcome
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint."""
@@ -139,13 +139,13 @@ class SqliteStore:
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
         """Keep bytes for consecutive rows, if all of them still exist. Raises Unavailable."""
         del partition
-        counting = f'SELECT "index", count(*) FROM view_places WHERE {_OF_INDEX} AND score BETWEEN ?2 AND ?3'  # noqa: S608 -- ours
-        clearing = 'DELETE FROM view_blocks WHERE "index" = ? AND name = ? AND last_score >= ? AND first_score <= ?'
+        count_sql = f'SELECT "index", count(*) FROM view_places WHERE {_OF_INDEX} AND score BETWEEN ?2 AND ?3'  # noqa: S608 -- ours
+        delete_sql = 'DELETE FROM view_blocks WHERE "index" = ? AND name = ? AND last_score >= ? AND first_score <= ?'
 
         def write(database: sqlite3.Connection) -> None:
-            number, rows = database.execute(counting, (index, span.first, span.last)).fetchone()
+            number, rows = database.execute(count_sql, (index, span.first, span.last)).fetchone()
             if rows and rows == span.rows:
-                database.execute(clearing, (number, name, span.first, span.last))
+                database.execute(delete_sql, (number, name, span.first, span.last))
                 database.execute("INSERT INTO view_blocks VALUES (?, ?, ?, ?, ?, ?)", (number, name, *span, value))
 
         await self._write_cache(write)
@@ -175,8 +175,8 @@ class SqliteStore:
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
         """Return the rows with these keys, in order; None for missing ones."""
         del partition
-        if self._fresh and (known := self._fresh.rows(keys)):
-            return known
+        if self._fresh and (cached_rows := self._fresh.rows(keys)):
+            return cached_rows
         sql = "SELECT key, fields, checksum FROM view_rows WHERE key IN"
 
         def read(database: sqlite3.Connection) -> Sequence[Row | None]:
@@ -188,10 +188,10 @@ class SqliteStore:
                     rows = list(select_in(database, sql, keys))
                 finally:
                     database.execute("COMMIT")
-            found = {row[0]: parse_checked_row(*row) for row in rows}
-            return [found.get(key) for key in keys]
+            rows_by_key = {row[0]: parse_checked_row(*row) for row in rows}
+            return [rows_by_key.get(key) for key in keys]
 
-        return await self._run_read(read, at_once=len(keys) <= _FEW_ROWS)
+        return await self._run_read(read, at_once=len(keys) <= _INLINE_ROWS)
 
     async def page(  # noqa: PLR0913 -- options, by name
         self,
@@ -207,16 +207,16 @@ class SqliteStore:
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
         del partition
-        asked = (index, skip, limit, newest_first, tuple(matches), after, tuple(unwanted))
+        page_arguments = (index, skip, limit, newest_first, tuple(matches), after, tuple(unwanted))
         pages = self._fresh.pages(index) if self._fresh and not unwanted else None
         if pages is None:
-            return await self._read_page(*asked)
-        if (known := pages.get(asked)) is not None:
-            return known
-        found = await self._read_page(*asked)
-        if found:  # what nobody has is not kept, or any guess would take room
-            pages[asked] = found
-        return found
+            return await self._read_page(*page_arguments)
+        if (cached_page := pages.get(page_arguments)) is not None:
+            return cached_page
+        entries = await self._read_page(*page_arguments)
+        if entries:  # Empty pages are not cached, or every guessed credential would take room.
+            pages[page_arguments] = entries
+        return entries
 
     async def _read_page(
         self,
@@ -233,10 +233,10 @@ class SqliteStore:
         if after is not None:
             sign = "<" if newest_first else ">"
             where = f" AND p.score {sign}= ? AND (p.score, r.key) {sign} (?, ?){where}"
-        behind = () if after is None else (after[0], *after)
+        after_parameters = () if after is None else (after[0], *after)
         where += _NOT_IN * len(unwanted)
-        others = [value for other, below in unwanted for value in (below, other)]
-        skip, end = min(skip, _MAX), None if limit is None else skip + limit
+        unwanted_parameters = [value for unwanted_index, below in unwanted for value in (below, unwanted_index)]
+        skip, end = min(skip, _MAX_INTEGER), None if limit is None else skip + limit
         sql = (
             "SELECT p.score, r.key, r.fields, r.checksum FROM view_places p CROSS JOIN view_rows r ON r.id = p.row"  # noqa: S608
             f' WHERE p."index" = (SELECT id FROM view_indexes WHERE name = ?){where}'
@@ -244,30 +244,38 @@ class SqliteStore:
         )
 
         def entries(limit: int, skip: int, database: sqlite3.Connection) -> Iterator[tuple[int, str, Row]]:
-            rows = database.execute(sql, (index, *behind, *traces, *others, limit, skip))
-            return ((score, key, parse_checked_row(key, text, said)) for score, key, text, said in rows)
+            rows = database.execute(sql, (index, *after_parameters, *traces, *unwanted_parameters, limit, skip))
+            return (
+                (score, key, parse_checked_row(key, text, stored_checksum))
+                for score, key, text, stored_checksum in rows
+            )
 
         def read(limit: int, skip: int, database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
-            if skip > _FEW_ROWS and after is None:
-                deep = _DEEP_PAGE.format(
+            if skip > _INLINE_ROWS and after is None:
+                deep_sql = _DEEP_PAGE.format(
                     order=order, before=">" if newest_first else "<", on="<=" if newest_first else ">="
                 )
                 return [
                     (score, key, parse_checked_row(key, *row))
-                    for score, key, *row in database.execute(deep, (index, limit, skip))
+                    for score, key, *row in database.execute(deep_sql, (index, limit, skip))
                 ]
             return list(entries(limit, skip, database))
 
         def sift(database: sqlite3.Connection) -> Sequence[tuple[int, str, Row]]:
-            fitting = (entry for entry in entries(_MAX, 0, database) if fits(entry[2], matches))
-            return list(islice(fitting, skip, end))
+            matching_entries = (entry for entry in entries(_MAX_INTEGER, 0, database) if fits(entry[2], matches))
+            return list(islice(matching_entries, skip, end))
 
         if matches or unwanted:
             return await self._run_read(sift, at_once=False)
-        if limit is None and not skip and len(all_of_it := self._read(partial(read, _FEW_ROWS + 1, 0))) <= _FEW_ROWS:
-            return all_of_it
-        limit = _MAX if limit is None else min(limit, _MAX)
-        return await self._run_read(partial(read, limit, skip), at_once=end is not None and end <= _FEW_ROWS)
+        # A short index is read on the caller's thread. One row more than that allows shows whether it is short.
+        if (
+            limit is None
+            and not skip
+            and len(short_page := self._read(partial(read, _INLINE_ROWS + 1, 0))) <= _INLINE_ROWS
+        ):
+            return short_page
+        limit = _MAX_INTEGER if limit is None else min(limit, _MAX_INTEGER)
+        return await self._run_read(partial(read, limit, skip), at_once=end is not None and end <= _INLINE_ROWS)
 
     async def count(self, partition: int, index: str, matches: Sequence[Match] = ()) -> int:
         """Return the number of rows in an index that match."""
@@ -294,10 +302,10 @@ class SqliteStore:
         sql = "SELECT name, size FROM view_indexes WHERE name >= ? AND name != ? ORDER BY name"
 
         def read(database: sqlite3.Connection) -> Sequence[tuple[str, int]]:
-            with closing(database.execute(sql, (max(beginning, after), after))) as found:
-                return list(islice(takewhile(lambda index: index[0].startswith(beginning), found), limit))
+            with closing(database.execute(sql, (max(beginning, after), after))) as cursor:
+                return list(islice(takewhile(lambda index: index[0].startswith(beginning), cursor), limit))
 
-        return await self._run_read(read, at_once=limit is not None and limit <= _FEW_NAMES)
+        return await self._run_read(read, at_once=limit is not None and limit <= _INLINE_NAMES)
 
     async def offsets(
         self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
@@ -313,8 +321,10 @@ class SqliteStore:
         """Return the attachment with this name of each row, or None."""
         del partition
         sql = 'SELECT key, value FROM view_rows CROSS JOIN view_attachments ON "row" = id AND name = ? WHERE key IN'
-        found = await self._run_read(lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _FEW_NAMES)
-        return [found.get(key) for key in keys]
+        values_by_key = await self._run_read(
+            lambda db: dict(select_in(db, sql, keys, name)), at_once=len(keys) <= _INLINE_NAMES
+        )
+        return [values_by_key.get(key) for key in keys]
 
     async def blocks(
         self, partition: int, index: str, name: str, *, start: int = 0, limit: int
@@ -353,7 +363,7 @@ class SqliteStore:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        if self._db.in_transaction:  # that of a replacement
+        if self._db.in_transaction:  # A replacement keeps one transaction open for all its batches.
             yield
             return
         self._db.execute("BEGIN IMMEDIATE")
@@ -361,18 +371,19 @@ class SqliteStore:
             yield
             self._db.execute("COMMIT")
         finally:
+            # After a successful commit, this does nothing.
             self._db.rollback()
 
-    async def _run_read(self, ask: Callable[[sqlite3.Connection], _T], *, at_once: bool) -> _T:
-        return self._read(ask) if at_once else await asyncio.to_thread(self._read, ask)
+    async def _run_read(self, read: Callable[[sqlite3.Connection], _T], *, at_once: bool) -> _T:
+        return self._read(read) if at_once else await asyncio.to_thread(self._read, read)
 
-    def _read(self, ask: Callable[[sqlite3.Connection], _T]) -> _T:
+    def _read(self, read: Callable[[sqlite3.Connection], _T]) -> _T:
         try:
             connection = getattr(self._readers, "connection", None)
             if connection is None:
                 connection = self._readers.connection = self._connect()
                 self._opened.append(connection)
-            return ask(connection)
+            return read(connection)
         except AlteredRow as error:
             if str(error) not in self.altered:
                 with suppress(sqlite3.Error), closing(self._connect()) as database:

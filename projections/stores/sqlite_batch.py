@@ -1,8 +1,8 @@
 """One batch of ops for the embedded store: what they touch is read at once, changed in memory, written at once.
 
-A statement a row and op would cost more than all the rest of an append.
+One statement for each row and op would cost more than all the rest of an append.
 
-1. The rows and places that the ops name are loaded, those of new rows found to be none.
+1. The rows and places that the ops name are loaded. A new row has none.
 2. The ops act on them in their order.
 3. What differs in the end is written: places that are left, rows, places that are taken; then the indexes' sizes.
 4. Each row has a checksum of its key and fields, which an edit by hand does not know. A batch that changes such a row
@@ -21,8 +21,8 @@ from typing import Any
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
 
-_AT_ONCE = (1, 8, 64, 512)
-"""How many values a statement asks for: few forms of it, so that they stay prepared."""
+_CHUNK_SIZES = (1, 8, 64, 512)
+"""The lengths of an `IN` list. There are only a few, so that their statements stay prepared."""
 
 _Place = tuple[int, int]
 """An index's id and a score."""
@@ -42,16 +42,17 @@ class _TouchedRow:
 
 
 def select_in(
-    database: sqlite3.Connection, sql: str, values: Iterable[object], *others: object
+    database: sqlite3.Connection, sql: str, values: Iterable[object], *parameters: object
 ) -> Iterator[tuple[Any, ...]]:
-    """Yield what a statement that ends in `IN` finds for values, asked for in lots of few sizes, after `others`."""
-    left = list(values)
-    while left:
-        size = next((size for size in _AT_ONCE if size >= len(left)), _AT_ONCE[-1])
-        some = left[:size]
-        left = left[size:]
-        some += [None] * (size - len(some))
-        yield from database.execute(f"{sql} ({', '.join('?' * size)})", [*others, *some])
+    """Yield the rows of a statement that ends in `IN`, for `values` in chunks. `parameters` are bound first."""
+    remaining = list(values)
+    while remaining:
+        size = next((size for size in _CHUNK_SIZES if size >= len(remaining)), _CHUNK_SIZES[-1])
+        chunk = remaining[:size]
+        remaining = remaining[size:]
+        # NULL equals nothing, so the padding finds no row.
+        chunk += [None] * (size - len(chunk))
+        yield from database.execute(f"{sql} ({', '.join('?' * size)})", [*parameters, *chunk])
 
 
 class AlteredRow(Exception):
@@ -59,13 +60,13 @@ class AlteredRow(Exception):
 
 
 def checksum(key: str, text: str) -> int:
-    """Return the checksum of a row: against edits and decay, not against those who compute it anew."""
+    """Return the checksum of a row: it reveals edits and decay, but not a forger who computes it anew."""
     return zlib.crc32(f"{key} {text}".encode())
 
 
-def parse_checked_row(key: str, text: str, said: int | None) -> dict[str, Any]:
+def parse_checked_row(key: str, text: str, stored_checksum: int | None) -> dict[str, Any]:
     """Return a row's fields. Raises AlteredRow unless its checksum is right."""
-    if said != checksum(key, text):
+    if stored_checksum != checksum(key, text):
         raise AlteredRow(key)
     fields: dict[str, Any] = canonical_json.reread(text)
     return fields
@@ -84,7 +85,7 @@ class Batch:
         self._db = database
         self._rows: dict[str, _TouchedRow] = {}
         self._indexes: dict[str, int] = {}
-        self._made: list[int] = []
+        self._new_index_ids: list[int] = []
         self.written: dict[str, str] = {}
         """The rows that were written, by their keys, as text."""
 
@@ -105,9 +106,9 @@ class Batch:
         self._rows = {op.key: _TouchedRow() for op in ops}
         by_number: dict[int, _TouchedRow] = {}
         sql = "SELECT key, id, fields, checksum FROM view_rows WHERE key IN"
-        for key, number, text, said in select_in(self._db, sql, self._rows):
+        for key, number, text, stored_checksum in select_in(self._db, sql, self._rows):
             row = by_number[number] = self._rows[key]
-            row.number, row.text, row.alive, row.altered = number, text, True, said != checksum(key, text)
+            row.number, row.text, row.alive, row.altered = number, text, True, stored_checksum != checksum(key, text)
         sql = 'SELECT "row", family, "index", score FROM view_places WHERE "row" IN'
         for number, family, index, score in select_in(self._db, sql, by_number):
             by_number[number].stood[family] = (index, score)
@@ -119,9 +120,9 @@ class Batch:
         """Look up the ids of indexes, and create those that are missing."""
         self._indexes.update(select_in(self._db, "SELECT name, id FROM view_indexes WHERE name IN", names))
         for name in names - self._indexes.keys():
-            made = self._db.execute("INSERT INTO view_indexes (name, size) VALUES (?, 0)", (name,)).lastrowid or 0
-            self._indexes[name] = made
-            self._made.append(made)
+            index_id = self._db.execute("INSERT INTO view_indexes (name, size) VALUES (?, 0)", (name,)).lastrowid or 0
+            self._indexes[name] = index_id
+            self._new_index_ids.append(index_id)
 
     # ---- 2. what becomes of it ---------------------------------------------------------------------------------------
 
@@ -139,10 +140,13 @@ class Batch:
                     row.places[family] = (row.places[family][0], score)
             case Move():
                 ids = [place[0] for place in row.places.values()]
-                found = select_in(self._db, "SELECT id, name FROM view_indexes WHERE id IN", ids)
-                into = {number: op.rename(name) for number, name in found}
-                self._open_indexes(set(into.values()))
-                row.places = {one: (self._indexes[into[number]], at) for one, (number, at) in row.places.items()}
+                index_names = select_in(self._db, "SELECT id, name FROM view_indexes WHERE id IN", ids)
+                new_names = {number: op.rename(name) for number, name in index_names}
+                self._open_indexes(set(new_names.values()))
+                row.places = {
+                    place_family: (self._indexes[new_names[number]], score)
+                    for place_family, (number, score) in row.places.items()
+                }
             case Unrank(_, family):
                 row.places.pop(family, None)
             case Drop():
@@ -162,57 +166,58 @@ class Batch:
             self._db.executemany(sql, rows)
 
     def _store(self) -> None:
-        grown: dict[int, int] = dict.fromkeys(self._made, 0)
-        left = []
-        bare = []
-        gone = []
-        changed = []
-        fresh = []
-        taken = []
-        vacated = []
-        following = self._find_next_number()
+        size_changes: dict[int, int] = dict.fromkeys(self._new_index_ids, 0)
+        removed_places = []
+        unranked_rows = []
+        deleted_rows = []
+        updated_rows = []
+        new_rows = []
+        new_places = []
+        vacated_scores = []
+        next_number = self._find_next_number()
         for key, row in self._rows.items():
             if row.number is None and row.alive:
-                row.number, following = following, following + 1
+                row.number, next_number = next_number, next_number + 1
                 text = self.written[key] = canonical_json.text(row.fields)
-                fresh.append((row.number, key, text, checksum(key, text)))
+                new_rows.append((row.number, key, text, checksum(key, text)))
             elif not row.alive:
-                gone.append((row.number,))
+                deleted_rows.append((row.number,))
             elif row.fields is not None:
                 text = canonical_json.text(row.fields)
                 if not row.altered:
                     self.written[key] = text
-                changed.append((text, None if row.altered else checksum(key, text), row.number))
+                updated_rows.append((text, None if row.altered else checksum(key, text), row.number))
             if row.places == row.stood:
                 continue
             if not row.places:
-                bare.append((row.number,))
+                unranked_rows.append((row.number,))
             for family, (index, score) in row.stood.items():
                 if row.places.get(family) != (index, score):
                     if row.places:
-                        left.append((row.number, family))
-                    vacated.append((index, score, score))
-                    grown[index] = grown.get(index, 0) - 1
+                        removed_places.append((row.number, family))
+                    vacated_scores.append((index, score, score))
+                    size_changes[index] = size_changes.get(index, 0) - 1
             for family, (index, score) in row.places.items():
                 if row.stood.get(family) != (index, score):
-                    taken.append((index, score, row.number, family))
-                    grown[index] = grown.get(index, 0) + 1
-        self._execute_many('DELETE FROM view_places WHERE "row" = ? AND family = ?', left)
-        self._execute_many('DELETE FROM view_places WHERE "row" = ?', bare)
-        self._execute_many('DELETE FROM view_attachments WHERE "row" = ?', gone)
+                    new_places.append((index, score, row.number, family))
+                    size_changes[index] = size_changes.get(index, 0) + 1
+        self._execute_many('DELETE FROM view_places WHERE "row" = ? AND family = ?', removed_places)
+        self._execute_many('DELETE FROM view_places WHERE "row" = ?', unranked_rows)
+        self._execute_many('DELETE FROM view_attachments WHERE "row" = ?', deleted_rows)
         self._execute_many(
-            'DELETE FROM view_blocks WHERE "index" = ? AND first_score <= ? AND last_score >= ?', vacated
+            'DELETE FROM view_blocks WHERE "index" = ? AND first_score <= ? AND last_score >= ?', vacated_scores
         )
-        self._execute_many("DELETE FROM view_rows WHERE id = ?", gone)
-        self._execute_many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", changed)
-        self._execute_many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", fresh)
-        self._execute_many("INSERT INTO view_places VALUES (?, ?, ?, ?)", taken)
+        self._execute_many("DELETE FROM view_rows WHERE id = ?", deleted_rows)
+        self._execute_many("UPDATE view_rows SET fields = ?, checksum = ? WHERE id = ?", updated_rows)
+        self._execute_many("INSERT INTO view_rows (id, key, fields, checksum) VALUES (?, ?, ?, ?)", new_rows)
+        self._execute_many("INSERT INTO view_places VALUES (?, ?, ?, ?)", new_places)
         self._execute_many(
-            "UPDATE view_indexes SET size = size + ? WHERE id = ?", [(by, index) for index, by in grown.items() if by]
+            "UPDATE view_indexes SET size = size + ? WHERE id = ?",
+            [(size_change, index) for index, size_change in size_changes.items() if size_change],
         )
         # A name holds what callers wrote (agents, groups), so it goes with the last row that it ranks.
-        shrunk = [(index,) for index, by in grown.items() if by <= 0]
-        self._execute_many("DELETE FROM view_indexes WHERE id = ? AND size = 0", shrunk)
+        possibly_empty = [(index,) for index, size_change in size_changes.items() if size_change <= 0]
+        self._execute_many("DELETE FROM view_indexes WHERE id = ? AND size = 0", possibly_empty)
 
 
 def _get_fields(row: _TouchedRow) -> dict[str, Any]:

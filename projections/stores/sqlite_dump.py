@@ -50,21 +50,21 @@ class SqliteDump:
         # snapshot until all of its statements are finished.
         rows = self._db.execute(f"{_ROWS} ORDER BY id")
         places = self._db.execute(f"{_PLACES} ORDER BY r.id")
-        following = next(places, None)
+        next_place = next(places, None)
         for identifier, key, fields in rows:
-            mine = []
-            while following is not None and following[0] == identifier:
-                mine.append(following)
-                following = next(places, None)
-            yield StoredRow(key, fields, _read_places(mine))
+            row_places = []
+            while next_place is not None and next_place[0] == identifier:
+                row_places.append(next_place)
+                next_place = next(places, None)
+            yield StoredRow(key, fields, _read_places(row_places))
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield indexes with their members."""
         del partition
-        found: Iterable[tuple[int, str, int]] = self._db.execute("SELECT id, name, size FROM view_indexes")
+        index_rows: Iterable[tuple[int, str, int]] = self._db.execute("SELECT id, name, size FROM view_indexes")
         if only is not None:
-            found = _select_each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
-        for identifier, name, size in found:
+            index_rows = _select_each(self._db, "SELECT id, name, size FROM view_indexes WHERE name = ?", only)
+        for identifier, name, size in index_rows:
             members = self._db.execute(_MEMBERS, (identifier,))
             yield StoredIndex(name, digest_members(members), size)
 
@@ -75,12 +75,13 @@ class SqliteDump:
         return [
             name
             for name, offsets in expected
-            if set(offsets) - {at for (at,) in self._db.execute(sql, (list_number(name), offsets[0], offsets[-1]))}
+            if set(offsets)
+            - {offset for (offset,) in self._db.execute(sql, (list_number(name), offsets[0], offsets[-1]))}
         ]
 
 
-def _read_places(found: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
-    return {family: (index or "", score) for _, family, index, score in found}
+def _read_places(place_rows: Iterable[tuple[int, str, str | None, int]]) -> dict[str, tuple[str, int]]:
+    return {family: (index or "", score) for _, family, index, score in place_rows}
 
 
 def _select_each(database: sqlite3.Connection, sql: str, values: Iterable[str]) -> Iterator[tuple[int, str, Any]]:
