@@ -53,13 +53,15 @@ class BlockKeeper:
     async def run(self) -> None:
         """Work on the requested partitions until cancelled."""
         while True:
-            times = {partition: due for partition, due in self._requests.items() if partition not in self._suspended}
-            if not times:
+            due_times = {
+                partition: due for partition, due in self._requests.items() if partition not in self._suspended
+            }
+            if not due_times:
                 self._requested.clear()
                 await self._requested.wait()
                 continue
-            partition = min(times, key=times.__getitem__)
-            if (seconds := times[partition] - time.monotonic()) > 0:
+            partition = min(due_times, key=due_times.__getitem__)
+            if (seconds := due_times[partition] - time.monotonic()) > 0:
                 await asyncio.sleep(min(seconds, _GATHER_SECONDS))
             else:
                 await self._take_turn(partition)
@@ -67,17 +69,17 @@ class BlockKeeper:
     async def _take_turn(self, partition: int) -> None:
         """Make one block for the first index in a partition's queue, and plan the next turn unless it is empty."""
         del self._requests[partition]  # A request that comes from now on may concern what this turn does not see.
-        begun = time.monotonic()
+        start_time = time.monotonic()
         try:
-            if (queued := await self._store.rotate_block_queue(partition)) is None:
+            if (queue_head := await self._store.rotate_block_queue(partition)) is None:
                 return
-            is_made = await self._make_block(partition, *queued)
+            is_made = await self._make_block(partition, *queue_head)
         except Exception as error:  # noqa: BLE001 -- a damaged row can cause any error, whose text may quote it
             _log.warning("partition %d: a block of the search index is not made: %s", partition, _describe(error))
             is_made = False
-        ended = time.monotonic()
-        self._requests[partition] = ended if is_made else ended + _RETRY_SECONDS
-        await asyncio.sleep(min(ended - begun, _RETRY_SECONDS))
+        end_time = time.monotonic()
+        self._requests[partition] = end_time if is_made else end_time + _RETRY_SECONDS
+        await asyncio.sleep(min(end_time - start_time, _RETRY_SECONDS))
 
     async def _make_block(self, partition: int, index: str, spans: Sequence[Span]) -> bool:
         is_memories = find_searched_kind(index) == "memories"
@@ -86,6 +88,7 @@ class BlockKeeper:
 
 
 def _describe(error: Exception) -> str:
+    # The text of any other error may quote a person's row, so only its type and traceback are logged.
     if isinstance(error, MnemologError):
         return str(error)
     return f"{type(error).__name__}\n{''.join(traceback.format_tb(error.__traceback__))}"

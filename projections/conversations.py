@@ -19,21 +19,21 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.messages import UNDATED
 
 
-async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
+async def list_conversations(selection: OwnedRows, limit: int, after: PageEnd | None) -> Sequence[ConversationSpan]:
     """Return the newest of the selected conversations; with `after`, those whose newest message is older."""
-    found: list[ConversationSpan] = []  # oldest first
+    conversations: list[ConversationSpan] = []  # oldest first
 
     async def consider(row: Row) -> None:
-        talk = await _read_conversation(selected, row)
-        if talk is not None and (after is None or _make_page_end(talk) < after):
-            insort(found, talk, key=_make_page_end)
+        conversation = await _read_conversation(selection, row)
+        if conversation is not None and (after is None or _make_page_end(conversation) < after):
+            insort(conversations, conversation, key=_make_page_end)
 
-    store = selected.store
-    sources = selected.sources
+    store = selection.store
+    sources = selection.sources
     hidden_until = {
-        owner: await selected.hidden_until(Source(partition, keys.by_owner("messages", selected.tenant, *owner)))
+        owner: await selection.hidden_until(Source(partition, keys.by_owner("messages", selection.tenant, *owner)))
         for partition, _, _, owner in sources
-        if owner is not None and owner in selected.hidden
+        if owner is not None and owner in selection.hidden
     }
     undated = {key: row for _, key, row in await merge_pages(store, sources, after=(UNDATED, ""))}
     for row in undated.values():
@@ -41,26 +41,26 @@ async def list_conversations(selected: OwnedRows, limit: int, after: PageEnd | N
     place = (UNDATED if after is None else min(after.created + 1, UNDATED), "")
     while page := await merge_pages(store, sources, limit=limit + 2, after=place, newest_first=True):
         for time, key, row in page:
-            if len(found) >= limit and time < found[-limit].last["created"]:
-                return found[::-1][:limit]
+            if len(conversations) >= limit and time < conversations[-limit].last["created"]:
+                return conversations[::-1][:limit]
             owner = row["agent"], row["invoker"]
             if time < hidden_until.get(owner, 0):
                 sources = [source for source in sources if source.owner != owner]  # all older ones are hidden, too
             elif key not in undated:
                 await consider(row)
         place = page[-1][:2]
-    return found[::-1][:limit]
+    return conversations[::-1][:limit]
 
 
-async def _read_conversation(selected: OwnedRows, row: Row) -> ConversationSpan | None:
+async def _read_conversation(selection: OwnedRows, row: Row) -> ConversationSpan | None:
     owner = row["agent"], row["invoker"]
-    partition = partition_of(slot_of(selected.tenant, *owner), selected.partitions)
-    index = keys.by_name("messages", selected.tenant, "group", row["group"], *owner)
-    messages = replace(selected, what="messages", sources=[Source(partition, index, owner=owner)])
+    partition = partition_of(slot_of(selection.tenant, *owner), selection.partitions)
+    index = keys.by_name("messages", selection.tenant, "group", row["group"], *owner)
+    messages = replace(selection, what="messages", sources=[Source(partition, index, owner=owner)])
     if (last := await messages.latest(1)) and (first := await messages.page(0, 1)):
         return ConversationSpan(cast("MessageRow", first[0]), cast("MessageRow", last[0]), await messages.count())
     return None
 
 
-def _make_page_end(talk: ConversationSpan) -> PageEnd:
-    return PageEnd(talk.last["created"], talk.last["id"])
+def _make_page_end(conversation: ConversationSpan) -> PageEnd:
+    return PageEnd(conversation.last["created"], conversation.last["id"])

@@ -51,17 +51,17 @@ class HybridSearch:
         """`wait` is how many seconds a strict query waits for the index."""
         self._store = store
         self._vectors = vectors
-        self._fresh = Freshness(store, vectors, indexed)
+        self._freshness = Freshness(store, vectors, indexed)
         self._wait = wait
         self._clock = clock
         self._words = words
 
     async def find(self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding) -> SearchAnswer:
         """Return the best memories for a query. Raises Unavailable if it is strict and the index is behind."""
-        newest = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
-        if not newest or question.limit < 1:
+        last_page = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
+        if not last_page or question.limit < 1:
             return SearchAnswer([])
-        offset = newest[0][0] + 1
+        offset = last_page[0][0] + 1
         ranking = MemoryRanking(
             question,
             nearest=partial(self._vectors.search, scope),
@@ -69,23 +69,27 @@ class HybridSearch:
             read_hits=partial(self._read_hits, partition, scope, question),
         )
         # Together, as a model works on threads of its own.
-        (encoding, waiting), _ = await asyncio.gather(
+        (encoding, unindexed_count), _ = await asyncio.gather(
             self._wait_for_index(partition, scope, offset, question, query), ranking.prepare()
         )
         hits = await ranking.rank(encoding)
-        if encoding is None or waiting or await self._fresh.holds(partition, scope, offset, encoding.vector):
-            return SearchAnswer(hits, waiting)
+        if (
+            encoding is None
+            or unindexed_count
+            or await self._freshness.holds(partition, scope, offset, encoding.vector)
+        ):
+            return SearchAnswer(hits, unindexed_count)
         if question.strict:
             message = "the search index was lost during the search and is being filled again; try again shortly"
             raise Unavailable(message)
-        return SearchAnswer(hits, await self._fresh.count_missing(partition, scope, encoding.vector))
+        return SearchAnswer(hits, await self._freshness.count_missing(partition, scope, encoding.vector))
 
     async def find_past(
         self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: PastMoment
     ) -> SearchAnswer:
         """Search the past. If the index cannot help, all memories are read from the log and embedded."""
-        newest = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
-        if not newest:
+        last_page = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
+        if not last_page:
             return SearchAnswer([])
         try:
             encoding = None if question.mode == "words" else await query.get()
@@ -93,11 +97,12 @@ class HybridSearch:
             message = "the embedding model has not answered in time; try again shortly"
             raise Unavailable(message) from None
         unchanged = None
-        offset = newest[0][0] + 1
+        offset = last_page[0][0] + 1
+        # Without the index, `unchanged` stays None, and all memories are replayed from the log.
         with suppress(Unavailable):
             if past.time is not None and (
                 encoding is None
-                or await self._fresh.holds(partition, scope, offset, encoding.vector, _INDEXING_WAIT_SECONDS)
+                or await self._freshness.holds(partition, scope, offset, encoding.vector, _INDEXING_WAIT_SECONDS)
             ):
                 unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
         search = PastSearch(question, past, partial(self._vectors.search, scope))
@@ -106,11 +111,13 @@ class HybridSearch:
     async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
         """Wait a moment for an owner's memories to be indexed. Any query serves to look them up."""
         index = keys.index("changed", *scope)
-        newest = await self._store.page(partition, index, limit=1, newest_first=True)
-        if not newest:
+        last_page = await self._store.page(partition, index, limit=1, newest_first=True)
+        if not last_page:
             return IndexProgress(0, 0)
-        _, waiting = await self._wait_for_index(partition, scope, newest[0][0] + 1, SearchQuestion(query.text), query)
-        return IndexProgress(await self._store.count(partition, index), waiting)
+        _, unindexed_count = await self._wait_for_index(
+            partition, scope, last_page[0][0] + 1, SearchQuestion(query.text), query
+        )
+        return IndexProgress(await self._store.count(partition, index), unindexed_count)
 
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding
@@ -123,10 +130,10 @@ class HybridSearch:
         try:
             encoding = await query.get()
             wait = deadline - clock() if question.strict else min(self._wait, _INDEXING_WAIT_SECONDS)
-            if await self._fresh.holds(partition, scope, offset, encoding.vector, wait):
+            if await self._freshness.holds(partition, scope, offset, encoding.vector, wait):
                 return encoding, 0
             if not question.strict:
-                return encoding, await self._fresh.count_missing(partition, scope, encoding.vector)
+                return encoding, await self._freshness.count_missing(partition, scope, encoding.vector)
         except (Unavailable, TimeoutError) as error:
             if not question.strict:
                 return None, await self._store.count(partition, keys.index("changed", *scope))
@@ -139,15 +146,17 @@ class HybridSearch:
         self, partition: int, scope: Scope, question: SearchQuestion, candidates: Sequence[Candidate]
     ) -> list[RankedMemory]:
         """Return the candidates that are still current with the text that was found, and that meet the condition."""
-        hiding = await erased_owners(self._store, [partition], scope.tenant)
-        rows = await self._store.rows(partition, [keys.memory(scope.tenant, one.name.id) for one in candidates])
+        erased_below = await erased_owners(self._store, [partition], scope.tenant)
+        rows = await self._store.rows(
+            partition, [keys.memory(scope.tenant, candidate.name.id) for candidate in candidates]
+        )
         return [
-            RankedMemory(cast("MemoryRow", row), one.score, one.similarity)
-            for one, row in zip(candidates, rows, strict=True)
+            RankedMemory(cast("MemoryRow", row), candidate.score, candidate.similarity)
+            for candidate, row in zip(candidates, rows, strict=True)
             if row is not None
-            and row.get("text_version") == one.name.version
+            and row.get("text_version") == candidate.name.version
             and (row["agent"], row["invoker"]) == (scope.agent, scope.invoker)
-            and is_visible(row, hiding)
+            and is_visible(row, erased_below)
             and is_current(row, self._clock())
             and (question.where is None or question.where.holds(read_metadata(row)))
             and _is_in_periods(cast("MemoryRow", row), question.periods)

@@ -92,36 +92,37 @@ class OwnerCache(Generic[_T]):
     async def _check_all(self) -> None:
         while self._entries:
             await asyncio.sleep(_CHECK_SECONDS)
-            moved = await self._find_moved_partitions()
+            moved_partitions = await self._find_moved_partitions()
             for scope in list(self._entries):
                 await asyncio.sleep(0)  # a store in a file never waits, and searches must go on
                 if entry := self._entries.get(scope):
-                    await self._check(scope, entry, has_moved=entry.partition in moved)
+                    await self._check(scope, entry, has_moved=entry.partition in moved_partitions)
 
     async def _find_moved_partitions(self) -> set[int]:
         """Return the partitions with entries whose checkpoint has changed, or cannot be read."""
-        moved = {entry.partition for entry in self._entries.values()}
-        for partition in list(moved):
+        moved_partitions = {entry.partition for entry in self._entries.values()}
+        for partition in list(moved_partitions):
+            # A partition that cannot be read counts as moved, so each of its entries is checked.
             with suppress(MnemologError):
                 checkpoint = await self._store.read_checkpoint(partition)
                 if checkpoint == self._checkpoints[partition]:
-                    moved.remove(partition)
+                    moved_partitions.remove(partition)
                 self._checkpoints[partition] = checkpoint
-        return moved
+        return moved_partitions
 
     async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
         entry.idle += 1
-        valid = entry.idle <= _IDLE_CHECKS
-        if valid and (has_moved or entry.is_suspect):
+        is_valid = entry.idle <= _IDLE_CHECKS
+        if is_valid and (has_moved or entry.is_suspect):
             entry.is_suspect = entry.searches > 0
             try:
-                valid = await entry.owner.is_valid()
+                is_valid = await entry.owner.is_valid()
             except MnemologError:
-                valid = False
+                is_valid = False
         if self._entries.get(scope) is not entry:
             return
-        if valid or not entry.idle:  # a search meanwhile has read it again
-            entry.is_suspect |= not valid
+        if is_valid or not entry.idle:  # a search meanwhile has read it again
+            entry.is_suspect |= not is_valid
             self._measure(entry)
         else:
             self._drop(scope)

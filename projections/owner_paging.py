@@ -23,9 +23,9 @@ from mnemolog.projections.stores.matching import build_matches
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
-_OWNERS = 32
+_MAX_NAMED_OWNERS = 32
 """If more owners in a partition use a key or a name, it is so common that a wider index finds it sooner."""
-_UNWANTED = 8
+_MAX_UNWANTED_OWNERS = 8
 """Erased owners that a store is asked to leave out; each costs a lookup for every entry."""
 _STEP_ROWS = 500
 _ATTEMPTS = 3
@@ -66,22 +66,24 @@ async def merge_pages(
     newest_first: bool = False,
 ) -> Sequence[IndexEntry]:
     """Return a page of several indexes as if they were one."""
-    each, skip = (skip, 0) if len(sources) == 1 else (0, skip)
+    source_skip, skip = (skip, 0) if len(sources) == 1 else (0, skip)
     end = None if limit is None else skip + limit
     pages = await gather(
-        store.page(partition, name, skip=each, limit=end, matches=matches, after=after, newest_first=newest_first)
+        store.page(
+            partition, name, skip=source_skip, limit=end, matches=matches, after=after, newest_first=newest_first
+        )
         for partition, name, matches, _ in sources
     )
     return _merge(pages, skip, end, newest_first=newest_first)
 
 
-async def find_agents(store: Store, partitions: int, what: str, tenant: str, invoker: str) -> Sequence[Source]:
+async def find_agents(store: Store, partitions: int, kind: str, tenant: str, invoker: str) -> Sequence[Source]:
     """Return an invoker's index for each agent that has such rows."""
-    prefix = keys.by_owner(what, tenant, "", invoker)
-    found = await gather(store.names(partition, prefix) for partition in range(partitions))
+    prefix = keys.by_owner(kind, tenant, "", invoker)
+    names_by_partition = await gather(store.names(partition, prefix) for partition in range(partitions))
     return [
         Source(partition, name, owner=(name.removeprefix(prefix), invoker))
-        for partition, names in enumerate(found)
+        for partition, names in enumerate(names_by_partition)
         for name, _ in names
     ]
 
@@ -92,8 +94,8 @@ async def find_slots(store: Store, partitions: int, tenant: str, invoker: str, a
         return {slot_of(tenant, agent, invoker)}
     return {
         slot_of(tenant, *source.owner)
-        for what in ("memories", "retired", "messages")
-        for source in await find_agents(store, partitions, what, tenant, invoker)
+        for kind in ("memories", "retired", "messages")
+        for source in await find_agents(store, partitions, kind, tenant, invoker)
         if source.owner
     }
 
@@ -144,42 +146,50 @@ class OwnedRows:
     ) -> Sequence[IndexEntry]:
         """Return at least `limit` entries that no erasure hides, or all."""
         if source.owner in self.hidden:
-            begun = (await self.hidden_until(source), "")
-            after = max(begun, after or begun)
-        found = list[IndexEntry]()
+            first_visible = (await self.hidden_until(source), "")
+            after = max(first_visible, after or first_visible)
+        entries = list[IndexEntry]()
         size = min(limit or _STEP_ROWS, _STEP_ROWS)
         partition, name, matches, _ = source
         unwanted: dict[str, int] = {}
-        while limit is None or len(found) < limit:
+        while limit is None or len(entries) < limit:
             page = await self.store.page(
                 partition, name, limit=size, matches=matches, after=after, unwanted=list(unwanted.items())
             )
-            found += [entry for entry in page if is_visible(entry[2], self.hidden)]
+            entries += [entry for entry in page if is_visible(entry[2], self.hidden)]
             if len(page) < size:
                 break
-            last = page[-1][2]
-            own = keys.by_owner(self.what, self.tenant, last["agent"], last["invoker"])
-            if not is_visible(last, self.hidden) and own not in unwanted and len(unwanted) < _UNWANTED:
-                unwanted[own] = await self.hidden_until(Source(partition, own))
+            last_row = page[-1][2]
+            owner_index = keys.by_owner(self.what, self.tenant, last_row["agent"], last_row["invoker"])
+            if (
+                not is_visible(last_row, self.hidden)
+                and owner_index not in unwanted
+                and len(unwanted) < _MAX_UNWANTED_OWNERS
+            ):
+                unwanted[owner_index] = await self.hidden_until(Source(partition, owner_index))
             after = page[-1][:2]
             size = min(4 * size, _STEP_ROWS)
-        return found
+        return entries
 
     async def _count(self, source: Source) -> int:
-        hidden = [
+        hidden_sources = [
             Source(source.partition, keys.by_owner(self.what, self.tenant, *owner), owner=owner)
             for owner in self.hidden
             if source.owner in {None, owner}
             and partition_of(slot_of(self.tenant, *owner), self.partitions) == source.partition
         ]
-        if not hidden:
+        if not hidden_sources:
             return await self.store.count(source.partition, source.name, source.matches)
         # Subtracting is right only if the erasure took nothing between the counts.
         for _ in range(_ATTEMPTS if self._includes_whole_owners(source) else 0):
-            before = await self._count_rows(hidden)
+            hidden_counts = await self._count_rows(hidden_sources)
             total = await self.store.count(source.partition, source.name)
-            if before == await self._count_rows(hidden):
-                return total - sum(before) + sum([len(await self._read_visible(one, None)) for one in hidden])
+            if hidden_counts == await self._count_rows(hidden_sources):
+                return (
+                    total
+                    - sum(hidden_counts)
+                    + sum([len(await self._read_visible(owner_source, None)) for owner_source in hidden_sources])
+                )
         return len(await self._read_visible(source, None))
 
     def _includes_whole_owners(self, source: Source) -> bool:
@@ -189,57 +199,64 @@ class OwnedRows:
         return await gather(self.store.count(source.partition, source.name) for source in sources)
 
 
-async def select_owned(store: Store, partitions: int, what: str, tenant: str, wanted: Filter) -> OwnedRows:
+async def select_owned(store: Store, partitions: int, kind: str, tenant: str, row_filter: Filter) -> OwnedRows:
     """Select a tenant's "memories", "retired" ones, "messages" or "conversations"."""
-    agent = wanted.agent
-    invoker = wanted.invoker
-    where: Sequence[int] = range(partitions)
+    agent = row_filter.agent
+    invoker = row_filter.invoker
+    searched_partitions: Sequence[int] = range(partitions)
     if agent is not None and invoker is not None:
-        where = [partition_of(slot_of(tenant, agent, invoker), partitions)]
-    erased = await erased_owners(store, where, tenant)
+        searched_partitions = [partition_of(slot_of(tenant, agent, invoker), partitions)]
+    erased = await erased_owners(store, searched_partitions, tenant)
     hidden = {
         owner: below for owner, below in erased.items() if agent in {None, owner[0]} and invoker in {None, owner[1]}
     }
-    if wanted.given is not None:
-        owned = match_fields(agent=agent, invoker=invoker, group=wanted.group)
+    if row_filter.given is not None:
+        owner_matches = match_fields(agent=agent, invoker=invoker, group=row_filter.group)
         sources: Sequence[Source] = [
-            Source(partition, keys.answers(tenant, wanted.given), owned) for partition in where
+            Source(partition, keys.answers(tenant, row_filter.given), owner_matches)
+            for partition in searched_partitions
         ]
-    elif wanted.group is not None or wanted.key is not None:
-        found = await gather(_find_named(store, partition, what, tenant, wanted) for partition in where)
-        sources = [source for some in found for source in some]
-    elif agent is None and invoker is not None and (hidden or what == "conversations"):
-        sources = await find_agents(store, partitions, what, tenant, invoker)
+    elif row_filter.group is not None or row_filter.key is not None:
+        sources_by_partition = await gather(
+            _find_named(store, partition, kind, tenant, row_filter) for partition in searched_partitions
+        )
+        sources = [source for partition_sources in sources_by_partition for source in partition_sources]
+    elif agent is None and invoker is not None and (hidden or kind == "conversations"):
+        sources = await find_agents(store, partitions, kind, tenant, invoker)
     else:
-        sources = [_make_source(partition, what, tenant, agent, invoker) for partition in where]
-    if rest := match_fields(role=wanted.role) + wanted.contains + build_matches(wanted.where):
-        sources = [source._replace(matches=source.matches + rest) for source in sources]
-    return OwnedRows(store, partitions, what, tenant, sources, hidden)
+        sources = [_make_source(partition, kind, tenant, agent, invoker) for partition in searched_partitions]
+    if other_matches := match_fields(role=row_filter.role) + row_filter.contains + build_matches(row_filter.where):
+        sources = [source._replace(matches=source.matches + other_matches) for source in sources]
+    return OwnedRows(store, partitions, kind, tenant, sources, hidden)
 
 
-def _make_source(partition: int, what: str, tenant: str, agent: str | None, invoker: str | None) -> Source:
+def _make_source(partition: int, kind: str, tenant: str, agent: str | None, invoker: str | None) -> Source:
     if invoker is None:
         return Source(
-            partition, keys.index(what, tenant) if agent is None else keys.index(what, tenant, "agent", agent)
+            partition, keys.index(kind, tenant) if agent is None else keys.index(kind, tenant, "agent", agent)
         )
     if agent is None:
-        return Source(partition, keys.by_invoker(what, tenant, invoker))
-    return Source(partition, keys.by_owner(what, tenant, agent, invoker), owner=(agent, invoker))
+        return Source(partition, keys.by_invoker(kind, tenant, invoker))
+    return Source(partition, keys.by_owner(kind, tenant, agent, invoker), owner=(agent, invoker))
 
 
-async def _find_named(store: Store, partition: int, what: str, tenant: str, wanted: Filter) -> Sequence[Source]:
+async def _find_named(store: Store, partition: int, kind: str, tenant: str, row_filter: Filter) -> Sequence[Source]:
     """Return a partition's sources for a conversation's name or a memory's key."""
-    agent = wanted.agent
-    invoker = wanted.invoker
-    field, value = ("group", wanted.group) if wanted.group is not None else ("key", wanted.key or "")
+    agent = row_filter.agent
+    invoker = row_filter.invoker
+    field, value = ("group", row_filter.group) if row_filter.group is not None else ("key", row_filter.key or "")
     if agent is not None and invoker is not None:
-        return [Source(partition, keys.by_name(what, tenant, field, value, agent, invoker), owner=(agent, invoker))]
-    prefix = keys.prefix(what, tenant, field, value, *([] if invoker is None else [invoker]))
-    names = await store.names(partition, prefix, limit=_OWNERS + 1)
-    if len(names) > _OWNERS:
-        return [_make_source(partition, what, tenant, agent, invoker)._replace(matches=match_fields(**{field: value}))]
+        return [Source(partition, keys.by_name(kind, tenant, field, value, agent, invoker), owner=(agent, invoker))]
+    prefix = keys.prefix(kind, tenant, field, value, *([] if invoker is None else [invoker]))
+    names = await store.names(partition, prefix, limit=_MAX_NAMED_OWNERS + 1)
+    if len(names) > _MAX_NAMED_OWNERS:
+        return [_make_source(partition, kind, tenant, agent, invoker)._replace(matches=match_fields(**{field: value}))]
     parsed = [(name, *canonical_json.reread(name)[-2:]) for name, _ in names]
-    return [Source(partition, name, owner=(keeper, user)) for name, user, keeper in parsed if agent in {None, keeper}]
+    return [
+        Source(partition, name, owner=(owner_agent, user))
+        for name, user, owner_agent in parsed
+        if agent in {None, owner_agent}
+    ]
 
 
 def _merge(

@@ -32,13 +32,13 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.views import keys
 
 _PAGE_ROWS = 500
-_COUNTED = ("memories", "retired", "messages", "spaces", "sessions")
-_INSIDE = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
-_INSIDE |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner"}
+_COUNTED_KINDS = ("memories", "retired", "messages", "spaces", "sessions")
+_OMITTED_FIELDS = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
+_OMITTED_FIELDS |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ORDER_OF_STORING = itemgetter("created", "ordinal")
 """Memories that were learned together have the same time, and their order decides which replaces which."""
-_ELSEWHERE = {"known", "said"}
+_ORIGINAL_TIME_FIELDS = {"known", "said"}
 """The times of imported memories and messages in the other system."""
 
 
@@ -73,27 +73,29 @@ class StorePeople:
 
     async def people(self, tenant: str, after: str, limit: int, prefix: str = "") -> Sequence[PersonListed]:
         """Return the people with stored data whose names begin with `prefix`, by name, from after the name `after`."""
-        found: list[PersonListed] = []
-        while len(found) < limit:
-            erasing = await self._find_erasing_users(tenant)  # before and after: an erasure may begin or end in between
+        listed_people: list[PersonListed] = []
+        while len(listed_people) < limit:
+            erasing_users = await self._find_erasing_users(
+                tenant
+            )  # before and after: an erasure may begin or end in between
             page = await self._count_people(tenant, after, limit, prefix)
-            erasing |= await self._find_erasing_users(tenant)
-            hidden_spaces = any(one.sessions for one in page) and await self._has_hidden_spaces(tenant)
-            for listed in page:
-                visible = {}
-                if listed.user in erasing:
-                    wanted = Filter(invoker=listed.user, retired=None)
-                    visible["memories"] = await self._queries.count_memories(tenant, wanted)
-                    visible["messages"] = await self._queries.count_messages(tenant, wanted)
-                if listed.sessions and hidden_spaces:
-                    sessions = await self._read_rows(keys.by_invoker("sessions", tenant, listed.user))
-                    visible["sessions"] = len(await self._with_owners(tenant, sessions))
-                counted = PersonListed(**listed._asdict() | visible)
-                found += [counted] if any(counted[1:]) else []
+            erasing_users |= await self._find_erasing_users(tenant)
+            hidden_spaces = any(person.sessions for person in page) and await self._has_hidden_spaces(tenant)
+            for raw_counts in page:
+                recounts = {}
+                if raw_counts.user in erasing_users:
+                    row_filter = Filter(invoker=raw_counts.user, retired=None)
+                    recounts["memories"] = await self._queries.count_memories(tenant, row_filter)
+                    recounts["messages"] = await self._queries.count_messages(tenant, row_filter)
+                if raw_counts.sessions and hidden_spaces:
+                    sessions = await self._read_rows(keys.by_invoker("sessions", tenant, raw_counts.user))
+                    recounts["sessions"] = len(await self._with_owners(tenant, sessions))
+                visible_counts = PersonListed(**raw_counts._asdict() | recounts)
+                listed_people += [visible_counts] if any(visible_counts[1:]) else []
             if len(page) < limit:
                 break
             after = page[-1].user
-        return found[:limit]
+        return listed_people[:limit]
 
     async def person(self, tenant: str, user: str) -> KnownPerson:
         """Return everything known about a person."""
@@ -111,15 +113,19 @@ class StorePeople:
 
     async def copy(self, tenant: str, user: str) -> Json:
         """Return all stored data of a person: memories, messages, spaces, sessions and credentials."""
-        wanted = Filter(invoker=user, retired=None)
+        row_filter = Filter(invoker=user, retired=None)
         person = await self.person(tenant, user)
-        memories = await self._queries.memories(tenant, wanted, 0, None)
-        messages = await self._queries.messages(tenant, wanted, 0, None)
+        memories = await self._queries.memories(tenant, row_filter, 0, None)
+        messages = await self._queries.messages(tenant, row_filter, 0, None)
         spaces = await self._read_rows(keys.by_invoker("spaces", tenant, user))
-        own = {space["id"] for space in spaces}
-        inside = await self._read_sessions(tenant, own)
-        others = {one.id: one for one in person.sessions if one.space not in own}
-        elsewhere = (await self._read_by_ids(keys.session, tenant, others)).values()
+        own_space_ids = {space["id"] for space in spaces}
+        own_sessions = await self._read_sessions(tenant, own_space_ids)
+        participations = {
+            participation.id: participation
+            for participation in person.sessions
+            if participation.space not in own_space_ids
+        }
+        other_sessions = (await self._read_by_ids(keys.session, tenant, participations)).values()
         return {
             "user": user,
             **({"hold": _export_row(person.hold._asdict())} if person.hold else {}),
@@ -127,26 +133,31 @@ class StorePeople:
             "messages": [_export_message(row) for row in sorted(messages, key=_ORDER_OF_STORING)],
             "spaces": [_export_row(space) for space in spaces],
             "sessions": [
-                *[await self._export_session(tenant, session) for session in inside],
-                *[await self._export_session(tenant, session, others[session["id"]]) for session in elsewhere],
+                *[await self._export_session(tenant, session) for session in own_sessions],
+                *[
+                    await self._export_session(tenant, session, participations[session["id"]])
+                    for session in other_sessions
+                ],
             ],
-            "credentials": [_export_row(one._asdict()) for one in person.credentials],
+            "credentials": [_export_row(credential._asdict()) for credential in person.credentials],
         }
 
     async def notes(self, tenant: str | None = None, user: str | None = None) -> Sequence[HoldOrErasure]:
         """Return legal holds and erasures under way, of one person, a tenant or all tenants, oldest first."""
         index = keys.PERSONS if tenant is None else keys.index("persons", tenant, *([] if user is None else [user]))
         rows = await self._read_rows(index)
-        found = [HoldOrErasure(**{name: row[name] for name in HoldOrErasure._fields if name in row}) for row in rows]
-        return sorted(found, key=lambda note: note.created)
+        holds_and_erasures = [
+            HoldOrErasure(**{name: row[name] for name in HoldOrErasure._fields if name in row}) for row in rows
+        ]
+        return sorted(holds_and_erasures, key=lambda note: note.created)
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
-    async def _export_session(self, tenant: str, session: Row, part: Participation | None = None) -> Json:
+    async def _export_session(self, tenant: str, session: Row, participation: Participation | None = None) -> Json:
         """Return a session with its events; of somebody else's session, only the person's own events."""
-        if part is not None and not part.own:
-            spoken = await self._queries.event_rows(tenant, session["id"], part.said)
-            return {"id": session["id"], "events": [_export_row(event) for event in spoken if event is not None]}
+        if participation is not None and not participation.own:
+            own_events = await self._queries.event_rows(tenant, session["id"], participation.said)
+            return {"id": session["id"], "events": [_export_row(event) for event in own_events if event is not None]}
         events = await self._store.page(
             self._find_partition(session["id"]), keys.index("events", tenant, session["id"])
         )
@@ -166,14 +177,14 @@ class StorePeople:
     async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
         """Return the next people with the sizes of their indexes, which include hidden rows."""
         counts: dict[str, Counter[str]] = defaultdict(Counter)
-        for what in _COUNTED:
-            stem = keys.by_invoker(what, tenant, "")
+        for kind in _COUNTED_KINDS:
+            stem = keys.by_invoker(kind, tenant, "")
             for names in await gather(
                 self._store.names(partition, stem + prefix, after=stem + after, limit=limit)
                 for partition in range(self._partitions)
             ):
                 for name, size in names:
-                    counts[name.removeprefix(stem)]["memories" if what == "retired" else what] += size
+                    counts[name.removeprefix(stem)]["memories" if kind == "retired" else kind] += size
         return [PersonListed(user, **counts[user]) for user in sorted(counts)[:limit]]
 
     async def _find_erasing_users(self, tenant: str) -> set[str]:
@@ -184,32 +195,41 @@ class StorePeople:
 
     async def _count_by_agent(self, tenant: str, user: str) -> Sequence[AgentCounts]:
         agents: set[str] = set()
-        for what in ("memories", "retired", "messages"):
-            sources = await find_agents(self._store, self._partitions, what, tenant, user)
+        for kind in ("memories", "retired", "messages"):
+            sources = await find_agents(self._store, self._partitions, kind, tenant, user)
             agents.update(source.owner[0] for source in sources if source.owner)
-        kept = []
+        agent_counts = []
         for agent in sorted(agents):
             memories = await self._queries.count_memories(tenant, Filter(agent, user, retired=None))
             messages = await self._queries.count_messages(tenant, Filter(agent, user))
-            kept += [AgentCounts(agent, memories, messages)] if memories or messages else []
-        return kept
+            agent_counts += [AgentCounts(agent, memories, messages)] if memories or messages else []
+        return agent_counts
 
     async def _list_participations(self, tenant: str, user: str) -> Sequence[Participation]:
         """Return the sessions in which a person is a participant or has spoken, oldest first."""
-        said: dict[str, list[int]] = defaultdict(list)
-        spoken = self._list_sources(keys.by_invoker("events", tenant, user))
+        sequences_by_session: dict[str, list[int]] = defaultdict(list)
+        event_sources = self._list_sources(keys.by_invoker("events", tenant, user))
         after = None
-        while page := await merge_pages(self._store, spoken, limit=_PAGE_ROWS, after=after):
+        while page := await merge_pages(self._store, event_sources, limit=_PAGE_ROWS, after=after):
             for key in (key for _, key, row in page if "deleted" not in row):
                 *_, session, _, sequence = key.split("/")
-                said[session].append(int(sequence))
+                sequences_by_session[session].append(int(sequence))
             after = page[-1][:2]
-        own = {row["id"]: row for row in await self._read_rows(keys.by_invoker("sessions", tenant, user))}
-        others = await self._read_by_ids(keys.session, tenant, said.keys() - own.keys())
-        sessions = sorted([*own.values(), *others.values()], key=lambda row: (row["created"], row["id"]))
+        own_sessions = {row["id"]: row for row in await self._read_rows(keys.by_invoker("sessions", tenant, user))}
+        other_sessions = await self._read_by_ids(
+            keys.session, tenant, sequences_by_session.keys() - own_sessions.keys()
+        )
+        sessions = sorted(
+            [*own_sessions.values(), *other_sessions.values()], key=lambda row: (row["created"], row["id"])
+        )
         return [
             Participation(
-                row["id"], row["space"], owner, row["id"] in own, tuple(sorted(said[row["id"]])), row["created"]
+                row["id"],
+                row["space"],
+                owner,
+                row["id"] in own_sessions,
+                tuple(sorted(sequences_by_session[row["id"]])),
+                row["created"],
             )
             for row, owner in await self._with_owners(tenant, sessions)
         ]
@@ -225,7 +245,11 @@ class StorePeople:
 
     async def _read_by_ids(self, key: Callable[[str, str], str], tenant: str, ids: Iterable[str]) -> Mapping[str, Row]:
         """Return the sessions or spaces that exist, by id."""
-        rows = [row for one in ids for row in await self._store.rows(self._find_partition(one), [key(tenant, one)])]
+        rows = [
+            row
+            for identifier in ids
+            for row in await self._store.rows(self._find_partition(identifier), [key(tenant, identifier)])
+        ]
         return {row["id"]: row for row in rows if row and "id" in row}
 
     async def _read_rows(self, index: str) -> Sequence[Row]:
@@ -256,11 +280,13 @@ def _export_row(row: Any) -> Json:
 
     What was imported has been `created` in the other system.
     """
-    said = {name: value for name, value in dict(row).items() if name not in _INSIDE and value not in (None, [], {})}
-    for elsewhere in _ELSEWHERE & said.keys():
-        said["imported"], said["created"] = said["created"], said.pop(elsewhere)
-    for name in {"created", "updated", "imported", "expires"} & said.keys():
-        said[name] = to_text(said[name])
-    if isinstance(stored := said.get("metadata"), str):
-        said["metadata"] = canonical_json.loads(stored)
-    return said
+    fields = {
+        name: value for name, value in dict(row).items() if name not in _OMITTED_FIELDS and value not in (None, [], {})
+    }
+    for original_time_field in _ORIGINAL_TIME_FIELDS & fields.keys():
+        fields["imported"], fields["created"] = fields["created"], fields.pop(original_time_field)
+    for name in {"created", "updated", "imported", "expires"} & fields.keys():
+        fields[name] = to_text(fields[name])
+    if isinstance(metadata_text := fields.get("metadata"), str):
+        fields["metadata"] = canonical_json.loads(metadata_text)
+    return fields

@@ -108,58 +108,58 @@ class RecordFinder:
         self._store = store
         self._partitions = range(partitions)
 
-    async def find_person(self, tenant: str, user: str, wanted: Wanted = everything) -> Records:
+    async def find_person(self, tenant: str, user: str, is_included: Wanted = everything) -> Records:
         """Return a person's data."""
-        found = await self._find_owned(tenant, user, wanted)
+        records = await self._find_owned(tenant, user, is_included)
         async for _, trace in self._scan(keys.traces(tenant, "user", user)):
-            if not wanted(slot_in(trace["space"]), trace):
+            if not is_included(slot_in(trace["space"]), trace):
                 continue
             if kind_of(trace["stream"]) == "space":
-                await self._add_space(tenant, trace["space"], found, wanted)
+                await self._add_space(tenant, trace["space"], records, is_included)
             elif await self._read_trace(tenant, "space", trace["space"]):
-                found.sessions[own_id(trace["stream"])] = trace["space"]
-        elsewhere: dict[str, bool] = dict.fromkeys(found.sessions, False)
+                records.sessions[own_id(trace["stream"])] = trace["space"]
+        is_other_session: dict[str, bool] = dict.fromkeys(records.sessions, False)
         async for key, row in self._scan(keys.by_invoker("events", tenant, user)):
             *_, session, _, sequence = key.split("/")
-            if session not in elsewhere:
+            if session not in is_other_session:
                 parent = await self._read_trace(tenant, "session", session)
-                elsewhere[session] = bool(parent and await self._read_trace(tenant, "space", parent["space"]))
-            if elsewhere[session] and wanted(slot_in(session), row):
-                found.events.append(EventRef(session, int(sequence)))
-        home = slot_of(tenant)
-        async for _, row in self._scan(keys.index("tokens", tenant), home):
-            if belongs_to_user(row, user) and wanted(home, row):
-                found.tokens.append(row["id"])
-        return found
+                is_other_session[session] = bool(parent and await self._read_trace(tenant, "space", parent["space"]))
+            if is_other_session[session] and is_included(slot_in(session), row):
+                records.events.append(EventRef(session, int(sequence)))
+        tenant_slot = slot_of(tenant)
+        async for _, row in self._scan(keys.index("tokens", tenant), tenant_slot):
+            if belongs_to_user(row, user) and is_included(tenant_slot, row):
+                records.tokens.append(row["id"])
+        return records
 
-    async def _find_owned(self, tenant: str, user: str, wanted: Wanted) -> Records:
+    async def _find_owned(self, tenant: str, user: str, is_included: Wanted) -> Records:
         """Return a person's memories and messages."""
-        found = Records()
+        records = Records()
         hidden = await erased_owners(self._store, self._partitions, tenant)
-        for what in OWNED:
-            async for key, row in self._scan(keys.by_invoker(what, tenant, user)):
-                if is_visible(row, hidden) and wanted(slot_in(row["id"]), row):
+        for kind in OWNED:
+            async for key, row in self._scan(keys.by_invoker(kind, tenant, user)):
+                if is_visible(row, hidden) and is_included(slot_in(row["id"]), row):
                     owner = row["agent"], user
-                    found.owners[owner] = max(found.owners.get(owner, 0), row["ordinal"] + 1)
-                    found.rows.append(key)
-        return found
+                    records.owners[owner] = max(records.owners.get(owner, 0), row["ordinal"] + 1)
+                    records.rows.append(key)
+        return records
 
-    async def find_tenant(self, tenant: str, wanted: Wanted, size: int) -> AsyncIterator[Records]:
+    async def find_tenant(self, tenant: str, is_included: Wanted, size: int) -> AsyncIterator[Records]:
         """Yield a tenant's data in parts of about `size` owners or spaces."""
         part = Records()
-        seen = set[str]()
+        seen_users = set[str]()
         async for user in self._list_users(tenant, OWNED):
-            if user not in seen:
-                seen.add(user)
-                owned = await self._find_owned(tenant, user, wanted)
-                part.owners |= owned.owners
-                part.rows += owned.rows
+            if user not in seen_users:
+                seen_users.add(user)
+                owned_records = await self._find_owned(tenant, user, is_included)
+                part.owners |= owned_records.owners
+                part.rows += owned_records.rows
             if len(part.owners) >= size:
                 yield part
                 part = Records()
         async for _, trace in self._scan(keys.traces(tenant, "spaces")):
-            if wanted(slot_in(trace["space"]), trace):
-                await self._add_space(tenant, trace["space"], part, wanted)
+            if is_included(slot_in(trace["space"]), trace):
+                await self._add_space(tenant, trace["space"], part, is_included)
             if len(part.spaces) >= size:
                 yield part
                 part = Records()
@@ -181,26 +181,26 @@ class RecordFinder:
 
     async def find_request(self, tenant: str, request: str) -> tuple[str, Extent] | None:
         """Return id and extent of the erasure that was asked for with this command id."""
-        found = [row async for _, row in self._scan(keys.traces(tenant, "request", request), slot_of(tenant))]
-        return (own_id(found[0]["stream"]), Extent.model_validate(found[0]["extent"])) if found else None
+        traces = [row async for _, row in self._scan(keys.traces(tenant, "request", request), slot_of(tenant))]
+        return (own_id(traces[0]["stream"]), Extent.model_validate(traces[0]["extent"])) if traces else None
 
     async def find_unfinished(self, tenant: str, events: Iterable[EventRef]) -> list[EventRef]:
         """Return those of these hidden events that still have facts."""
-        named = [(event, keys.hidden_key(tenant, "event", event.session, str(event.sequence))) for event in events]
-        return [event for event, key in named if await self.read_row(event.session, key)]
+        event_keys = [(event, keys.hidden_key(tenant, "event", event.session, str(event.sequence))) for event in events]
+        return [event for event, key in event_keys if await self.read_row(event.session, key)]
 
     async def find_similar(self, tenant: str, user: str, limit: int | None) -> tuple[Sequence[str], bool]:
         """Return the other users whose names have this one as a part, in any case; and whether all were compared.
 
         At most `limit` names are compared.
         """
-        part = re.compile(rf"(?<![^\W_]){re.escape(user)}(?![^\W_])", re.IGNORECASE)
+        name_pattern = re.compile(rf"(?<![^\W_]){re.escape(user)}(?![^\W_])", re.IGNORECASE)
         names: set[str] = set()
         async for name in self._list_users(tenant, (*OWNED, "spaces", "sessions", "events")):
             names.add(name)
             if len(names) == limit:
                 break
-        return sorted(filter(part.search, names - {user})), len(names) != limit
+        return sorted(filter(name_pattern.search, names - {user})), len(names) != limit
 
     async def find_speech(self, tenant: str, speaker: str, limit: int) -> Sequence[Speech]:
         """Return at most `limit` conversations of other users in which somebody of this name has spoken."""
@@ -221,16 +221,16 @@ class RecordFinder:
             offsets += page
         return offsets
 
-    async def _add_space(self, tenant: str, space: str, found: Records, wanted: Wanted) -> None:
-        found.spaces.add(space)
+    async def _add_space(self, tenant: str, space: str, records: Records, is_included: Wanted) -> None:
+        records.spaces.add(space)
         async for _, trace in self._scan(keys.traces(tenant, "space", space), slot_in(space)):
-            if wanted(slot_in(space), trace):
-                found.sessions[own_id(trace["stream"])] = space
+            if is_included(slot_in(space), trace):
+                records.sessions[own_id(trace["stream"])] = space
 
     async def _list_users(self, tenant: str, kinds: Iterable[str]) -> AsyncIterator[str]:
         """Yield the users who have rows of these kinds, once for each kind and partition."""
-        for what in kinds:
-            stem = keys.by_invoker(what, tenant, "")
+        for kind in kinds:
+            stem = keys.by_invoker(kind, tenant, "")
             for partition in self._partitions:
                 after = stem
                 while page := await self._store.names(partition, stem, after=after, limit=_PAGE_ROWS):

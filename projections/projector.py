@@ -40,7 +40,7 @@ from mnemolog.projections.views import (
 
 _log = logging.getLogger(__name__)
 BATCH = 2 * WORK_LIMIT
-_NEAR = 100
+_COMPARED_OFFSETS = 100
 """Offsets before a checkpoint that are compared with it: enough to find a fact among markers."""
 
 OnApplied = Callable[[Sequence[FactRecord], float], None]
@@ -76,6 +76,7 @@ def drop_partial_command(records: Sequence[FactRecord], limit: int) -> Sequence[
     for end in range(len(records) - 1, 0, -1):
         if records[end - 1].headers.get("source") != last["source"]:
             return records[:end]
+    # The whole page is one command. Returning nothing would stall the projector.
     return records
 
 
@@ -96,72 +97,78 @@ class Projector:
         self._log = log
         self._store = store
         self._partition = partition
-        self._applied = applied
-        self._at: Checkpoint | None = None
-        self._ahead: _PreparedBatch | None = None
-        self._told = 0
+        self._on_applied = applied
+        self._checkpoint: Checkpoint | None = None
+        self._next_batch: _PreparedBatch | None = None
+        self._log_end = 0
 
     @property
     def checkpoint(self) -> Checkpoint:
         """How far this projector has come."""
-        return self._at or Checkpoint(0, START)
+        return self._checkpoint or Checkpoint(0, START)
 
     @property
     def has_backlog(self) -> bool:
         """Whether the last batch was full, and the next one is waiting."""
-        return self._ahead is not None
+        return self._next_batch is not None
 
     async def step(self) -> int:
         """Apply the next batch and return its number of records; 0 once the views are at the end of the log."""
         try:
             return await self._step()
         except Unavailable:
-            self._at = self._ahead = None  # the store may come back with less than it had
+            self._checkpoint = self._next_batch = None  # the store may come back with less than it had
             raise
 
     async def _step(self) -> int:
         while True:
-            if self._at is None:
-                self._at = await self._load_checkpoint()
-            batch = self._ahead or await self._prepare_batch(self._at)
-            self._ahead = None
+            if self._checkpoint is None:
+                self._checkpoint = await self._load_checkpoint()
+            batch = self._next_batch or await self._prepare_batch(self._checkpoint)
+            self._next_batch = None
             if batch is not None:
-                begun = time.monotonic()
+                start_time = time.monotonic()
                 await self._apply_and_prepare(batch)
-                self._applied(batch.records, time.monotonic() - begun)
+                self._on_applied(batch.records, time.monotonic() - start_time)
                 return len(batch.records)
-            if await self._is_caught_up(self._at):
+            if await self._is_caught_up(self._checkpoint):
                 return 0
 
     async def _load_checkpoint(self) -> Checkpoint:
         """Return the store's checkpoint, after discarding views of facts that the log no longer has."""
-        while (at := await self._store.checkpoint(self._partition)) is not None:
-            self._told = await self._log.end(self._partition)
-            if at.offset <= self._told and await self._agrees(at):
-                return at
+        while (checkpoint := await self._store.checkpoint(self._partition)) is not None:
+            self._log_end = await self._log.end(self._partition)
+            if checkpoint.offset <= self._log_end and await self._matches_log(checkpoint):
+                return checkpoint
             _log.error(
                 "partition %d: the views contain facts up to offset %d that the log no longer has; they are rebuilt",
                 self._partition,
-                at.offset,
+                checkpoint.offset,
             )
             await self._store.discard(self._partition)
-        self._told = 0
+        self._log_end = 0
         return Checkpoint(0, START)
 
-    async def _agrees(self, at: Checkpoint) -> bool:
+    async def _matches_log(self, checkpoint: Checkpoint) -> bool:
         """Return whether the log is the one that a checkpoint came from.
 
         If it was cut and has grown again, facts before the checkpoint's offset come from later commands.
         """
-        near = await self._log.facts(self._partition, max(at.offset - _NEAR, 0), _NEAR)
-        return all(record.completed <= at.position for record in near if record.offset < at.offset)
+        nearby_records = await self._log.facts(
+            self._partition, max(checkpoint.offset - _COMPARED_OFFSETS, 0), _COMPARED_OFFSETS
+        )
+        return all(
+            record.completed <= checkpoint.position for record in nearby_records if record.offset < checkpoint.offset
+        )
 
-    async def _prepare_batch(self, at: Checkpoint) -> _PreparedBatch | None:
+    async def _prepare_batch(self, checkpoint: Checkpoint) -> _PreparedBatch | None:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
-        read = await self._log.facts(self._partition, at.offset, BATCH)
-        records = drop_partial_command(read, BATCH)
+        page = await self._log.facts(self._partition, checkpoint.offset, BATCH)
+        records = drop_partial_command(page, BATCH)
         return (
-            _PreparedBatch(records, *_project_batch(records, at), more=is_full_page(read, BATCH)) if records else None
+            _PreparedBatch(records, *_project_batch(records, checkpoint), more=is_full_page(page, BATCH))
+            if records
+            else None
         )
 
     async def _apply_and_prepare(self, batch: _PreparedBatch) -> None:
@@ -176,30 +183,31 @@ class Projector:
             preparing.cancel()
             await asyncio.wait([preparing])
             raise
-        following = await preparing
-        self._ahead = following if self._at is not None else None
+        next_batch = await preparing
+        # If the store was behind, the prepared batch does not follow its checkpoint.
+        self._next_batch = next_batch if self._checkpoint is not None else None
 
-    async def _is_caught_up(self, at: Checkpoint) -> bool:
+    async def _is_caught_up(self, checkpoint: Checkpoint) -> bool:
         """Return whether everything is read, and the store still has everything that was applied.
 
         Kafka's log ends with a marker, which readers may expect the checkpoint to pass. A read never stops before an
         end that the log has reported, so an empty read shows that only markers are left.
         """
-        if at.offset < self._told:
-            await self._apply((), Checkpoint(self._told, at.position))
+        if checkpoint.offset < self._log_end:
+            await self._apply((), Checkpoint(self._log_end, checkpoint.position))
         else:
             stored = await self._store.checkpoint(self._partition)
-            if (stored.offset if stored else 0) < at.offset:
-                self._at = None
-        self._told = await self._log.end(self._partition)
-        if self._at is not None and self._told < self._at.offset:
-            self._at = None
-        return self._at is not None and self._told == self._at.offset
+            if (stored.offset if stored else 0) < checkpoint.offset:
+                self._checkpoint = None
+        self._log_end = await self._log.end(self._partition)
+        if self._checkpoint is not None and self._log_end < self._checkpoint.offset:
+            self._checkpoint = None
+        return self._checkpoint is not None and self._log_end == self._checkpoint.offset
 
     async def _apply(self, ops: Sequence[Op], checkpoint: Checkpoint) -> None:
-        follows = self.checkpoint.offset
-        applied = await self._store.apply(self._partition, follows, ops, checkpoint)
-        self._at = None if applied == "behind" else checkpoint
+        previous_offset = self.checkpoint.offset
+        outcome = await self._store.apply(self._partition, previous_offset, ops, checkpoint)
+        self._checkpoint = None if outcome == "behind" else checkpoint
 
 
 def _project_batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op], Checkpoint]:

@@ -17,7 +17,7 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
 _PAGE_ROWS = 1_000
-_EARLIER = 20
+_EARLIER_MESSAGES = 20
 
 
 class WaitingConversation(NamedTuple):
@@ -45,16 +45,16 @@ class Provenance:
         """Return the members of a memory's lineage, oldest first; none if it was not learned."""
         lineage = memory["learned"]["lineage"] if "learned" in memory else None
         rows = await self._read_memories(tenant, lineage, keys.lineage(tenant, lineage)) if lineage else []
-        late = any(row["learned"].get("late") for row in rows)
-        return sorted(rows, key=lambda row: row.get("known", row["created"])) if late else rows
+        has_late_member = any(row["learned"].get("late") for row in rows)
+        return sorted(rows, key=lambda row: row.get("known", row["created"])) if has_late_member else rows
 
     async def find_predecessors(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
         """Return what a memory has replaced, newest first: those that are erased with it."""
-        found = [memory]
+        chain = [memory]
         for row in reversed(await self.find_lineage(tenant, memory)):
-            if row.get("retired") in SUPERSEDED and row.get("successor") == found[-1]["id"]:
-                found.append(row)
-        return found[1:]
+            if row.get("retired") in SUPERSEDED and row.get("successor") == chain[-1]["id"]:
+                chain.append(row)
+        return chain[1:]
 
     async def find_superseded(self, tenant: str, agent: str, user: str, *, limit: int) -> Sequence[MemoryRow]:
         """Return an owner's newest memories that were replaced, and those that were removed, `limit` of each."""
@@ -62,9 +62,9 @@ class Provenance:
         index = keys.by_owner("retired", tenant, agent, user)
         rows = [
             row
-            for why in (("replaced", "removed") if await self._store.count(partition, index) else ())
+            for reason in (("replaced", "removed") if await self._store.count(partition, index) else ())
             for _, _, row in await self._store.page(
-                partition, index, limit=limit, newest_first=True, matches=match_fields(retired=why)
+                partition, index, limit=limit, newest_first=True, matches=match_fields(retired=reason)
             )
         ]
         return cast("Sequence[MemoryRow]", await self._drop_hidden(tenant, [partition], rows))
@@ -90,7 +90,7 @@ class Provenance:
         partition = partition_of(slot_of(tenant, *owner), self.partitions)
         index = keys.by_name("messages", tenant, "group", message["group"], *owner)
         place = message["created"], keys.message(tenant, message["id"])
-        page = await self._store.page(partition, index, limit=_EARLIER, newest_first=True, after=place)
+        page = await self._store.page(partition, index, limit=_EARLIER_MESSAGES, newest_first=True, after=place)
         rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in reversed(page)])
         return cast("Sequence[MessageRow]", rows)
 
@@ -120,7 +120,11 @@ class Provenance:
         if user is None:
             stem = keys.written_in(tenant, conversation)
             partitions = range(self.partitions)
-            sources = [Source(one, name) for one in partitions for name, _ in await self._store.names(one, stem)]
+            sources = [
+                Source(partition, name)
+                for partition in partitions
+                for name, _ in await self._store.names(partition, stem)
+            ]
         else:
             sources = [
                 Source(partition_of(slot, self.partitions), keys.written_in(tenant, conversation, slot))
@@ -144,7 +148,7 @@ class Provenance:
         Only the messages for the endpoints with these `tags` count.
         """
         page = await self._store.page(partition, keys.UNLEARNED, limit=_PAGE_ROWS, after=after)
-        due = [(key, row) for at, key, row in page if at < before]
+        due = [(key, row) for created, key, row in page if created < before]
         waiting = [
             WaitingConversation(tenant_of(key), row["agent"], row["invoker"], row["group"])
             for key, row in due
@@ -160,8 +164,8 @@ class Provenance:
     def _list_sources(self, index: str) -> Sequence[Source]:
         return [Source(partition, index) for partition in range(self.partitions)]
 
-    async def _read_memories(self, tenant: str, beside: str, index: str) -> Sequence[MemoryRow]:
-        source = Source(partition_of(slot_in(beside), self.partitions), index)
+    async def _read_memories(self, tenant: str, neighbour_id: str, index: str) -> Sequence[MemoryRow]:
+        source = Source(partition_of(slot_in(neighbour_id), self.partitions), index)
         return cast("Sequence[MemoryRow]", await self._read(tenant, [source]))
 
     async def _read(self, tenant: str, sources: Sequence[Source]) -> Sequence[Row]:
@@ -169,17 +173,17 @@ class Provenance:
         return [row for _, _, row in await merge_pages(self._store, sources) if "id" in row and is_visible(row, hidden)]
 
     async def _read_by_ids(self, tenant: str, make_key: Callable[[str, str], str], ids: Iterable[str]) -> Sequence[Row]:
-        wanted: dict[int, list[str]] = defaultdict(list)
+        keys_by_partition: dict[int, list[str]] = defaultdict(list)
         for identifier in filter(parse_id, ids):
-            wanted[partition_of(slot_in(identifier), self.partitions)].append(make_key(tenant, identifier))
+            keys_by_partition[partition_of(slot_in(identifier), self.partitions)].append(make_key(tenant, identifier))
         rows = [
             row
-            for partition, names in wanted.items()
+            for partition, names in keys_by_partition.items()
             for start in range(0, len(names), _PAGE_ROWS)
             for row in await self._store.rows(partition, names[start : start + _PAGE_ROWS])
             if row and "id" in row
         ]
-        return await self._drop_hidden(tenant, sorted(wanted), rows)
+        return await self._drop_hidden(tenant, sorted(keys_by_partition), rows)
 
     async def _drop_hidden(self, tenant: str, partitions: Sequence[int], rows: Sequence[Row]) -> Sequence[Row]:
         hidden = await erased_owners(self._store, partitions, tenant) if rows else {}

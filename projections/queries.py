@@ -83,8 +83,8 @@ class StoreQueries:
     ) -> Sequence[MessageRow]:
         """Return messages by time of creation, then id."""
         place = None if after is None else (after.created, names.message(tenant, after.id))
-        selected = await self._select("messages", tenant, wanted)
-        return cast("Sequence[MessageRow]", await selected.page(skip, limit, place))
+        selection = await self._select("messages", tenant, wanted)
+        return cast("Sequence[MessageRow]", await selection.page(skip, limit, place))
 
     async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last messages of one agent and invoker, in the order in which they were created."""
@@ -94,10 +94,14 @@ class StoreQueries:
         self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
     ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first."""
-        talks = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
+        conversations = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
         return [
-            talk._replace(title=await self.title(tenant, talk.last["agent"], talk.last["invoker"], talk.last["group"]))
-            for talk in talks
+            conversation._replace(
+                title=await self.title(
+                    tenant, conversation.last["agent"], conversation.last["invoker"], conversation.last["group"]
+                )
+            )
+            for conversation in conversations
         ]
 
     async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
@@ -155,8 +159,8 @@ class StoreQueries:
             return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
         indexes = {names.by_invoker("sessions", tenant, user) for user in wanted.participants} or {index}
         sources = [Source(partition, name, matches + match_fields(space=space)) for name in indexes]
-        found = [row for _, _, row in await merge_pages(self._store, sources) if _fits(row, wanted)]
-        return CountedPage(cast("Sequence[SessionRow]", found[skip : skip + limit]), len(found))
+        matching_rows = [row for _, _, row in await merge_pages(self._store, sources) if _fits(row, wanted)]
+        return CountedPage(cast("Sequence[SessionRow]", matching_rows[skip : skip + limit]), len(matching_rows))
 
     async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
         """Return events of a session, ascending by sequence id."""
@@ -203,8 +207,8 @@ class StoreQueries:
         """Return the user to whom a thing belongs, or None if it does not exist or is hidden."""
         match kind:
             case "memory" | "message":
-                kept = await (self.memory if kind == "memory" else self.message)(tenant, identifier)
-                return kept["invoker"] if kept else None
+                row = await (self.memory if kind == "memory" else self.message)(tenant, identifier)
+                return row["invoker"] if row else None
             case "session":
                 session = await self._read_by_id(identifier, names.session(tenant, identifier))
                 identifier = session["space"] if session else ""
@@ -246,6 +250,7 @@ class StoreQueries:
             return cast("TokenRow", page[0][2])
         if (row := await self._find_credential(index)) is None:
             return None
+        # Forgetting is harmless: each token is searched once more.
         if len(self._token_partitions) >= _REMEMBERED_TOKENS:
             self._token_partitions.clear()
         self._token_partitions[sha256] = self._find_slot_partition(slot_of(row["tenant"]))
@@ -278,8 +283,8 @@ class StoreQueries:
         return partition_of(slot, self._partitions)
 
     def _find_id_partition(self, identifier: str) -> int | None:
-        known = parse_id(identifier)
-        return None if known is None else self._find_slot_partition(slot_in(known))
+        parsed_id = parse_id(identifier)
+        return None if parsed_id is None else self._find_slot_partition(slot_in(parsed_id))
 
     async def _read_by_id(self, identifier: str, key: str) -> Row | None:
         partition = self._find_id_partition(identifier)
@@ -290,15 +295,15 @@ class StoreQueries:
 
     async def _read_visible(self, tenant: str, identifier: str, key: str) -> Row | None:
         partition = self._find_id_partition(identifier)
-        hiding = await erased_owners(self._store, [partition], tenant) if partition is not None else {}
+        erased_below = await erased_owners(self._store, [partition], tenant) if partition is not None else {}
         row = await self._read_by_id(identifier, key)
-        return row if row and is_visible(row, hiding) else None
+        return row if row and is_visible(row, erased_below) else None
 
-    async def _select(self, what: str, tenant: str, wanted: Filter) -> OwnedRows:
-        return await select_owned(self._store, self._partitions, what, tenant, wanted)
+    async def _select(self, kind: str, tenant: str, row_filter: Filter) -> OwnedRows:
+        return await select_owned(self._store, self._partitions, kind, tenant, row_filter)
 
-    def _select_memories(self, tenant: str, wanted: Filter) -> SelectedMemories:
-        return SelectedMemories(self._store, self._partitions, tenant, wanted, time.time_ns() // 1_000)
+    def _select_memories(self, tenant: str, row_filter: Filter) -> SelectedMemories:
+        return SelectedMemories(self._store, self._partitions, tenant, row_filter, time.time_ns() // 1_000)
 
     async def _read_credential(self, tenant: str, index: str) -> Row | None:
         page = await self._store.page(self._find_slot_partition(slot_of(tenant)), index)
@@ -320,13 +325,15 @@ class StoreQueries:
             raise failures[0]
         return max(rows, key=lambda row: row["created"], default=None)
 
-    async def _list_credentials(self, what: str, tenant: str | None) -> Sequence[Row]:
+    async def _list_credentials(self, kind: str, tenant: str | None) -> Sequence[Row]:
         if tenant is None:
-            sources = [Source(partition, names.index(what)) for partition in range(self._partitions)]
+            sources = [Source(partition, names.index(kind)) for partition in range(self._partitions)]
         else:
-            sources = [Source(self._find_slot_partition(slot_of(tenant)), names.index(what, tenant))]
+            sources = [Source(self._find_slot_partition(slot_of(tenant)), names.index(kind, tenant))]
         return [row for _, _, row in await merge_pages(self._store, sources)]
 
 
-def _fits(row: Row, wanted: SessionFilter) -> bool:
-    return not wanted.description or wanted.description.casefold() in (row["description"] or "").casefold()
+def _fits(row: Row, session_filter: SessionFilter) -> bool:
+    return (
+        not session_filter.description or session_filter.description.casefold() in (row["description"] or "").casefold()
+    )

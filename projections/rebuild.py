@@ -27,7 +27,7 @@ from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.projector import Projector, project
 
 _SAMPLES = 20
-_NEIGHBOURS = 25
+_FACTS_PER_SAMPLE = 25
 _PAGE_ROWS = 50
 _ATTEMPTS = 100
 
@@ -61,7 +61,7 @@ class Versions(Protocol):
 
 
 _Side = tuple[Store, Projector]
-_Ask = Callable[[Store], Awaitable[object]]
+_ReadSample = Callable[[Store], Awaitable[object]]
 
 Filling = Callable[[str], Awaitable[None]]
 """Fills all partitions of a version in other processes, each as `fill` does."""
@@ -102,7 +102,7 @@ class Rebuild:
         """`on_progress` is called with the progress. `filling` fills the partitions elsewhere, if it is given."""
         self._log = log
         self._versions = versions
-        self._open = store
+        self._open_store = store
         self._partitions = range(partitions)
         self._on_progress = on_progress
         self._filling = filling
@@ -127,79 +127,80 @@ class Rebuild:
         """
         old = await self._versions.live()
         new = str(int(old) + 1)
-        begun = [await self._versions.find_successor(partition, old) for partition in self._partitions]
-        if new not in begun:
+        successors = [await self._versions.find_successor(partition, old) for partition in self._partitions]
+        if new not in successors:
             await self._drop(new)
-        theirs = self._open(old)
-        ours = self._open(new)
+        old_store = self._open_store(old)
+        new_store = self._open_store(new)
         if self._filling is not None:
             await self._filling(new)
-        projectors = [Projector(self._log, ours, partition) for partition in self._partitions]
+        projectors = [Projector(self._log, new_store, partition) for partition in self._partitions]
         await self._fill(projectors)
         compared = 0
         differences = list[str]()
-        for partition in self._partitions if new not in begun else ():
-            count, found = await self._compare(partition, theirs, ours, projectors[partition])
+        for partition in self._partitions if new not in successors else ():
+            count, partition_differences = await self._compare(partition, old_store, new_store, projectors[partition])
             compared += count
-            differences += found
+            differences += partition_differences
         if differences and not accept:
             return RebuildResult(new, compared, tuple(differences), flipped=False)
-        for done, partition in enumerate(self._partitions):
-            self._on_progress("hand over", done, len(self._partitions))
-            moved = partial(self._versions.move, partition, old, new)
-            await _wait_until(moved, partial(self._log.end, partition), projectors[partition])
+        for moved_count, partition in enumerate(self._partitions):
+            self._on_progress("hand over", moved_count, len(self._partitions))
+            try_move = partial(self._versions.move, partition, old, new)
+            await _wait_until(try_move, partial(self._log.end, partition), projectors[partition])
         await self._versions.make_live(new)
         await self._drop(old)
         return RebuildResult(new, compared, tuple(differences), flipped=True)
 
     async def _drop(self, version: str) -> None:
-        async for gone in self._versions.drop(version, self._partitions):
-            self._on_progress(f"drop version {version}", gone, 0)
+        async for deleted_count in self._versions.drop(version, self._partitions):
+            self._on_progress(f"drop version {version}", deleted_count, 0)
 
     async def _fill(self, projectors: Sequence[Projector]) -> None:
         """Fill up to the ends that the log has now. With constant writes, a final end would never come."""
         ends = [await self._log.end(partition) for partition in self._partitions]
-        filling = set(self._partitions)
-        while filling:
-            for partition in sorted(filling):
+        unfinished = set(self._partitions)
+        while unfinished:
+            for partition in sorted(unfinished):
                 projector = projectors[partition]
                 if not await projector.step() or projector.checkpoint.offset >= ends[partition]:
-                    filling.discard(partition)
-            done = sum(min(p.checkpoint.offset, end) for p, end in zip(projectors, ends, strict=True))
-            self._on_progress("fill", done, sum(ends))
+                    unfinished.discard(partition)
+            filled_offsets = sum(min(p.checkpoint.offset, end) for p, end in zip(projectors, ends, strict=True))
+            self._on_progress("fill", filled_offsets, sum(ends))
 
     async def _compare(
-        self, partition: int, theirs: Store, ours: Store, projector: Projector
+        self, partition: int, old_store: Store, new_store: Store, projector: Projector
     ) -> tuple[int, Sequence[str]]:
         """Compare the samples of a partition; return their number, and the names of those that differ."""
-        if await theirs.checkpoint(partition) is None:
+        if await old_store.checkpoint(partition) is None:
             return 0, []  # the live version was lost: nothing to compare with
         rows, indexes = await self._choose_samples(partition)
-        live = Projector(self._log, theirs, partition)  # there may be no worker that updates it now
-        asked: list[tuple[str, _Ask]] = [(f"row {key}", partial(_read_row, partition, key)) for key in rows]
-        asked += [(f"index {name}", partial(_read_index, partition, name)) for name in indexes]
-        found = [
-            what
-            for what, ask in asked
-            if not await self._is_consistent(partition, (theirs, live), (ours, projector), ask)
+        old_projector = Projector(self._log, old_store, partition)  # there may be no worker that updates it now
+        samples: list[tuple[str, _ReadSample]] = [(f"row {key}", partial(_read_row, partition, key)) for key in rows]
+        samples += [(f"index {name}", partial(_read_index, partition, name)) for name in indexes]
+        differences = [
+            label
+            for label, read_sample in samples
+            if not await self._is_consistent(partition, (old_store, old_projector), (new_store, projector), read_sample)
         ]
         self._on_progress("compare", partition + 1, len(self._partitions))
-        return len(asked), found
+        return len(samples), differences
 
-    async def _is_consistent(self, partition: int, there: _Side, here: _Side, ask: _Ask) -> bool:
+    async def _is_consistent(self, partition: int, old_side: _Side, new_side: _Side, read_sample: _ReadSample) -> bool:
         """Return whether both versions give the same answer, or differ only because one is behind.
 
         If both never have the same checkpoint during a comparison, the sample counts as different.
         """
         for _ in range(_ATTEMPTS):
-            before = await _read_checkpoints(partition, there, here)
-            if await ask(there[0]) == await ask(here[0]):
+            before = await _read_checkpoints(partition, old_side, new_side)
+            if await read_sample(old_side[0]) == await read_sample(new_side[0]):
                 return True
-            if before[0] == before[1] and before == await _read_checkpoints(partition, there, here):
+            # The difference is real only if both versions stood at the same checkpoint throughout.
+            if before[0] == before[1] and before == await _read_checkpoints(partition, old_side, new_side):
                 return False
             end = await self._log.end(partition)
-            await _project_until(end, there[1])
-            await _project_until(end, here[1])
+            await _project_until(end, old_side[1])
+            await _project_until(end, new_side[1])
         return False
 
     async def _choose_samples(self, partition: int) -> tuple[Sequence[str], Sequence[str]]:
@@ -208,7 +209,7 @@ class Rebuild:
         indexes = set[str]()
         for _ in range(_SAMPLES):
             start = self._random.randrange(end) if end else 0
-            for record in await self._log.facts(partition, start, _NEIGHBOURS):
+            for record in await self._log.facts(partition, start, _FACTS_PER_SAMPLE):
                 if record.key == CONTROL_KEY or record.value is None:
                     continue
                 for op in project(decode_fact(record, linked=False)):
@@ -232,19 +233,19 @@ async def _read_index(partition: int, name: str, store: Store) -> object:
     return await store.count(partition, name), ends
 
 
-async def _project_until(end: int, projector: Projector, stepped: Callable[[], None] = lambda: None) -> None:
+async def _project_until(end: int, projector: Projector, on_step: Callable[[], None] = lambda: None) -> None:
     while await projector.step():
-        stepped()
+        on_step()
         if projector.checkpoint.offset >= end:
             return
 
 
 async def _wait_until(
-    moved: Callable[[], Awaitable[bool]], end: Callable[[], Awaitable[int]], projector: Projector
+    try_move: Callable[[], Awaitable[bool]], find_end: Callable[[], Awaitable[int]], projector: Projector
 ) -> None:
     for _ in range(_ATTEMPTS):
-        if await moved():
+        if await try_move():
             return
-        await _project_until(await end(), projector)
+        await _project_until(await find_end(), projector)
     message = "the new version of the projections never caught up with the live one; try again when less is written"
     raise Unavailable(message)

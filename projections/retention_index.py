@@ -15,7 +15,7 @@ from mnemolog.projections.owner_paging import Source, merge_pages
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
-_LISTS = {"memories": ("memories", "retired"), "messages": ("messages",)}
+_KINDS_BY_CATEGORY = {"memories": ("memories", "retired"), "messages": ("messages",)}
 
 
 class StoreRetentionIndex:
@@ -28,7 +28,7 @@ class StoreRetentionIndex:
 
     async def policies(self) -> Sequence[Policy]:
         """Return all policies that tenants have set, by tenant."""
-        pages = [await self._store.page(p, keys.POLICIES) for p in range(self.partitions)]
+        pages = [await self._store.page(partition, keys.POLICIES) for partition in range(self.partitions)]
         return sorted(_make_policy(row) for page in pages for _, _, row in page)
 
     async def policy(self, tenant: str) -> Policy | None:
@@ -44,24 +44,28 @@ class StoreRetentionIndex:
 
         Records that an owner's erasure hides have the id "": the eraser removes them.
         """
-        hiding = await erased_owners(self._store, [partition], tenant)
+        erased_below = await erased_owners(self._store, [partition], tenant)
         page = await merge_pages(self._store, _list_sources(partition, tenant, category), skip=skip, limit=limit)
         rows = takewhile(lambda entry: entry[0] < before, page)
         # Hidden records stay on the page, so that the caller counts them when it skips.
-        return [DueRecord(row["id"] if is_visible(row, hiding) else "", at) for at, _, row in rows]
+        return [DueRecord(row["id"] if is_visible(row, erased_below) else "", created) for created, _, row in rows]
 
     async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
         """Count a tenant's or a person's records that were created before an instant, and that no erasure hides."""
         partitions = range(self.partitions)
-        hiding = await erased_owners(self._store, partitions, tenant)
-        sources = [source for p in partitions for source in _list_sources(p, tenant, category, invoker)]
-        total = sum(await asyncio.gather(*(self._count_below(one.partition, one.name, before) for one in sources)))
-        for owner in hiding:
+        erased_below = await erased_owners(self._store, partitions, tenant)
+        sources = [source for partition in partitions for source in _list_sources(partition, tenant, category, invoker)]
+        total = sum(
+            await asyncio.gather(*(self._count_below(source.partition, source.name, before) for source in sources))
+        )
+        for owner in erased_below:
             if invoker in {None, owner[1]}:
                 partition = partition_of(slot_of(tenant, *owner), self.partitions)
-                for what in _LISTS[category]:
-                    index = keys.by_owner(what, tenant, *owner)
-                    total -= await self._count_below(partition, index, before, lambda row: not is_visible(row, hiding))
+                for kind in _KINDS_BY_CATEGORY[category]:
+                    index = keys.by_owner(kind, tenant, *owner)
+                    total -= await self._count_below(
+                        partition, index, before, lambda row: not is_visible(row, erased_below)
+                    )
         return max(0, total)
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
@@ -86,28 +90,28 @@ class StoreRetentionIndex:
     async def count_spaces(self, tenant: str) -> int:
         """Count a tenant's spaces that are not hidden."""
         index = keys.index("spaces", tenant)
-        return sum([await self._store.count(p, index) for p in range(self.partitions)])
+        return sum([await self._store.count(partition, index) for partition in range(self.partitions)])
 
     async def hidden_of(self, tenant: str) -> Sequence[HiddenRecord]:
         """Return everything of a tenant that is hidden and not erased yet."""
-        found: list[HiddenRecord] = []
+        records: list[HiddenRecord] = []
         for partition in range(self.partitions):
             for index, _ in await self._store.names(partition, keys.prefix("hidden", tenant)):
-                found += [_parse_hidden(row) for _, _, row in await self._store.page(partition, index)]
-        return found
+                records += [_parse_hidden(row) for _, _, row in await self._store.page(partition, index)]
+        return records
 
     async def all_hidden(self) -> Sequence[HiddenRecord]:
         """Return everything that is hidden and not erased yet."""
-        pages = [await self._store.page(p, keys.HIDDEN) for p in range(self.partitions)]
+        pages = [await self._store.page(partition, keys.HIDDEN) for partition in range(self.partitions)]
         return [_parse_hidden(row) for page in pages for _, _, row in page]
 
     async def row(self, tenant: str, kind: str, identifier: str) -> Row | None:
         """Return the row of a session or space, or None if it does not exist or is hidden."""
-        known = parse_id(identifier)
-        if known is None:
+        parsed_id = parse_id(identifier)
+        if parsed_id is None:
             return None
-        key = keys.space(tenant, known) if kind == "space" else keys.session(tenant, known)
-        (row,) = await self._store.rows(partition_of(slot_in(known), self.partitions), [key])
+        key = keys.space(tenant, parsed_id) if kind == "space" else keys.session(tenant, parsed_id)
+        (row,) = await self._store.rows(partition_of(slot_in(parsed_id), self.partitions), [key])
         return row
 
     async def is_pending(self, tenant: str, kind: str, identifier: str) -> bool:
@@ -123,15 +127,15 @@ class StoreRetentionIndex:
         return list(takewhile(lambda entry: entry[0] <= until, page))
 
     async def _count_below(
-        self, partition: int, index: str, before: int, counts: Callable[[Row], bool] = lambda _: True
+        self, partition: int, index: str, before: int, is_counted: Callable[[Row], bool] = lambda _: True
     ) -> int:
         """Return how many rows of an index have a lower score, by binary search. Rows that count must come first."""
         low = 0
         high = await self._store.count(partition, index)
         while low < high:
             middle = (low + high) // 2
-            found = await self._store.page(partition, index, skip=middle, limit=1)
-            if found and found[0][0] < before and counts(found[0][2]):
+            page = await self._store.page(partition, index, skip=middle, limit=1)
+            if page and page[0][0] < before and is_counted(page[0][2]):
                 low = middle + 1
             else:
                 high = middle
@@ -140,8 +144,8 @@ class StoreRetentionIndex:
 
 def _list_sources(partition: int, tenant: str, category: Category, invoker: str | None = None) -> Sequence[Source]:
     return [
-        Source(partition, keys.index(what, tenant) if invoker is None else keys.by_invoker(what, tenant, invoker))
-        for what in _LISTS[category]
+        Source(partition, keys.index(kind, tenant) if invoker is None else keys.by_invoker(kind, tenant, invoker))
+        for kind in _KINDS_BY_CATEGORY[category]
     ]
 
 

@@ -50,9 +50,9 @@ class SelectedMemories:
             rows = await self._read_pinned(self.wanted.invoker)
             return [row for row in rows if after is None or self._place(row) > after][skip:end]
         rows = []
-        while (end is None or len(rows) < end) and (step := await self._read_page(0, _STEP_ROWS, after)):
-            rows += [row for row in step if row.get("pinned", False) == self.wanted.pinned]
-            after = self._place(step[-1])
+        while (end is None or len(rows) < end) and (batch := await self._read_page(0, _STEP_ROWS, after)):
+            rows += [row for row in batch if row.get("pinned", False) == self.wanted.pinned]
+            after = self._place(batch[-1])
         return rows[skip:end]
 
     async def _read_pinned(self, invoker: str) -> list[Row]:
@@ -68,17 +68,18 @@ class SelectedMemories:
         return sorted((row for row in rows if self.wanted.retired != is_current(row, self.now)), key=self._place)
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
-        listed = await self._select("memories")
+        selection = await self._select("memories")
         end = None if limit is None else skip + limit
         if self.wanted.retired is False:
-            rows = await listed.page(skip, limit, after)
+            rows = await selection.page(skip, limit, after)
             if not skip and all(is_current(row, self.now) for row in rows):
                 return rows
-            if not (overdue := await self._find_overdue(listed)) and all(is_current(row, self.now) for row in rows):
+            if not (overdue := await self._find_overdue(selection)) and all(is_current(row, self.now) for row in rows):
                 return rows
-            rows = await listed.page(0, None if end is None else end + len(overdue), after)
+            # Expired rows may lie before `skip`, so the list is read from its start, with as many rows to spare.
+            rows = await selection.page(0, None if end is None else end + len(overdue), after)
             return [row for row in rows if is_current(row, self.now)][skip:end]
-        rows = await (self._find_overdue(listed) if self.wanted.retired else listed.page(0, end, after))
+        rows = await (self._find_overdue(selection) if self.wanted.retired else selection.page(0, end, after))
         retired = await (await self._select("retired")).page(0, end, after)
         by_place = {self._place(row): row for row in (*rows, *retired)}
         return [by_place[place] for place in sorted(by_place) if after is None or place > after][skip:end]
@@ -87,29 +88,34 @@ class SelectedMemories:
         """Count the rows."""
         if self.wanted.pinned is not None:
             return len(await self.page(0, None, None))
-        listed = await self._select("memories")
+        selection = await self._select("memories")
         if self.wanted.retired is False:
-            return await listed.count() - len(await self._find_overdue(listed))
-        others = len(await self._find_overdue(listed)) if self.wanted.retired else await listed.count()
-        return others + await (await self._select("retired")).count()
+            return await selection.count() - len(await self._find_overdue(selection))
+        unmoved_count = len(await self._find_overdue(selection)) if self.wanted.retired else await selection.count()
+        return unmoved_count + await (await self._select("retired")).count()
 
     def _place(self, row: Row) -> Place:
         return row["created"], keys.memory(self.tenant, row["id"])
 
     def _list_matches(self) -> tuple[Match, ...]:
-        wanted = self.wanted
-        matches = match_fields(agent=wanted.agent, invoker=wanted.invoker, key=wanted.key)
-        return matches + wanted.contains + build_matches(wanted.where)
+        row_filter = self.wanted
+        matches = match_fields(agent=row_filter.agent, invoker=row_filter.invoker, key=row_filter.key)
+        return matches + row_filter.contains + build_matches(row_filter.where)
 
-    async def _select(self, what: str) -> OwnedRows:
-        return await select_owned(self.store, self.partitions, what, self.tenant, self.wanted)
+    async def _select(self, kind: str) -> OwnedRows:
+        return await select_owned(self.store, self.partitions, kind, self.tenant, self.wanted)
 
-    async def _find_overdue(self, listed: OwnedRows) -> Sequence[Row]:
+    async def _find_overdue(self, selection: OwnedRows) -> Sequence[Row]:
         """Return those of the listed rows that have expired."""
-        hidden = listed.hidden
-        found = await gather(map(self._read_overdue, {source.partition for source in listed.sources}))
+        hidden = selection.hidden
+        overdue_by_partition = await gather(map(self._read_overdue, {source.partition for source in selection.sources}))
         matches = self._list_matches()
-        return [row for rows in found for row in rows if "id" in row and fits(row, matches) and is_visible(row, hidden)]
+        return [
+            row
+            for rows in overdue_by_partition
+            for row in rows
+            if "id" in row and fits(row, matches) and is_visible(row, hidden)
+        ]
 
     async def _read_overdue(self, partition: int) -> Sequence[Row]:
         page = await self.store.page(

@@ -33,7 +33,7 @@ from mnemolog.projections.vectors.message_indexer import MessageIndexer, Message
 from mnemolog.projections.words.owners import WordSearch
 
 _ALL_TIMES = Period(-(1 << 62), 1 << 62)
-_EMBEDDED_QUERY = 1_000
+_EMBEDDED_QUERY_CHARACTERS = 1_000
 """Characters of a query for messages that are embedded. Such a query is often a whole message."""
 
 
@@ -91,14 +91,14 @@ class ScopedSearch:
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
         partition = self._find_partition(scope)
-        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS))
         topic = await self._messages.read_topic(partition, scope, question)
         return await self._messages.find(partition, scope, question, topic, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
         partition = self._find_partition(scope)
-        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY))
+        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS))
         if "messages" not in question.include:
             of_memories = _ask_for_memories(question, read_topic(question, MessageTable()))
             return await self._memories.find(partition, scope, of_memories, query), MessageAnswer([])
