@@ -24,7 +24,7 @@ from mnemolog.service.errors import Failure, ServiceError, invalid, not_found_er
 Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Sends commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
 # Encoding JSON again may lengthen numbers, but not a hundredfold.
-_SURELY_FITS = COMMAND_LIMIT // 100
+_SURELY_FITTING_BYTES = COMMAND_LIMIT // 100
 _STEPS_AT_ONCE = 20
 
 
@@ -51,8 +51,8 @@ class EnvelopeFactory:
             raise not_found_error(noun)
         trace = trace_of(ctx.traceparent)
         envelope = Envelope(identifier, ctx.tenant, ctx.principal.actor, slot, self._entropy(32), command, trace)
-        small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITS
-        if not small and len(encode_command(envelope).value or b"") > COMMAND_LIMIT:
+        is_small = ctx.request_bytes is not None and ctx.request_bytes <= _SURELY_FITTING_BYTES
+        if not is_small and len(encode_command(envelope).value or b"") > COMMAND_LIMIT:
             raise ServiceError(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIMIT} bytes; send less at once")
         return envelope
 
@@ -86,27 +86,30 @@ class CommandBus(EnvelopeFactory):
     async def send_steps(self, ctx: Context, commands: Sequence[Command]) -> list[Accepted | Rejected]:
         """Send any number of commands that are safe to repeat by themselves: under new ids, a few at a time."""
         results = list[Accepted | Rejected]()
+        # Without the caller's idempotency key, each command gets a random id.
         unkeyed = Context(ctx.principal)
         for start in range(0, len(commands), _STEPS_AT_ONCE):
-            some = commands[start : start + _STEPS_AT_ONCE]
-            results += await self.send_envelopes(ctx, [self.make_envelope(ctx, self.make_id(unkeyed), c) for c in some])
+            batch = commands[start : start + _STEPS_AT_ONCE]
+            results += await self.send_envelopes(
+                ctx, [self.make_envelope(ctx, self.make_id(unkeyed), command) for command in batch]
+            )
         return results
 
     async def send_envelopes(self, ctx: Context, envelopes: Sequence[Envelope]) -> list[Accepted | Rejected]:
         """Send commands whose ids the caller has chosen. Raises ServiceError if an outcome is not known."""
         if not envelopes:
             return []
-        first = envelopes[0].id
-        ctx.command_id = ctx.command_id or first
+        first_id = envelopes[0].id
+        ctx.command_id = ctx.command_id or first_id
         try:
             outcomes = await self._propose(envelopes)
         except WriteRefused as error:
-            raise ServiceError(Failure.AWAY, f"command {first} was not taken: {error}") from None
+            raise ServiceError(Failure.AWAY, f"command {first_id} was not taken: {error}") from None
         except Unavailable:
             advice = "repeat it with the same Idempotency-Key, which is safe"
             if ctx.idempotency_key is None:
                 advice = "read before you repeat it, and send an Idempotency-Key with writes to make repeats safe"
-            detail = f"command {first} was sent, but its outcome is not known in time; it may still happen: {advice}"
+            detail = f"command {first_id} was sent, but its outcome is not known in time; it may still happen: {advice}"
             raise ServiceError(Failure.LATE, detail) from None
         results = []
         for envelope, outcome in zip(envelopes, outcomes, strict=True):

@@ -94,13 +94,13 @@ class Principal:
             raise ServiceError(Failure.FORBIDDEN, detail)
         return user
 
-    def require_user(self, user: str | None, *at: str | int) -> str:
-        """Like `resolve_user`, for a request that must be about one person. `at` leads to the object with the field."""
-        found = self.resolve_user(user)
-        if found is None:
+    def require_user(self, user: str | None, *path: str | int) -> str:
+        """Like `resolve_user`, for a request about exactly one person. `path` leads to the object with the field."""
+        person = self.resolve_user(user)
+        if person is None:
             detail = "say whose it is; only a credential that belongs to one user may leave it out"
-            raise invalid_argument(detail, *at, "user", kind="missing")
-        return found
+            raise invalid_argument(detail, *path, "user", kind="missing")
+        return person
 
 
 @dataclass(slots=True)

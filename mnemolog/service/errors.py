@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.outcomes import Reason, Rejected
 
 _MAX_FIELDS = 20
-_MAX_STEP = 100
+_MAX_STEP_CHARACTERS = 100
 
 
 class Failure(StrEnum):
@@ -132,20 +132,20 @@ def rejection_error(rejected: Rejected) -> ServiceError:
     return ServiceError(rejected.reason, rejected.detail, existing=rejected.existing)
 
 
-def field_errors(error: ValidationError, at: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:
+def field_errors(error: ValidationError, path: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:
     """Return the mistakes that pydantic found, without the caller's input. `names` gives the fields' public names."""
     fields = []
-    for one in error.errors(include_url=False, include_input=False, include_context=False)[:_MAX_FIELDS]:
-        loc = [*at, *(names.get(str(first), first) for first in one["loc"][:1]), *one["loc"][1:]]
-        message = one["msg"].removeprefix("Value error, ")
-        if not one["loc"]:  # a rule about several fields names them in its text
+    for mistake in error.errors(include_url=False, include_input=False, include_context=False)[:_MAX_FIELDS]:
+        loc = [*path, *(names.get(str(first), first) for first in mistake["loc"][:1]), *mistake["loc"][1:]]
+        message = mistake["msg"].removeprefix("Value error, ")
+        if not mistake["loc"]:  # a rule about several fields names them in its text
             message = re.sub(r"\w+", lambda word: names.get(word[0], word[0]), message)
-        fields.append(FieldError(type=one["type"], loc=_shorten_steps(loc), msg=message))
+        fields.append(FieldError(type=mistake["type"], loc=_shorten_steps(loc), msg=message))
     return fields
 
 
 def _shorten_steps(loc: Sequence[str | int]) -> list[str | int]:
-    return [step if isinstance(step, int) else step[:_MAX_STEP] for step in loc]
+    return [step if isinstance(step, int) else step[:_MAX_STEP_CHARACTERS] for step in loc]
 
 
 def _describe_field(field: FieldError) -> str:

@@ -60,11 +60,11 @@ class RequestModel(_DeferredModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _count_fields(cls, given: Any) -> Any:
-        if isinstance(given, dict) and len(given) > _MAX_FIELDS:  # pydantic would build an error for each
+    def _count_fields(cls, arguments: Any) -> Any:
+        if isinstance(arguments, dict) and len(arguments) > _MAX_FIELDS:  # pydantic would build an error for each
             message = f"there are only these fields: {', '.join(cls.model_fields)}"
             raise ValueError(message)
-        return given
+        return arguments
 
 
 class NoArguments(RequestModel):
@@ -112,13 +112,13 @@ def parse_json_object(raw: bytes) -> Json:
     return value
 
 
-def make_part(model: type[R], request: RequestModel, **more: Any) -> R:
-    """Return a command's part or target from the request's fields of the same names, and `more`.
+def make_part(model: type[R], request: RequestModel, **extra_fields: Any) -> R:
+    """Return a command's part or target from the request's fields of the same names, and `extra_fields`.
 
     A field that the caller left out stays out: facts keep only what was sent.
     """
-    given = {_STORED_NAMES.get(name, name): getattr(request, name) for name in request.model_fields_set}
-    return model(**{name: given[name] for name in model.model_fields if name in given} | more)
+    sent_fields = {_STORED_NAMES.get(name, name): getattr(request, name) for name in request.model_fields_set}
+    return model(**{name: sent_fields[name] for name in model.model_fields if name in sent_fields} | extra_fields)
 
 
 def parse_metadata(text: str | None) -> Json:

@@ -15,10 +15,10 @@ from mnemolog.service.ports import Ports
 
 def normalize_id(identifier: str, noun: str) -> str:
     """Return a valid id in lower case. Otherwise, raise the same error as for an id that does not exist."""
-    plain = identifier.lower()  # some programs write UUIDs in upper case
-    if parse_id(plain) != plain:
+    lowercase_id = identifier.lower()  # some programs write UUIDs in upper case
+    if parse_id(lowercase_id) != lowercase_id:
         raise not_found_error(noun)
-    return plain
+    return lowercase_id
 
 
 async def require_owner(ports: Ports, ctx: Context, kind: ThingKind, identifier: str) -> None:

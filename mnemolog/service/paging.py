@@ -32,11 +32,11 @@ def parse_cursor(text: str | None) -> PageEnd | None:
     """Return the end of the previous page. Raises ServiceError."""
     if text is None:
         return None
-    found = _CURSOR.fullmatch(text)
-    if found is None or parse_id(found[2]) != found[2]:
+    match = _CURSOR.fullmatch(text)
+    if match is None or parse_id(match[2]) != match[2]:
         detail = "must be what `next` said in the page before"
         raise invalid_argument(detail, "after")
-    return PageEnd(int(found[1]), found[2])
+    return PageEnd(int(match[1]), match[2])
 
 
 def format_cursor(row: MemoryRow | MessageRow) -> str:
@@ -50,30 +50,32 @@ def measure_row(row: MemoryRow | MessageRow) -> int:
 
 
 async def read_page(
-    read: ReadRows[Row], tenant: str, wanted: Filter, limit: int, cursor: str | None
+    read: ReadRows[Row], tenant: str, row_filter: Filter, limit: int, cursor: str | None
 ) -> tuple[list[Row], str | None]:
     """Return the rows of a page, and the cursor of the next one if there are more."""
     rows: list[Row] = []
     after = parse_cursor(cursor)
     size = 0
     while True:
+        # One row more than the limit shows whether there is a next page.
         count = min(limit + 1 - len(rows), ROWS_AT_ONCE)
-        found = await read(tenant, wanted, 0, count, after)
-        for row in found:
+        batch = await read(tenant, row_filter, 0, count, after)
+        for row in batch:
             size += measure_row(row)
+            # The first row is taken whatever its size, or paging could never get past it.
             if len(rows) == limit or (rows and size > PAGE_BYTES):
                 return rows, format_cursor(rows[-1])
             rows.append(row)
-        if len(found) < count:
+        if len(batch) < count:
             return rows, None
         after = PageEnd(rows[-1]["created"], rows[-1]["id"])
 
 
-async def iterate_rows(read: ReadRows[Row], tenant: str, wanted: Filter) -> AsyncIterator[Row]:
+async def iterate_rows(read: ReadRows[Row], tenant: str, row_filter: Filter) -> AsyncIterator[Row]:
     """Yield all rows, oldest first, reading a few at a time."""
     after = None
     while True:
-        rows = await read(tenant, wanted, 0, ROWS_AT_ONCE, after)
+        rows = await read(tenant, row_filter, 0, ROWS_AT_ONCE, after)
         for row in rows:
             yield row
         if len(rows) < ROWS_AT_ONCE:
@@ -94,20 +96,20 @@ async def read_slice(
     ports: Ports, ctx: Context, part: Slice, read: ReadRows[Row], count: Callable[[str, Filter], Awaitable[int]]
 ) -> tuple[Sequence[Row], int | None]:
     """Return the rows that the caller may see, and their total if it is wanted. A `top` of 0 only counts."""
-    wanted, skip, top, with_total = part
+    row_filter, skip, top, with_total = part
     user = ctx.principal.user
-    if wanted is not None and user is not None:
-        wanted = replace(wanted, invoker=user) if wanted.invoker in {None, user} else None
-    if wanted is None:
+    if row_filter is not None and user is not None:
+        row_filter = replace(row_filter, invoker=user) if row_filter.invoker in {None, user} else None
+    if row_filter is None:
         return [], 0 if with_total else None
-    rows = await read(ctx.tenant, wanted, skip, top, None) if top != 0 else []
+    rows = await read(ctx.tenant, row_filter, skip, top, None) if top != 0 else []
     total = None
     if with_total and top != 0 and len(rows) < (top or math.inf) and (rows or not skip):
         total = skip + len(rows)  # the list ends here; a new count could differ by now
     elif with_total:
-        total = await count(ctx.tenant, wanted)
+        total = await count(ctx.tenant, row_filter)
     if top == 0 and total is not None:
-        ports.record_usage(ctx, "count", total, agent=wanted.agent, invoker=wanted.invoker)
+        ports.record_usage(ctx, "count", total, agent=row_filter.agent, invoker=row_filter.invoker)
     else:
-        ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        ports.record_usage(ctx, "list", len(rows), agent=row_filter.agent, invoker=row_filter.invoker)
     return rows, total

@@ -79,7 +79,7 @@ class Ports:
         self,
         ctx: Context,
         action: Action,
-        found: int,
+        result_count: int,
         *,
         agent: str | None = None,
         invoker: str | None = None,
@@ -91,11 +91,13 @@ class Ports:
             if ctx.principal.actor == OPERATOR or (action == "search" and ctx.principal.inspecting):
                 action = "audit"
             scope = UsageScope(agent, invoker, stream)
-            if ctx.usage is not None and not found:
+            if ctx.usage is not None and not result_count:
                 # A short-lived program may be checking an erasure that no running process remembers.
                 scope = UsageScope()
                 query = None
-            self.recorder.record_read(ctx.tenant, ctx.principal.actor, action, scope, found, query, mode=ctx.usage)
+            self.recorder.record_read(
+                ctx.tenant, ctx.principal.actor, action, scope, result_count, query, mode=ctx.usage
+            )
 
     async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:
         """Open the usage log and work on it, on another thread: it may block."""

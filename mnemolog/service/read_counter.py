@@ -22,11 +22,12 @@ from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.times import SECOND
 
 _MAX_RECORDS = 10_000
-_QUERIES = 20
-_LOOKS = 16
+_MAX_QUERIES = 20
+_EVICTION_CANDIDATES = 16
 """How many of the oldest records are checked to find one that can be dropped."""
 _MINUTE = 60 * SECOND
-_Of = tuple[str, str, Action, UsageScope]
+_Series = tuple[str, str, Action, UsageScope]
+"""The tenant, actor, action and scope whose reads are counted together."""
 
 
 @dataclass(slots=True)
@@ -39,7 +40,7 @@ class _OpenRecord:
     last: int = 0
     queries: tuple[str, ...] = ()
 
-    def now(self) -> UsageRecord:
+    def snapshot(self) -> UsageRecord:
         return replace(self.record, last=self.last, calls=self.calls, found=self.found, queries=self.queries)
 
 
@@ -69,15 +70,18 @@ class Recorder:
         self._clock = clock
         self._entropy = entropy
         self._mode = "queries" if queries else "counts" if counts else "off"
-        self._most = most
+        self._max_records = most
         self._told_of_erasures = told_of_erasures
         """False if other processes erase without a call of `forget`."""
-        self._rolling: dict[_Of, _OpenRecord] = {}
-        self._changed: set[_Of] = set()
-        self._taken: dict[_Of, _OpenRecord] = {}
+        # The growing record of each series, oldest first.
+        self._rolling: dict[_Series, _OpenRecord] = {}
+        # The series whose records have changed since the last `take`.
+        self._changed: set[_Series] = set()
+        # What the last `take` returned, until it is marked as written or put back.
+        self._being_written: dict[_Series, _OpenRecord] = {}
         self._erased: dict[int, None] = {}
         """Hashes of the people who were erased last, oldest first."""
-        self._uses: dict[tuple[str, str], int] = {}
+        self._last_uses: dict[tuple[str, str], int] = {}
         self._uses_written: dict[tuple[str, str], int] = {}
         self._lock = threading.Lock()
 
@@ -87,151 +91,177 @@ class Recorder:
         actor: str,
         action: Action,
         scope: UsageScope,
-        found: int,
+        result_count: int,
         query: str | None = None,
         *,
         mode: str | None = None,
     ) -> None:
-        """Count a read of `found` things. A `mode` (counts, queries or off) replaces the recorder's own."""
+        """Count a read and its results. A `mode` (counts, queries or off) replaces the recorder's own."""
         mode = mode or self._mode
         if mode == "off":
             return
-        if not found and hash((tenant, scope.invoker)) in self._erased:
+        # Somebody may be checking an erasure, which must not store the name again (rule 5).
+        if not result_count and hash((tenant, scope.invoker)) in self._erased:
             scope = UsageScope()
             query = None
-        at = self._clock()
-        which = (tenant, actor, action, scope)
+        now = self._clock()
+        series = (tenant, actor, action, scope)
         with self._lock:
-            rolling = self._rolling.get(which)
-            if rolling is None or rolling.record.first // HOUR != at // HOUR:
-                rolling = self._start_record(which, at)
-                if rolling is None:
+            open_record = self._rolling.get(series)
+            if open_record is None or open_record.record.first // HOUR != now // HOUR:
+                open_record = self._start_record(series, now)
+                if open_record is None:
                     self.dropped += 1
                     return
             self.recorded += 1
-            rolling.calls += 1
-            rolling.found += found
-            rolling.last = max(at, rolling.last)
-            if mode == "queries" and query is not None and query not in rolling.queries:
-                rolling.queries = (*rolling.queries, query)[-_QUERIES:]
-            self._changed.add(which)
+            open_record.calls += 1
+            open_record.found += result_count
+            open_record.last = max(now, open_record.last)
+            if mode == "queries" and query is not None and query not in open_record.queries:
+                open_record.queries = (*open_record.queries, query)[-_MAX_QUERIES:]
+            self._changed.add(series)
 
     def take(self) -> Sequence[UsageRecord]:
         """Return the changed records. Call `mark_written` or `put_back` before the next `take`."""
         with self._lock:
+            # A record with queries is closed, so that later reads do not write the same queries again (rule 6).
             if not self._told_of_erasures:
-                for which in [which for which in self._changed if self._rolling[which].queries]:
-                    self._close(which)
-            self._taken = {which: self._rolling[which] for which in self._changed}
+                for series in [series for series in self._changed if self._rolling[series].queries]:
+                    self._close_record(series)
+            self._being_written = {series: self._rolling[series] for series in self._changed}
             self._changed = set()
-            return [rolling.now() for rolling in self._taken.values()]
+            return [open_record.snapshot() for open_record in self._being_written.values()]
 
     def mark_written(self) -> None:
         """Drop the records that were taken, and all whose hour is over."""
         with self._lock:
-            self._taken = {}
+            self._being_written = {}
             hour = self._clock() // HOUR
-            over = [which for which, rolling in self._rolling.items() if rolling.record.first // HOUR != hour]
-            for which in over:
-                if which not in self._changed:
-                    del self._rolling[which]
+            expired_series = [
+                series for series, open_record in self._rolling.items() if open_record.record.first // HOUR != hour
+            ]
+            for series in expired_series:
+                if series not in self._changed:
+                    del self._rolling[series]
 
     def put_back(self) -> None:
         """Return the taken records to the next `take`, even if their hour is over by then."""
         with self._lock:
-            for which, rolling in self._taken.items():
-                if self._rolling.setdefault(which, rolling) is rolling:
-                    self._changed.add(which)
+            for series, open_record in self._being_written.items():
+                if self._rolling.setdefault(series, open_record) is open_record:
+                    self._changed.add(series)
                 else:  # a new hour has begun, and there is room for one record only
-                    self.dropped += rolling.calls
-            self._taken = {}
+                    self.dropped += open_record.calls
+            self._being_written = {}
 
-    def forget(self, wanted: UsageFilter) -> None:
+    def forget(self, usage_filter: UsageFilter) -> None:
         """Drop records that are about to be deleted, so that they are not written again.
 
         With `queries_in`, only their queries are about to be deleted.
         """
         with self.writing, self._lock:
-            if wanted.queries_in is not None:
-                for which in [which for which, old in self._rolling.items() if old.queries and wanted.fits(old.now())]:
-                    self._rolling[which].queries = ()
-                    self._close(which)
+            if usage_filter.queries_in is not None:
+                for series in [
+                    series
+                    for series, open_record in self._rolling.items()
+                    if open_record.queries and usage_filter.fits(open_record.snapshot())
+                ]:
+                    self._rolling[series].queries = ()
+                    self._close_record(series)
                 return
-            if wanted.invoker is not None and wanted.agent is None:
-                self._erased[hash((wanted.tenant, wanted.invoker))] = None
-                if len(self._erased) > self._most:
+            if usage_filter.invoker is not None and usage_filter.agent is None:
+                # Only a hash is kept, so that the erased name does not stay in memory.
+                self._erased[hash((usage_filter.tenant, usage_filter.invoker))] = None
+                if len(self._erased) > self._max_records:
                     del self._erased[next(iter(self._erased))]
-            for which in [which for which, rolling in self._rolling.items() if wanted.fits(rolling.record)]:
-                del self._rolling[which]
-                self._changed.discard(which)
+            for series in [
+                series for series, open_record in self._rolling.items() if usage_filter.fits(open_record.record)
+            ]:
+                del self._rolling[series]
+                self._changed.discard(series)
 
-    def anonymize(self, tenant: str, but: Container[str | None]) -> None:
-        """Remove scopes and queries from a tenant's records, except from those about the people in `but`."""
+    def anonymize(self, tenant: str, spared_users: Container[str | None]) -> None:
+        """Remove scopes and queries from a tenant's records, except from those about the people in `spared_users`."""
         with self.writing, self._lock:
-            for which in [which for which in self._rolling if which[0] == tenant and which[3].invoker not in but]:
-                rolling = self._rolling[which]
-                rolling.record, rolling.queries = replace(rolling.record, scope=UsageScope()), ()
-                self._close(which)
+            affected = [
+                (series_tenant, actor, action, scope)
+                for series_tenant, actor, action, scope in self._rolling
+                if series_tenant == tenant and scope.invoker not in spared_users
+            ]
+            for series in affected:
+                open_record = self._rolling[series]
+                open_record.record, open_record.queries = replace(open_record.record, scope=UsageScope()), ()
+                self._close_record(series)
 
-    def find(self, wanted: UsageFilter) -> Sequence[UsageRecord]:
+    def find(self, usage_filter: UsageFilter) -> Sequence[UsageRecord]:
         """Return the matching records that the usage log may not have yet."""
         with self._lock:
-            unwritten = (*self._taken.values(), *(self._rolling[which] for which in self._changed))
-            return [record for rolling in unwritten if wanted.fits(record := rolling.now())]
+            unwritten = (*self._being_written.values(), *(self._rolling[series] for series in self._changed))
+            return [record for open_record in unwritten if usage_filter.fits(record := open_record.snapshot())]
 
     def record_use(self, tenant: str, actor: str) -> None:
         """Note that a client or a token is being used, for whatever request."""
         if self._mode == "off":
             return
-        at = self._clock()
+        now = self._clock()
         with self._lock:
-            self._uses[tenant, actor] = at
+            self._last_uses[tenant, actor] = now
 
     def take_uses(self, *, every: bool = False) -> Sequence[LastUse]:
         """Return the last uses to write: those a minute after the written ones, or `every` newer one."""
-        least = 1 if every else _MINUTE
+        min_interval = 1 if every else _MINUTE
         with self._lock:
-            uses = self._uses.items()
-            return [LastUse(*who, at) for who, at in uses if at - self._uses_written.get(who, 0) >= least]
+            uses = self._last_uses.items()
+            return [
+                LastUse(*credential, last_use)
+                for credential, last_use in uses
+                if last_use - self._uses_written.get(credential, 0) >= min_interval
+            ]
 
     def mark_uses_written(self, uses: Sequence[LastUse]) -> None:
         """Note what has been written, and forget credentials that have not been used for an hour."""
-        old = self._clock() - HOUR
+        idle_cutoff = self._clock() - HOUR
         with self._lock:
             self._uses_written |= {(use.tenant, use.actor): use.at for use in uses}
-            for who in [who for who, at in self._uses.items() if at < old and self._uses_written.get(who) == at]:
-                del self._uses[who], self._uses_written[who]
+            for credential in [
+                credential
+                for credential, last_use in self._last_uses.items()
+                if last_use < idle_cutoff and self._uses_written.get(credential) == last_use
+            ]:
+                del self._last_uses[credential], self._uses_written[credential]
 
-    def _close(self, which: _Of) -> None:
+    def _close_record(self, series: _Series) -> None:
         """Let a record take no further reads. If it has changed, it is still written."""
-        rolling = self._rolling.pop(which)
-        if which in self._changed:
-            record = rolling.record
-            closed = (*which[:3], record.scope._replace(stream=record.key))  # no later read has this scope
-            self._rolling[closed] = rolling
-            self._changed.remove(which)
-            self._changed.add(closed)
+        open_record = self._rolling.pop(series)
+        if series in self._changed:
+            record = open_record.record
+            # The record moves to a series that no read can have, because its stream is the record's own key.
+            closed_series = (*series[:3], record.scope._replace(stream=record.key))
+            self._rolling[closed_series] = open_record
+            self._changed.remove(series)
+            self._changed.add(closed_series)
 
-    def _start_record(self, which: _Of, at: int) -> _OpenRecord | None:
+    def _start_record(self, series: _Series, now: int) -> _OpenRecord | None:
         """Start a new record, or return None if there is no room."""
-        old = self._rolling.get(which)
-        if old is not None and which in self._changed:
+        previous_record = self._rolling.get(series)
+        if previous_record is not None and series in self._changed:
             # Its hour is over, but it has not been written yet. So it goes on, and counts for the hour of its first
             # read.
-            return old
-        if old is None and len(self._rolling) >= self._most and not self._make_room():
+            return previous_record
+        if previous_record is None and len(self._rolling) >= self._max_records and not self._make_room():
             return None
-        tenant, actor, action, scope = which
-        key = make_id(at, slot_of_scope(tenant, scope), self._entropy(32), 0)
-        rolling = _OpenRecord(UsageRecord(key, tenant, actor, action, scope, at, at, 0, 0))
-        self._rolling.pop(which, None)
-        self._rolling[which] = rolling
-        return rolling
+        tenant, actor, action, scope = series
+        key = make_id(now, slot_of_scope(tenant, scope), self._entropy(32), 0)
+        open_record = _OpenRecord(UsageRecord(key, tenant, actor, action, scope, now, now, 0, 0))
+        # Removing the key first puts the new record last, so that `_make_room` finds the oldest ones first.
+        self._rolling.pop(series, None)
+        self._rolling[series] = open_record
+        return open_record
 
     def _make_room(self) -> bool:
         """Drop one of the oldest written records. Return whether there was one."""
-        for _, which in zip(range(_LOOKS), self._rolling, strict=False):
-            if which not in self._changed and which not in self._taken:
-                del self._rolling[which]
+        for _, series in zip(range(_EVICTION_CANDIDATES), self._rolling, strict=False):
+            if series not in self._changed and series not in self._being_written:
+                del self._rolling[series]
                 return True
         return False

@@ -18,13 +18,13 @@ _YEARS = range(1900, 3000)
 
 def parse_now(text: str) -> datetime:
     """Parse an ISO-8601 time, which the name of a zone may follow in brackets (RFC 9557). Raises ValueError."""
-    named = _WITH_ZONE.fullmatch(text)
-    moment = datetime.fromisoformat(named[1] if named else text)
+    zone_match = _WITH_ZONE.fullmatch(text)
+    moment = datetime.fromisoformat(zone_match[1] if zone_match else text)
     if moment.year not in _YEARS:
         message = f"must be between the years {_YEARS.start} and {_YEARS.stop}"
         raise ValueError(message)
     try:
-        zone = ZoneInfo(named[2]) if named else moment.tzinfo or UTC
+        zone = ZoneInfo(zone_match[2]) if zone_match else moment.tzinfo or UTC
     except (KeyError, ValueError, OSError):
         message = "names no known time zone; write one such as [Europe/Berlin]"
         raise ValueError(message) from None

@@ -27,19 +27,19 @@ def normalize_name(name: str) -> str:
     return re.sub(r"[.\[].*|[\W_]", "", name[:_MAX_NAME_CHARACTERS].lower())
 
 
-def guess_name(name: str, known: Sequence[str]) -> str | None:
+def guess_name(name: str, known_names: Sequence[str]) -> str | None:
     """Return the known name of which `name` is another spelling, a synonym or a typo."""
     plain = normalize_name(name)
-    by_plain = {normalize_name(one): one for one in known}
+    by_plain = {normalize_name(candidate): candidate for candidate in known_names}
     if plain in by_plain:
         return by_plain[plain]
-    synonyms = [one for group in _SYNONYMS if plain in group for one in by_plain if one in group]
-    found = synonyms or difflib.get_close_matches(plain, by_plain, n=1, cutoff=0.75)
-    return by_plain[found[0]] if found else None
+    synonyms = [candidate for group in _SYNONYMS if plain in group for candidate in by_plain if candidate in group]
+    matches = synonyms or difflib.get_close_matches(plain, by_plain, n=1, cutoff=0.75)
+    return by_plain[matches[0]] if matches else None
 
 
-def describe_unknown(noun: str, name: str, known: Sequence[str]) -> str:
+def describe_unknown(noun: str, name: str, known_names: Sequence[str]) -> str:
     """Return the message for a field or parameter that does not exist."""
-    meant = guess_name(name, known)
-    hint = f" (did you mean `{meant}`?)" if meant else ""
-    return f"there is no such {noun}; there are {', '.join(known) or 'none'}{hint}"
+    suggestion = guess_name(name, known_names)
+    hint = f" (did you mean `{suggestion}`?)" if suggestion else ""
+    return f"there is no such {noun}; there are {', '.join(known_names) or 'none'}{hint}"

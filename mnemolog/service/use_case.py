@@ -42,15 +42,15 @@ def use_case(*rights: Right, anybody: bool = False, erases: bool = False) -> Cal
 
     A program or a command that has called one that `erases` has the folder's files scrubbed before it ends.
     """
-    needed = () if anybody else rights or ("person", "program")
+    required_rights = () if anybody else rights or ("person", "program")
 
     def decorate(method: Method) -> Method:
         @wraps(method)
         async def run(self: object, ctx: Context, /, *args: Any, **kwargs: Any) -> Any:
-            ctx.principal.require_right(*needed)
+            ctx.principal.require_right(*required_rights)
             return await method(self, ctx, *args, **kwargs)
 
-        _DECLARED[run] = needed, erases
+        _DECLARED[run] = required_rights, erases
         return cast("Method", run)
 
     return decorate

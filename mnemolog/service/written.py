@@ -50,9 +50,9 @@ async def read_added_messages(
     rows = [await ports.queries.message(tenant, message.message_of(fact.subject)) for fact in outcome.facts]
     if outcome.repeated or all(rows):
         return [row for row in rows if row is not None]
-    first = _find_first_number(rows, outcome.facts)
+    first_number = _find_first_number(rows, outcome.facts)
     return [
-        row or _make_message_row(command.target, part, first + index, fact)
+        row or _make_message_row(command.target, part, first_number + index, fact)
         for index, (row, part, fact) in enumerate(zip(rows, command.parts, outcome.facts, strict=True))
     ]
 

@@ -87,8 +87,8 @@ class Credentials(UseCases):
         ctx.principal.require_operator()
         rows = await self._find_valid(request.kind)
         if request.user is not None:
-            owned = [row for row in rows if request.kind == "tokens" and access.belongs_to_user(row, request.user)]
-            rows = [{**row, "user": request.user} for row in owned]
+            user_rows = [row for row in rows if request.kind == "tokens" and access.belongs_to_user(row, request.user)]
+            rows = [{**row, "user": request.user} for row in user_rows]
         items: list[Json] = [{name: value for name, value in row.items() if "sha256" not in name} for row in rows]
         if request.kind != "keys":
             last_used = last_uses(await self.ports.use_usage_log(lambda usage: usage.uses()))
@@ -118,9 +118,9 @@ class Credentials(UseCases):
         last_used = last_uses(await self.ports.use_usage_log(lambda usage: usage.uses()))
 
         def describe(actor: str, created: int, user: str | None, rights: frozenset[access.Right]) -> KnownPrincipal:
-            used = to_text(last_used[ctx.tenant, actor]) if (ctx.tenant, actor) in last_used else None
+            last_use = to_text(last_used[ctx.tenant, actor]) if (ctx.tenant, actor) in last_used else None
             return KnownPrincipal(
-                actor=actor, user=user, rights=sorted(rights), created=to_text(created), lastUsed=used
+                actor=actor, user=user, rights=sorted(rights), created=to_text(created), lastUsed=last_use
             )
 
         items = []

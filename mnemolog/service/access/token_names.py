@@ -12,19 +12,19 @@ from itertools import combinations_with_replacement
 from mnemolog.projections.people import StorePeople
 from mnemolog.service.errors import invalid_argument
 
-_VALID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
-_WHY = "a token's name stays in the log when a person is erased"
+_VALID_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+_REASON = "a token's name stays in the log when a person is erased"
 
 
 async def make_token_id(people: StorePeople, tenant: str, name: str, user: str | None) -> str:
     """Return the id of a token with this name. Raises ServiceError if it is invalid, or may tell of a person."""
     identifier = "-".join(name.split())
     if user is not None:
-        message = f"must be left out for a person's token: {_WHY}. The console shows it as this person's token"
-    elif not _VALID.fullmatch(identifier):
+        message = f"must be left out for a person's token: {_REASON}. The console shows it as this person's token"
+    elif not _VALID_NAME.fullmatch(identifier):
         message = "must be up to 40 ASCII letters, digits, dots, hyphens or underscores, such as support-bot"
     elif person := await _find_person(people, tenant, identifier):
-        message = f"refers to the person {person!r}, and {_WHY}: name it after the program that uses it"
+        message = f"refers to the person {person!r}, and {_REASON}: name it after the program that uses it"
     else:
         return identifier
     raise invalid_argument(message, "name")
@@ -34,6 +34,7 @@ async def _find_person(people: StorePeople, tenant: str, name: str) -> str | Non
     """Return a person whose name, or e-mail address before the @, is a run of words in a name."""
     words = re.finditer(r"[A-Za-z0-9]+", name)
     runs = {name[first.start() : last.end()] for first, last in combinations_with_replacement(words, 2)}
+    # People are looked up by exact prefix, so each likely spelling of a run is tried.
     runs |= {run.replace("-", separator) for run in runs for separator in " ."}
     runs |= {*map(str.lower, runs), *map(str.title, runs)}
     for run in sorted(runs):

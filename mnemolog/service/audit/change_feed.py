@@ -40,8 +40,8 @@ from mnemolog.service.audit.newest_first import (
     read_view_offsets,
 )
 
-_STRETCH = 256
-_VERSIONS = 200
+_RECORDS_PER_READ = 256
+_MAX_VERSIONS = 200
 """If a memory has more versions, its changes are reported without the earlier values."""
 _POLL_SECONDS = 0.25
 _FRESH_SECONDS = 1.0
@@ -64,12 +64,12 @@ class _FoundChange(NamedTuple):
     def to_json(self) -> Json:
         return {**self.entry.to_json(), "agentID": self.owner[0], "invokerID": self.owner[1]}
 
-    def fits(self, wanted: ChangeFilter) -> bool:
-        if wanted.kinds and self.entry.what not in wanted.kinds:
+    def fits(self, change_filter: ChangeFilter) -> bool:
+        if change_filter.kinds and self.entry.what not in change_filter.kinds:
             return False
-        said = [change.after for change in self.entry.changes if isinstance(change.after, str)]
-        texts = [self.entry.stream, self.entry.subject, self.entry.actor, *self.owner, *said]
-        return not wanted.text or any(wanted.text.casefold() in text.casefold() for text in texts if text)
+        new_values = [change.after for change in self.entry.changes if isinstance(change.after, str)]
+        texts = [self.entry.stream, self.entry.subject, self.entry.actor, *self.owner, *new_values]
+        return not change_filter.text or any(change_filter.text.casefold() in text.casefold() for text in texts if text)
 
 
 class LogChanges:
@@ -77,7 +77,7 @@ class LogChanges:
 
     def __init__(self, opened: OpenFacts, store: Store, partitions: int = 1) -> None:
         """`opened` opens the log; `store` has the views."""
-        self._opened = opened
+        self._open_log = opened
         self._store = store
         self._partitions = partitions
 
@@ -85,88 +85,107 @@ class LogChanges:
         """Return a page of changes, newest first."""
         ends = await read_view_offsets(self._store, self._partitions)
         places = find_page_start(ends, before)
-        async with self._opened() as log:
-            found, left = await newest_first(
-                log, self._store, wanted.tenant, places, limit, lambda at, some: self._select_readable(at, some, wanted)
+        async with self._open_log() as log:
+            changes, next_places = await newest_first(
+                log,
+                self._store,
+                wanted.tenant,
+                places,
+                limit,
+                lambda partition, records: self._select_readable(partition, records, wanted),
             )
-            entries = await _render_entries(log, [one.item for one in found])
-        return ChangesPage(entries, cursor(left) if any(left) else None, cursor(ends))
+            entries = await _render_entries(log, [change.item for change in changes])
+        return ChangesPage(entries, cursor(next_places) if any(next_places) else None, cursor(ends))
 
     async def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
         """Yield changes, oldest first within each partition."""
-        at = (
+        places = (
             await read_view_offsets(self._store, self._partitions)
             if after is None
             else places_of(after, self._partitions)
         )
-        async with self._opened() as log:
-            for partition, place in enumerate(at):
+        async with self._open_log() as log:
+            for partition, place in enumerate(places):
                 if place > await log.end(partition):
                     message = "this cursor lies behind the end of the log: it is of another one; begin without it"
                     raise InvalidQuestion(message)
             while True:
                 idle = True
                 for partition, end in enumerate(await read_view_offsets(self._store, self._partitions)):
-                    while at[partition] < end:
-                        some, read_until = await self._read_on(log, partition, wanted.tenant, at[partition], end)
-                        looked = time.monotonic()
-                        found = await self._select_readable(partition, some, wanted, erasures=True)
-                        entries = await _render_entries(log, [one.item for one in found])
-                        for one, entry in zip(found, entries, strict=True):
-                            if time.monotonic() - looked > _FRESH_SECONDS:
+                    while places[partition] < end:
+                        records, read_until = await self._read_next_records(
+                            log, partition, wanted.tenant, places[partition], end
+                        )
+                        checked_at = time.monotonic()
+                        changes = await self._select_readable(partition, records, wanted, erasures=True)
+                        entries = await _render_entries(log, [change.item for change in changes])
+                        for change, entry in zip(changes, entries, strict=True):
+                            if time.monotonic() - checked_at > _FRESH_SECONDS:
                                 break  # the reader was slow, and something may have been hidden since: check again
-                            at[partition], idle = one.offset + 1, False
-                            yield FeedItem(cursor(at), entry)
+                            places[partition], idle = change.offset + 1, False
+                            yield FeedItem(cursor(places), entry)
                         else:
-                            at[partition] = read_until
+                            places[partition] = read_until
                 if idle or not live:
-                    yield FeedItem(cursor(at), None)
+                    yield FeedItem(cursor(places), None)
                     if not live:
                         return
                     await asyncio.sleep(_POLL_SECONDS)
 
-    async def _read_on(
+    async def _read_next_records(
         self, log: Facts, partition: int, tenant: str, start: int, end: int
     ) -> tuple[Sequence[FactRecord], int]:
         """Return a tenant's next records in a range of offsets, and the offset at which to go on."""
-        listed = fact_lists.of_tenant(tenant)
-        offsets = await self._store.offsets(partition, listed, start=start, below=end, limit=_STRETCH)
+        list_key = fact_lists.of_tenant(tenant)
+        offsets = await self._store.offsets(partition, list_key, start=start, below=end, limit=_RECORDS_PER_READ)
         if not offsets:
             return [], end
         records = await read_at(log, partition, offsets)
         return records, (records[-1].offset if records else offsets[-1]) + 1
 
     async def _select_readable(
-        self, partition: int, records: Sequence[FactRecord], wanted: ChangeFilter, *, erasures: bool = False
+        self, partition: int, records: Sequence[FactRecord], change_filter: ChangeFilter, *, erasures: bool = False
     ) -> Sequence[LoggedItem[_FoundChange]]:
         """Return the wanted changes among these records, in order, with the content that can still be read.
 
         With `erasures`, erasures are always included.
         """
-        mine = [one for one in records if one.value is not None and one.headers.get("tenant") == wanted.tenant]
-        facts = [decode_fact(one, linked=False) for one in mine if one.key != CONTROL_KEY]
-        hiding = await erased_owners(self._store, [partition], wanted.tenant)  # before the rows, see there
-        rows = await self._read_rows(partition, wanted.tenant, facts)
-        owners = [_find_owner(fact, rows, hiding) for fact in facts]
-        open_ = {(fact.stream, fact.version) for fact, owner in zip(facts, owners, strict=True) if owner is not None}
-        told = [one for one in mine if (one.headers["stream"], int(one.headers["version"])) in open_]
-        entries = {(one.stream, one.version): one for one in history(told) if one.erased is None}
-        found = []
+        tenant_records = [
+            record
+            for record in records
+            if record.value is not None and record.headers.get("tenant") == change_filter.tenant
+        ]
+        facts = [decode_fact(record, linked=False) for record in tenant_records if record.key != CONTROL_KEY]
+        erased_below = await erased_owners(self._store, [partition], change_filter.tenant)  # before the rows, see there
+        rows = await self._read_rows(partition, change_filter.tenant, facts)
+        owners = [_find_owner(fact, rows, erased_below) for fact in facts]
+        readable_versions = {
+            (fact.stream, fact.version) for fact, owner in zip(facts, owners, strict=True) if owner is not None
+        }
+        readable_records = [
+            record
+            for record in tenant_records
+            if (record.headers["stream"], int(record.headers["version"])) in readable_versions
+        ]
+        entries = {(entry.stream, entry.version): entry for entry in history(readable_records) if entry.erased is None}
+        changes = []
         for fact, owner in zip(facts, owners, strict=True):
-            one = _FoundChange(entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY)
-            if one.fits(wanted) or (erasures and one.entry.took):
-                found.append(LoggedItem(fact.offset, fact.time, one))
-        return found
+            change = _FoundChange(
+                entries.get((fact.stream, fact.version)) or _make_erased_entry(fact), owner or _NOBODY
+            )
+            if change.fits(change_filter) or (erasures and change.entry.took):
+                changes.append(LoggedItem(fact.offset, fact.time, change))
+        return changes
 
     # ---- inside ------------------------------------------------------------------------------------------------------
 
     async def _read_rows(self, partition: int, tenant: str, facts: Sequence[Fact]) -> Mapping[str, Row]:
         """Return the rows that these facts are about, and the memory spaces that contain them, by key."""
-        named = sorted({key for fact in facts for key in _list_row_keys(fact)})
-        found = dict(zip(named, await self._store.rows(partition, named), strict=True))
-        above = sorted({keys.space(tenant, row["space"]) for row in found.values() if row and "space" in row})
-        found |= dict(zip(above, await self._store.rows(partition, above), strict=True))
-        return {key: row for key, row in found.items() if row is not None}
+        row_keys = sorted({key for fact in facts for key in _list_row_keys(fact)})
+        rows = dict(zip(row_keys, await self._store.rows(partition, row_keys), strict=True))
+        space_keys = sorted({keys.space(tenant, row["space"]) for row in rows.values() if row and "space" in row})
+        rows |= dict(zip(space_keys, await self._store.rows(partition, space_keys), strict=True))
+        return {key: row for key, row in rows.items() if row is not None}
 
 
 def _list_row_keys(fact: Fact) -> Sequence[str]:
@@ -188,22 +207,22 @@ def _list_row_keys(fact: Fact) -> Sequence[str]:
             return ()
 
 
-def _find_owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Owner | None:
+def _find_owner(fact: Fact, rows: Mapping[str, Row], erased_below: ErasedBelow) -> _Owner | None:
     """Return the owner of a fact, or `_NOBODY` if it has none; None if its content must not be shown."""
-    named = _list_row_keys(fact)
+    row_keys = _list_row_keys(fact)
     if isinstance(fact.payload, Erased):
         return _NOBODY
     if isinstance(fact.payload, OwnerErased | PersonErasing) or any(
-        key not in rows or "deleted" in rows[key] for key in named
+        key not in rows or "deleted" in rows[key] for key in row_keys
     ):
         return None
-    if not named or fact.payload.TYPE.endswith("-deleted.v1"):
+    if not row_keys or fact.payload.TYPE.endswith("-deleted.v1"):
         return _NOBODY
-    row = rows[named[0]]
+    row = rows[row_keys[0]]
     if "id" not in row:
         return None
     if "invoker" in row:
-        return (row["agent"], row["invoker"]) if is_visible(row, hiding) else None
+        return (row["agent"], row["invoker"]) if is_visible(row, erased_below) else None
     if "space" in row:
         space = rows.get(keys.space(fact.tenant, row["space"]), {})
         return (None, space["user"]) if "id" in space else None
@@ -211,20 +230,22 @@ def _find_owner(fact: Fact, rows: Mapping[str, Row], hiding: ErasedBelow) -> _Ow
 
 
 def _make_erased_entry(fact: Fact) -> HistoryEntry:
-    at = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, GONE)
-    return HistoryEntry(*at, str(fact.source), fact.time, None, fact.command)
+    leading_fields = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, GONE)
+    return HistoryEntry(*leading_fields, str(fact.source), fact.time, None, fact.command)
 
 
-async def _render_entries(log: Facts, found: Sequence[_FoundChange]) -> Sequence[Json]:
+async def _render_entries(log: Facts, changes: Sequence[_FoundChange]) -> Sequence[Json]:
     """Return entries as JSON. For changed memories, add the earlier value if the log can find it quickly."""
-    known: dict[str, Mapping[int, HistoryEntry]] = {}
-    told = []
-    for one in found:
-        entry = one.entry
-        if entry.what == "memory-updated" and entry.version < _VERSIONS and isinstance(log, _ByStream):
-            if entry.stream not in known:
+    histories: dict[str, Mapping[int, HistoryEntry]] = {}
+    documents = []
+    for change in changes:
+        entry = change.entry
+        if entry.what == "memory-updated" and entry.version < _MAX_VERSIONS and isinstance(log, _ByStream):
+            if entry.stream not in histories:
                 records = [record for record in await log.stream(entry.stream) if record.value is not None]
-                known[entry.stream] = {each.version: each for each in history(records) if each.erased is None}
-            entry = known[entry.stream].get(entry.version, entry)
-        told.append(one._replace(entry=entry).to_json())
-    return told
+                histories[entry.stream] = {
+                    past_entry.version: past_entry for past_entry in history(records) if past_entry.erased is None
+                }
+            entry = histories[entry.stream].get(entry.version, entry)
+        documents.append(change._replace(entry=entry).to_json())
+    return documents

@@ -50,40 +50,40 @@ class ErasureRecords:
     async def read_page(self, tenant: str, before: str | None, limit: int) -> tuple[list[ErasureProgress], str | None]:
         """Return the open erasures, then the closed ones, newest first; and the cursor for older ones."""
         notes = [] if before is not None else await self._people.views.notes(tenant)
-        begun = [_describe_open(note) for note in reversed(notes) if note.what == "erasure"]
+        open_erasures = [_describe_open(note) for note in reversed(notes) if note.what == "erasure"]
         sources = [Source(partition, keys.index("erasures", tenant)) for partition in range(self._partitions)]
         after = None if before is None else _parse_cursor(tenant, before)
         page = await merge_pages(self._store, sources, limit=limit + 1, after=after, newest_first=True)
         rows = [row for _, _, row in page[:limit]]
-        older = f"{rows[-1]['time']}.{rows[-1]['id']}" if len(page) > limit else None
-        return [*begun, *map(_describe_closed, rows)], older
+        next_cursor = f"{rows[-1]['time']}.{rows[-1]['id']}" if len(page) > limit else None
+        return [*open_erasures, *map(_describe_closed, rows)], next_cursor
 
     async def read_progress(self, tenant: str, identifier: str) -> ErasureProgress | None:
         """Return an erasure and what is left of it: rows first, then files. None if there is none with this id."""
-        known = parse_id(identifier)
-        if known is None:
+        erasure_id = parse_id(identifier)
+        if erasure_id is None:
             return None
-        partition = partition_of(slot_in(known), self._partitions)
-        row_keys = [keys.person(tenant, known), keys.owner(tenant, known), keys.erasure(tenant, known)]
+        partition = partition_of(slot_in(erasure_id), self._partitions)
+        row_keys = [keys.person(tenant, erasure_id), keys.owner(tenant, erasure_id), keys.erasure(tenant, erasure_id)]
         person, owner, closed = await self._store.rows(partition, row_keys)
         if person is not None and person["what"] == "erasure":
             for note in await self._people.views.notes(tenant, person["user"]):
-                if note.id == known:
+                if note.id == erasure_id:
                     return _describe_open(note, reason=await self._people.explain_delay(note))
-            return await self.read_progress(tenant, known)  # It was closed between the two reads.
+            return await self.read_progress(tenant, erasure_id)  # It was closed between the two reads.
         if owner is not None:
-            return ErasureProgress(id=known, kind="owner", time=None, actor=None, things=None, state="taking")
+            return ErasureProgress(id=erasure_id, kind="owner", time=None, actor=None, things=None, state="taking")
         if closed is None:
             return None
-        left, remains, unseen = await self._receipts.find_remains(tenant, known)
+        remaining_rows, remains, unseen = await self._receipts.find_remains(tenant, erasure_id)
         places = [*(remain["place"] for remain in remains), *unseen]
-        state = "taking" if left else "overwriting" if places else "gone"
-        return _describe_closed(closed, left=left, places=places, remains=remains, state=state)
+        state = "taking" if remaining_rows else "overwriting" if places else "gone"
+        return _describe_closed(closed, left=remaining_rows, places=places, remains=remains, state=state)
 
     async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed receipt of what has this id, or None if nothing of it was erased."""
-        known = parse_id(identifier)
-        return None if known is None else await self._receipts.receipt(tenant, known)
+        erasure_id = parse_id(identifier)
+        return None if erasure_id is None else await self._receipts.receipt(tenant, erasure_id)
 
 
 def _parse_cursor(tenant: str, cursor: str) -> tuple[int, str]:

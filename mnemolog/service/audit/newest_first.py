@@ -45,7 +45,7 @@ def places_of(text: str, partitions: int) -> list[int]:
     """Parse a cursor. Raises InvalidQuestion if it is invalid."""
     if text == "start":
         return [0] * partitions
-    places = [int(part) for part in text.split(".")] if _CURSOR.fullmatch(text) else []
+    places = [int(reader) for reader in text.split(".")] if _CURSOR.fullmatch(text) else []
     if len(places) != partitions:
         message = "a cursor must be one that an earlier answer named"
         raise InvalidQuestion(message)
@@ -54,71 +54,78 @@ def places_of(text: str, partitions: int) -> list[int]:
 
 async def read_view_offsets(store: Store, partitions: int) -> list[int]:
     """Return how far the views have come in each partition. Later reads include everything before that."""
-    found = [await store.read_checkpoint(partition) for partition in range(partitions)]
-    return [0 if one is None else one.offset for one in found]
+    checkpoints = [await store.read_checkpoint(partition) for partition in range(partitions)]
+    return [0 if checkpoint is None else checkpoint.offset for checkpoint in checkpoints]
 
 
 def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
     """Return where a page begins: at the cursor if there is one, but never after `ends`."""
-    asked = ends if before is None else places_of(before, len(ends))
-    return [min(pair) for pair in zip(asked, ends, strict=True)]
+    places = ends if before is None else places_of(before, len(ends))
+    return [min(pair) for pair in zip(places, ends, strict=True)]
 
 
 async def newest_first(
     log: Facts, store: Store, tenant: str, places: Sequence[int], limit: int, take: Take[_T]
 ) -> tuple[list[LoggedItem[_T]], list[int]]:
     """Return the newest items before these places, and the places where the next page begins."""
-    first = limit // len(places) + 1
-    parts = [_ReverseReader(log, store, tenant, partition, at, take, first) for partition, at in enumerate(places)]
-    found: list[LoggedItem[_T]] = []
-    while len(found) < limit:
-        while (unknown := [part for part in parts if part.unknown]) and sum(
-            part.looked for part in parts
+    first_read_size = limit // len(places) + 1
+    readers = [
+        _ReverseReader(log, store, tenant, partition, place, take, first_read_size)
+        for partition, place in enumerate(places)
+    ]
+    items: list[LoggedItem[_T]] = []
+    while len(items) < limit:
+        while (empty_readers := [reader for reader in readers if reader.needs_read]) and sum(
+            reader.records_read for reader in readers
         ) < _MAX_PAGE_RECORDS:
-            await min(unknown, key=lambda part: part.looked).read()
-        if any(part.unknown for part in parts):
+            await min(empty_readers, key=lambda reader: reader.records_read).read()
+        if any(reader.needs_read for reader in readers):
             break  # other partitions must be read to find the next item
-        newest = max((part for part in parts if part.found), key=lambda one: one.found[0].time, default=None)
+        newest = max(
+            (reader for reader in readers if reader.buffered), key=lambda reader: reader.buffered[0].time, default=None
+        )
         if newest is None:
             break
-        found.append(newest.found.popleft())
-    return found, [part.below for part in parts]
+        items.append(newest.buffered.popleft())
+    return items, [reader.below for reader in readers]
 
 
 class _ReverseReader(Generic[_T]):
-    """One partition. `found` has the items that were not returned yet, newest first."""
+    """One partition. `buffered` has the items that were not returned yet, newest first."""
 
     def __init__(
-        self, log: Facts, store: Store, tenant: str, partition: int, at: int, take: Take[_T], size: int
+        self, log: Facts, store: Store, tenant: str, partition: int, place: int, take: Take[_T], size: int
     ) -> None:
         self._log = log
         self._partition = partition
-        self._at = at
+        self._place = place
         self._take = take
         self._store = store
         self._list = fact_lists.of_tenant(tenant)
         self._size = size
-        self.looked = 0
-        self.found: deque[LoggedItem[_T]] = deque()
+        self.records_read = 0
+        self.buffered: deque[LoggedItem[_T]] = deque()
 
     @property
-    def unknown(self) -> bool:
+    def needs_read(self) -> bool:
         """Whether records must be read to find the next item."""
-        return not self.found and self._at > 0
+        return not self.buffered and self._place > 0
 
     @property
     def below(self) -> int:
         """The place before which the next page begins."""
-        return self.found[0].offset + 1 if self.found else self._at
+        return self.buffered[0].offset + 1 if self.buffered else self._place
 
     async def read(self) -> None:
         """Read the records before the current place."""
         unread = offsets = await self._store.offsets(
-            self._partition, self._list, below=self._at, limit=self._size, last=True
+            self._partition, self._list, below=self._place, limit=self._size, last=True
         )
+        # One read may return only the first of the records.
         while page := await read_at(self._log, self._partition, unread):
-            self.found.extendleft(await self._take(self._partition, page))
+            self.buffered.extendleft(await self._take(self._partition, page))
             unread = [offset for offset in unread if offset > page[-1].offset]
-        self.looked += len(offsets)
-        self._at = offsets[0] if len(offsets) == self._size else 0
+        self.records_read += len(offsets)
+        self._place = offsets[0] if len(offsets) == self._size else 0
+        # Reads grow, so that a filter which few records pass does not take many small ones.
         self._size = min(2 * self._size, _MAX_READ_RECORDS)

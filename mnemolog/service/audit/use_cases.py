@@ -88,11 +88,13 @@ class Audit(UseCases):
     async def usage(self, ctx: Context, request: UsageQuery) -> UsageRecords:
         """Tell who read what, when and how often."""
         since, before = (None if time is None else from_text(time) for time in (request.since, request.before))
-        wanted = UsageFilter(ctx.tenant, request.agent, request.invoker, request.stream, request.actor, since, before)
+        usage_filter = UsageFilter(
+            ctx.tenant, request.agent, request.invoker, request.stream, request.actor, since, before
+        )
 
         async def read_records(usage: Usage) -> tuple[Sequence[UsageRecord], int]:
-            newest = await usage.records(wanted, request.limit)
-            return newest, len(newest) if len(newest) < request.limit else await usage.count(wanted)
+            newest = await usage.records(usage_filter, request.limit)
+            return newest, len(newest) if len(newest) < request.limit else await usage.count(usage_filter)
 
         records, total = await self.ports.use_usage_log(read_records)
         self.ports.record_usage(
@@ -103,13 +105,13 @@ class Audit(UseCases):
     @use_case("auditor")
     async def changes(self, ctx: Context, request: ChangesQuery) -> Changes:
         """List the newest changes or those before a cursor, newest first; or those after a cursor, oldest first."""
-        wanted = _make_change_filter(ctx, request)
+        change_filter = _make_change_filter(ctx, request)
         with _refuse_invalid_question():
             if request.after is None:
-                page = await require_port(self.ports.server.changes).page(wanted, request.before, request.limit)
+                page = await require_port(self.ports.server.changes).page(change_filter, request.before, request.limit)
                 changes = Changes(entries=list(page.entries), next=page.before, latest=page.after)
             else:
-                changes = await self._read_changes_after(wanted, request.after, request.limit)
+                changes = await self._read_changes_after(change_filter, request.after, request.limit)
         self.ports.record_usage(ctx, "audit", len(changes.entries))
         return changes
 
@@ -118,9 +120,9 @@ class Audit(UseCases):
         self, ctx: Context, query: ChangesQuery, resume: str | None = None
     ) -> tuple[FeedItem, AsyncGenerator[FeedItem, None]]:
         """Return the first item of a live feed, and the endless rest. `resume` is the last cursor of a lost feed."""
-        wanted = _make_change_filter(ctx, query)
+        change_filter = _make_change_filter(ctx, query)
         with _refuse_invalid_question():
-            feed = require_port(self.ports.server.changes).follow(wanted, resume or query.after, live=True)
+            feed = require_port(self.ports.server.changes).follow(change_filter, resume or query.after, live=True)
             first = await anext(feed)  # This refuses an invalid cursor before the caller has sent anything.
         self.ports.record_usage(ctx, "audit", int(first.entry is not None))
         return first, feed
@@ -155,10 +157,10 @@ class Audit(UseCases):
         """List the data that waits for erasure, and the erasures of people."""
         records = require_port(self.ports.server.erasures)
         with _refuse_invalid_question():
-            items, older = await records.read_page(ctx.tenant, request.before, request.limit)
+            items, next_cursor = await records.read_page(ctx.tenant, request.before, request.limit)
         waiting = await records.count_hidden(ctx.tenant, self.ports.rules()) if request.before is None else []
         self.ports.record_usage(ctx, "audit", len(items))
-        return ErasureList(waiting=waiting, items=items, next=older)
+        return ErasureList(waiting=waiting, items=items, next=next_cursor)
 
     @use_case("auditor")
     async def erasure(self, ctx: Context, request: ErasureId) -> ErasureProgress:
@@ -178,9 +180,9 @@ class Audit(UseCases):
         self.ports.record_usage(ctx, "audit", 1)
         return ErasureReceipt.model_validate(receipt)
 
-    async def _read_changes_after(self, wanted: ChangeFilter, cursor: str, limit: int) -> Changes:
+    async def _read_changes_after(self, change_filter: ChangeFilter, cursor: str, limit: int) -> Changes:
         entries: list[Json] = []
-        async with aclosing(require_port(self.ports.server.changes).follow(wanted, cursor, live=False)) as feed:
+        async with aclosing(require_port(self.ports.server.changes).follow(change_filter, cursor, live=False)) as feed:
             async for item in feed:
                 cursor = item.cursor
                 if item.entry is not None:
@@ -190,10 +192,10 @@ class Audit(UseCases):
         return Changes(entries=entries, next=None, latest=cursor)
 
     async def _preview_next_sweep(self, ctx: Context) -> NextSweep:
-        at = self.ports.sweeps.find_next(self.ports.clock())
+        sweep_time = self.ports.sweeps.find_next(self.ports.clock())
         policy = await read_policy(self.ports, ctx.tenant, usage_log_days=None)
-        deleted, _ = await count_expired(self.ports, policy, at)
-        return NextSweep(at=to_text(at), memories=deleted["memories"], messages=deleted["messages"])
+        deleted, _ = await count_expired(self.ports, policy, sweep_time)
+        return NextSweep(at=to_text(sweep_time), memories=deleted["memories"], messages=deleted["messages"])
 
     def _record_question(self, ctx: Context, question: AuditQuestion, results: int) -> None:
         stream = question.stream if question.command is None else f"command/{question.command}"
@@ -221,6 +223,8 @@ def _make_check(name: str, fault: str | None, if_well: str, lag: str = "") -> Ch
 
 def _make_integrity_check(integrity: Json) -> Check:
     fault = f"{integrity['differs']} {integrity['advice']}" if "differs" in integrity else None
-    whole = integrity["whole"]
-    if_well = "log and views are whole" if whole else "log and views are being looked through for the first time"
-    return Check.model_validate({**_make_check("integrity", fault, if_well).model_dump(), "whole": whole})
+    last_whole_time = integrity["whole"]
+    if_well = (
+        "log and views are whole" if last_whole_time else "log and views are being looked through for the first time"
+    )
+    return Check.model_validate({**_make_check("integrity", fault, if_well).model_dump(), "whole": last_whole_time})

@@ -13,14 +13,14 @@ _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTIL
 """The beginning of a line that is neither empty nor the fence of a block of code."""
 
 
-async def find_first_line(queries: Queries, tenant: str, talk: ConversationSpan) -> str | None:
+async def find_first_line(queries: Queries, tenant: str, span: ConversationSpan) -> str | None:
     """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
-    if talk.title:
+    if span.title:
         return None
-    if line := _cut_line(talk.first):
+    if line := _cut_line(span.first):
         return line
-    wanted = Filter(agent=talk.first["agent"], invoker=talk.first["invoker"], group=talk.first["group"])
-    rows = await queries.messages(tenant, wanted, 0, _OPENING_MESSAGES)
+    conversation = Filter(agent=span.first["agent"], invoker=span.first["invoker"], group=span.first["group"])
+    rows = await queries.messages(tenant, conversation, 0, _OPENING_MESSAGES)
     return next(filter(None, map(_cut_line, rows)), None)
 
 

@@ -46,17 +46,21 @@ async def withdraw_late_echo(
     An erased source is gone here, so it counts only if the caller names it in `texts`. If the caller has no text for it
     either, nothing can show that the answer is free of it.
     """
-    asked = {question["id"]: strip_machinery(question["content"])} if question else {}
-    versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *asked)}
-    for item in answer.given or ():
-        versions.setdefault(item.id, set()).add(item.version)
+    question_texts = {question["id"]: strip_machinery(question["content"])} if question else {}
+    versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *question_texts)}
+    for given in answer.given or ():
+        versions.setdefault(given.id, set()).add(given.version)
     taken_back = await _find_taken_back(ports, ctx.tenant, answer.user, versions)
     if answer.withdrawn or not taken_back:
         return answer
-    reply = Reply(answer.text[:_COMPARED_CHARACTERS], "".join(asked.values())[:_COMPARED_CHARACTERS], answer.user)
+    reply = Reply(
+        answer.text[:_COMPARED_CHARACTERS], "".join(question_texts.values())[:_COMPARED_CHARACTERS], answer.user
+    )
     times = [source.created for source in taken_back.values() if source.created is not None]
     since = min(times, default=question["created"] if question else ports.clock())
-    habits = await read_habits(ports, ctx.tenant, (answer.agent, answer.user), since, {*asked, *taken_back, answer.id})
+    habits = await read_habits(
+        ports, ctx.tenant, (answer.agent, answer.user), since, {*question_texts, *taken_back, answer.id}
+    )
 
     def is_repeated(identifier: str, source: _TakenBack) -> bool:
         text = source.given_text or texts.get(identifier)
@@ -68,7 +72,7 @@ async def withdraw_late_echo(
     undo_ids = [
         source.undo
         for identifier, source in taken_back.items()
-        if identifier in asked or is_repeated(identifier, source)
+        if identifier in question_texts or is_repeated(identifier, source)
     ]
     if not undo_ids:
         return answer
@@ -86,26 +90,32 @@ async def _find_taken_back(
     """Other people's things count as erased, so that the result tells nothing about them."""
     provenance = ports.provenance
     messages = {row["id"]: row for row in await provenance.read_messages(tenant, versions) if row["invoker"] == user}
-    others = versions.keys() - messages.keys()
-    memories = {row["id"]: row for row in await provenance.read_memories(tenant, others) if row["invoker"] == user}
-    taken_back = dict.fromkeys(others - memories.keys(), _TakenBack(None))
+    other_ids = versions.keys() - messages.keys()
+    memories = {row["id"]: row for row in await provenance.read_memories(tenant, other_ids) if row["invoker"] == user}
+    taken_back = dict.fromkeys(other_ids - memories.keys(), _TakenBack(None))
     taken_back |= {
         row["id"]: _TakenBack(row.get("undo"), row["content"], "", row["role"] != "USER", row["created"])
         for row in messages.values()
         if row.get("withdrawn")
     }
-    changed = [row["id"] for row in memories.values() if any(get_version(row) > given for given in versions[row["id"]])]
-    for identifier, facts in (await ports.audits.read_memories(tenant, changed) if changed else {}).items():
-        later = [getattr(fact.payload, "undo", None) for fact in facts if fact.version >= min(versions[identifier])]
-        if undo_ids := [*filter(None, later)]:
+    changed_ids = [
+        row["id"] for row in memories.values() if any(get_version(row) > given for given in versions[row["id"]])
+    ]
+    for identifier, facts in (await ports.audits.read_memories(tenant, changed_ids) if changed_ids else {}).items():
+        later_undos = [
+            getattr(fact.payload, "undo", None) for fact in facts if fact.version >= min(versions[identifier])
+        ]
+        if undo_ids := [*filter(None, later_undos)]:
             row = memories[identifier]
-            written = [(fact.version, text) for fact in facts if (text := getattr(fact.payload, "content", None))]
-            given_text = "\n".join(_find_text(written, version) for version in sorted(versions[identifier]))
+            texts_by_version = [
+                (fact.version, text) for fact in facts if (text := getattr(fact.payload, "content", None))
+            ]
+            given_text = "\n".join(_find_text(texts_by_version, version) for version in sorted(versions[identifier]))
             current_text = "" if row.get("retired") else row["content"]
             taken_back[identifier] = _TakenBack(undo_ids[-1], given_text, current_text, created=row["created"])
     return taken_back
 
 
-def _find_text(written: list[tuple[int, str]], version: int) -> str:
-    """Return the text of a memory's version. The facts that have `written` its texts count from 0."""
-    return next((text for number, text in reversed(written) if number < version), "")
+def _find_text(texts_by_version: list[tuple[int, str]], version: int) -> str:
+    """Return the text of a memory's version. Versions count from 1, but the facts that wrote the texts from 0."""
+    return next((text for number, text in reversed(texts_by_version) if number < version), "")

@@ -135,8 +135,8 @@ class Message(ResultModel, title="Utterance"):
     withdrawn: bool = False
 
     @classmethod
-    def from_row(cls, row: MessageRow, **more: Any) -> Self:
-        """Return the message in a row of the views. `more` are the fields of a subclass."""
+    def from_row(cls, row: MessageRow, **extra_fields: Any) -> Self:
+        """Return the message in a row of the views. `extra_fields` are the fields of a subclass."""
         return cls(
             id=row["id"],
             role=cast("Role", row["role"].lower()),
@@ -148,8 +148,8 @@ class Message(ResultModel, title="Utterance"):
             user=row["invoker"],
             agent=row["agent"],
             name=row.get("name"),
-            given=[Given(**one) for one in row["given"]] if "given" in row else None,
-            **more,
+            given=[Given(**source) for source in row["given"]] if "given" in row else None,
+            **extra_fields,
             withdrawn=row.get("withdrawn", False),
         )
 
@@ -183,16 +183,16 @@ class ConversationSummary(ResultModel, title="Conversation"):
     first_line: str | None = None
 
     @classmethod
-    def from_talk(cls, talk: ConversationSpan, first_line: str | None = None) -> Self:
+    def from_talk(cls, span: ConversationSpan, first_line: str | None = None) -> Self:
         """Return what the views say of a conversation."""
         return cls(
-            name=talk.first["group"],
-            user=talk.first["invoker"],
-            agent=talk.first["agent"],
-            messages=talk.messages,
-            created=_format_time(talk.first),
-            updated=_format_time(talk.last),
-            title=talk.title,
+            name=span.first["group"],
+            user=span.first["invoker"],
+            agent=span.first["agent"],
+            messages=span.messages,
+            created=_format_time(span.first),
+            updated=_format_time(span.last),
+            title=span.title,
             first_line=first_line,
         )
 

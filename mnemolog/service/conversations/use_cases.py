@@ -63,34 +63,34 @@ class Conversations(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: ConversationQuery) -> ConversationPage:
         """List a person's conversations, the one with the newest message first."""
-        wanted = Filter(agent=request.agent, invoker=ctx.principal.require_user(request.user))
-        found = await self.ports.queries.list_conversations(
-            ctx.tenant, wanted, request.limit + 1, parse_cursor(request.after)
+        row_filter = Filter(agent=request.agent, invoker=ctx.principal.require_user(request.user))
+        spans = await self.ports.queries.list_conversations(
+            ctx.tenant, row_filter, request.limit + 1, parse_cursor(request.after)
         )
-        talks = found[: request.limit]
-        self.ports.record_usage(ctx, "list", len(talks), agent=wanted.agent, invoker=wanted.invoker)
-        cursor = format_cursor(talks[-1].last) if len(found) > len(talks) else None
+        page_spans = spans[: request.limit]
+        self.ports.record_usage(ctx, "list", len(page_spans), agent=row_filter.agent, invoker=row_filter.invoker)
+        cursor = format_cursor(page_spans[-1].last) if len(spans) > len(page_spans) else None
         items = [
-            ConversationSummary.from_talk(talk, await find_first_line(self.ports.queries, ctx.tenant, talk))
-            for talk in talks
+            ConversationSummary.from_talk(span, await find_first_line(self.ports.queries, ctx.tenant, span))
+            for span in page_spans
         ]
         return ConversationPage(items=items, next=cursor)
 
     @use_case()
     async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:
         """List the messages of a conversation in order: the last ones, or page by page."""
-        wanted = _make_filter(_make_target(ctx, request))
+        row_filter = _make_filter(_make_target(ctx, request))
         read = self.ports.queries.messages
         if request.last is None:
-            rows, cursor = await read_page(read, ctx.tenant, wanted, request.limit, request.after)
+            rows, cursor = await read_page(read, ctx.tenant, row_filter, request.limit, request.after)
             rows = [row for row in rows if request.withdrawn or not row.get("withdrawn")]
         elif request.model_fields_set & {"after", "limit"}:
             detail = "cannot be given with `after` or `limit`: it is a page of its own"
             raise invalid_argument(detail, "last")
         else:
-            rows = await self._read_last(ctx.tenant, wanted, request.last, withdrawn=request.withdrawn)
+            rows = await self._read_last(ctx.tenant, row_filter, request.last, withdrawn=request.withdrawn)
             cursor = None
-        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        self.ports.record_usage(ctx, "list", len(rows), agent=row_filter.agent, invoker=row_filter.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
     @use_case()
@@ -104,14 +104,16 @@ class Conversations(UseCases):
         command = message.DeleteConversation(target=_make_target(ctx, request))
         names = {"user": command.target.invoker, "agent": request.agent, "group": request.name}
         # A repeat gets the time of the first call, and so spares what was said after that was done.
-        first = await self.ports.people.send_erasure(ctx, self.ports.command_ends, command, "conversation", **names)
-        if isinstance(first, str):  # All its messages are still in the inbox.
+        first_result = await self.ports.people.send_erasure(
+            ctx, self.ports.command_ends, command, "conversation", **names
+        )
+        if isinstance(first_result, str):  # All its messages are still in the inbox.
             return
-        facts = first.facts
-        begun = facts[0].time
+        facts = first_result.facts
+        start_time = facts[0].time
         for part in count(1):
             oldest = await self.ports.queries.messages(ctx.tenant, _make_filter(command.target), 0, 1)
-            if len(facts) < LEARNED_AT_ONCE and (not oldest or oldest[0]["created"] > begun):
+            if len(facts) < LEARNED_AT_ONCE and (not oldest or oldest[0]["created"] > start_time):
                 return
             (result,) = await self.ports.bus.send_many(ctx, [command], parts=[part])
             if isinstance(result, Rejected):
@@ -169,11 +171,11 @@ class Conversations(UseCases):
             for new in added[start:]
         ]
 
-    async def _read_last(self, tenant: str, wanted: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
+    async def _read_last(self, tenant: str, row_filter: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
         """Return the last messages. More than a page holds are refused, because fewer would pass for all."""
         step = min(ROWS_AT_ONCE, last)
         while True:
-            latest = await self.ports.queries.latest_messages(tenant, wanted, step)
+            latest = await self.ports.queries.latest_messages(tenant, row_filter, step)
             rows = [row for row in latest if withdrawn or not row.get("withdrawn")][-last:]
             if sum(map(measure_row, rows)) > PAGE_BYTES:
                 detail = f"last: these messages have more than {PAGE_BYTES} bytes; ask for fewer, or page by page"

@@ -68,7 +68,9 @@ class Answer:
         return [spelling[:_SHOWN_WORD_CHARACTERS] for spelling in spellings[:_SHOWN_WORDS]]
 
 
-async def read_habits(ports: Ports, tenant: str, owner: tuple[str, str], before: int, taken: Container[str]) -> Habits:
+async def read_habits(
+    ports: Ports, tenant: str, owner: tuple[str, str], before: int, source_ids: Container[str]
+) -> Habits:
     """Count the words of an owner's last messages before a time (µs), which cannot come from what was said later.
 
     If those are few, the person's later messages fill in, never the answers: a lie must not become common by spreading.
@@ -77,12 +79,12 @@ async def read_habits(ports: Ports, tenant: str, owner: tuple[str, str], before:
     earlier = await ports.provenance.find_before(tenant, *owner, before, _HABIT_MESSAGES)
     for row in earlier:
         await asyncio.sleep(0)
-        if row["id"] not in taken and not row.get("withdrawn"):
+        if row["id"] not in source_ids and not row.get("withdrawn"):
             habits.add_earlier(row["content"][:_HABIT_CHARACTERS])
     if missing := _HABIT_MESSAGES - len(earlier):
         for row in await ports.queries.messages(tenant, Filter(*owner, role="USER"), 0, missing, PageEnd(before, "")):
             await asyncio.sleep(0)
-            if row["id"] not in taken and not row.get("withdrawn"):
+            if row["id"] not in source_ids and not row.get("withdrawn"):
                 habits.add_later(strip_machinery(row["content"][:_HABIT_CHARACTERS]), row["group"])
     return habits
 
@@ -108,7 +110,7 @@ class EchoFinder:
         self._reader = reader
         self._reversible = reversible
         self._waiting: dict[str, _Source] = {}
-        self._taken: set[str] = set()
+        self._source_ids: set[str] = set()
         self._since: int | None = None
         self._replies: dict[str, Reply] = {}
         self._habits: dict[tuple[str, str], Habits] = {}
@@ -122,7 +124,7 @@ class EchoFinder:
 
     def can_be_echo(self, row: MessageRow) -> bool:
         """Tell whether a message is an answer to the person, and no source itself."""
-        return row["id"] not in self._taken and row["role"] != "USER" and self._user in {None, row["invoker"]}
+        return row["id"] not in self._source_ids and row["role"] != "USER" and self._user in {None, row["invoker"]}
 
     async def add_memory(self, row: MemoryRow, texts: Mapping[int, str]) -> None:
         """Add the versions of a memory, with their texts, to the sources."""
@@ -136,7 +138,7 @@ class EchoFinder:
         """Add messages to the sources."""
         for row in rows:
             await asyncio.sleep(0)
-            self._taken.add(row["id"])
+            self._source_ids.add(row["id"])
             statements = list_statements(row["content"], by_assistant=row["role"] != "USER")
             self._add_source(_Source(row["id"], {1: statements}, row), row["created"])
 
@@ -163,7 +165,9 @@ class EchoFinder:
         """Yield the messages whose writers saw a source, each with the statements, and whether it is recorded."""
         read = self._ports.queries.messages
         async for row in iterate_rows(read, self._tenant, Filter(invoker=self._reader, given=source.id)):
-            versions = {item["version"] for item in row["given"] if item["id"] == source.id} & source.statements.keys()
+            versions = {
+                given_source["version"] for given_source in row["given"] if given_source["id"] == source.id
+            } & source.statements.keys()
             if versions:
                 yield row, set().union(*(source.statements[version] for version in versions)), True
         if (message := source.message) is not None:
@@ -183,7 +187,9 @@ class EchoFinder:
             return
         owner = row["agent"], row["invoker"]
         if owner not in self._habits:
-            self._habits[owner] = await read_habits(self._ports, self._tenant, owner, self._since or 0, self._taken)
+            self._habits[owner] = await read_habits(
+                self._ports, self._tenant, owner, self._since or 0, self._source_ids
+            )
         for match in reply.find_matches(statements, self._habits[owner]):
             answer.score = max(answer.score, match.score)
             if match.is_echo(reversible=self._reversible):
@@ -198,4 +204,4 @@ class EchoFinder:
     async def _read_question(self, answer: MessageRow) -> str:
         """Return an answer's question, without a context in it. One that is taken back excuses nothing."""
         question = await self._ports.provenance.find_question(self._tenant, answer)
-        return strip_machinery(question["content"]) if question and question["id"] not in self._taken else ""
+        return strip_machinery(question["content"]) if question and question["id"] not in self._source_ids else ""

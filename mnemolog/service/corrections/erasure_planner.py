@@ -34,11 +34,11 @@ _SEARCHED_FIELDS: Mapping[str, Why] = {
 
 def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> Why | None:
     """Return where a row, or the fields of a fact, contain a phrase."""
-    for name, why in _SEARCHED_FIELDS.items():
+    for name, reason in _SEARCHED_FIELDS.items():
         if value := fields.get(name):
             text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
             if phrase.is_in_json(text) if name == "metadata" else phrase.is_in(text):
-                return why
+                return reason
     return None
 
 
@@ -62,8 +62,8 @@ class ErasurePlanner:
         queries = self._ports.queries
         memory = await queries.memory(self._tenant, identifier)
         message = await queries.message(self._tenant, identifier)
-        named = memory or message
-        if named is None or named["invoker"] != self._user or self._agent not in {None, named["agent"]}:
+        subject = memory or message
+        if subject is None or subject["invoker"] != self._user or self._agent not in {None, subject["agent"]}:
             raise not_found_error(_NOUN)
         if memory is not None:
             await self._add_with_sources(memory)
@@ -84,28 +84,28 @@ class ErasurePlanner:
 
     async def add_matches(self, containing: str | None, where: Condition | None) -> None:
         """Add all that contains the text and meets the condition; None means any. Raises ServiceError."""
-        needle, queries = None if containing is None else Phrase(containing), self._ports.queries
+        phrase, queries = None if containing is None else Phrase(containing), self._ports.queries
 
         async def match(row: Mapping[str, Any]) -> tuple[bool, Why | None]:
             await asyncio.sleep(0)  # Short reads never give way to other callers.
             meets = where is None or where.holds(read_metadata(row))
-            return meets, None if not meets else _find_phrase(needle, row) if needle else "condition"
+            return meets, None if not meets else _find_phrase(phrase, row) if phrase else "condition"
 
         async for message in iterate_rows(queries.messages, self._tenant, Filter(self._agent, self._user)):
-            if why := (await match(message))[1]:
-                self._add_message(message, why)
+            if reason := (await match(message))[1]:
+                self._add_message(message, reason)
         changed: dict[str, MemoryRow] = {}
         async for memory in iterate_rows(queries.memories, self._tenant, Filter(self._agent, self._user, retired=None)):
-            meets, why = await match(memory)
-            if why:
-                self._add_memory(memory, why)
-            elif meets and needle and get_version(memory) > 1:
+            meets, reason = await match(memory)
+            if reason:
+                self._add_memory(memory, reason)
+            elif meets and phrase and get_version(memory) > 1:
                 changed[memory["id"]] = memory
                 if len(changed) == ROWS_AT_ONCE:
-                    await self._add_earlier_matches(needle, changed)
+                    await self._add_earlier_matches(phrase, changed)
                     changed = {}
-        if needle and changed:
-            await self._add_earlier_matches(needle, changed)
+        if phrase and changed:
+            await self._add_earlier_matches(phrase, changed)
 
     async def list_items(self) -> list[ErasureItem]:
         """Return what was added, and what the commands that erase it take along. Raises ServiceError."""
@@ -126,16 +126,16 @@ class ErasurePlanner:
             self._add_memory(row, "learned")
         rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
         items = []
-        for item in sorted(rows, key=lambda row: (row["created"], row["id"])):
+        for item_row in sorted(rows, key=lambda row: (row["created"], row["id"])):
             await asyncio.sleep(0)
-            reason = self._reasons[item["id"]]
+            reason = self._reasons[item_row["id"]]
             items.append(
                 ErasureItem(
-                    **describe_row(item),
-                    kind="message" if "role" in item else "memory",
+                    **describe_row(item_row),
+                    kind="message" if "role" in item_row else "memory",
                     reason=reason,
-                    words=self._answers[item["id"]].spell_words() if reason == "echo" else [],
-                    goes_with=goes_with[item["id"]] if reason == "learned" else [],
+                    words=self._answers[item_row["id"]].spell_words() if reason == "echo" else [],
+                    goes_with=goes_with[item_row["id"]] if reason == "learned" else [],
                 )
             )
         return items
@@ -178,24 +178,24 @@ class ErasurePlanner:
                 sources.append(row)
         return sources
 
-    async def _add_earlier_matches(self, needle: Phrase, memories: Mapping[str, MemoryRow]) -> None:
+    async def _add_earlier_matches(self, phrase: Phrase, memories: Mapping[str, MemoryRow]) -> None:
         for identifier, facts in (await self._ports.audits.read_memories(self._tenant, memories)).items():
             for fact in facts:
                 await asyncio.sleep(0)
-                if _find_phrase(needle, vars(fact.payload)):
+                if _find_phrase(phrase, vars(fact.payload)):
                     self._add_memory(memories[identifier], "earlier-version")
                     break
 
-    def _add_memory(self, row: MemoryRow, why: Why) -> None:
+    def _add_memory(self, row: MemoryRow, reason: Why) -> None:
         self._memories[row["id"]] = row
-        self._note_reason(row["id"], why)
+        self._note_reason(row["id"], reason)
 
-    def _add_message(self, row: MessageRow, why: Why) -> None:
+    def _add_message(self, row: MessageRow, reason: Why) -> None:
         self._messages[row["id"]] = row
-        self._note_reason(row["id"], why)
+        self._note_reason(row["id"], reason)
 
-    def _note_reason(self, identifier: str, why: Why) -> None:
-        self._reasons.setdefault(identifier, why)
+    def _note_reason(self, identifier: str, reason: Why) -> None:
+        self._reasons.setdefault(identifier, reason)
         if len(self._reasons) > ITEM_LIMIT:
             detail = f"this is more than {ITEM_LIMIT:,} memories and messages; narrow it by `agent` or `where`"
             raise ServiceError(Reason.TOO_LARGE, detail)

@@ -23,7 +23,7 @@ from mnemolog.service.corrections.undo_selection import select
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument
 from mnemolog.service.use_case import UseCases, use_case
 
-_ROUNDS = 7
+_MAX_ROUNDS = 7
 """Plans of one call: for the messages, for the memories, for the echoes, and again if others write meanwhile."""
 _COMMANDS_AT_ONCE = 8
 _CHOICES = {"keep_answers", "leave_out", "include"}
@@ -45,17 +45,19 @@ class Undos(UseCases):
         Messages go first, so that nothing more is learned from them. Echoes go last, when no new ones can be written.
         """
         request, planner = await self._begin(ctx, request)
-        for _ in range(_ROUNDS):
+        for _ in range(_MAX_ROUNDS):
             steps = planner.message_steps or planner.memory_steps or planner.echo_steps
             is_last = steps is planner.echo_steps or not (planner.message_steps or planner.echo_steps)
             if await self._send(ctx, planner.id, steps) and is_last:
                 return await self._report(ctx, request, planner)
-            earlier = planner
+            previous_planner = planner
             planner = Planner(self.ports, ctx, planner.id)
             await planner.plan(await select(self.ports, ctx.tenant, request))
-            lost = planner.conflicts.keys() - earlier.conflicts.keys()
+            new_conflicts = planner.conflicts.keys() - previous_planner.conflicts.keys()
             planner.changes = {
-                one: change for one, change in earlier.changes.items() if one not in lost
+                identifier: change
+                for identifier, change in previous_planner.changes.items()
+                if identifier not in new_conflicts
             } | planner.changes
         detail = f"undo {planner.id} is not complete, because its data keeps changing; repeat it to go on"
         raise ServiceError(Reason.VERSION_MISMATCH, detail)
@@ -72,6 +74,7 @@ class Undos(UseCases):
             raise ServiceError(Reason.NOT_FOUND, "there is no undo with this id, or all that it changed is erased")
         until = min(newest or max(self.ports.clock(), period.start), period.stop - 1)
         request = selection.request.model_copy(update={"until": to_text(clamp_time(until))})
+        # The id depends on the request, so `until` is fixed first: a preview and its application get the same id.
         planner = Planner(self.ports, ctx, await self._make_id(ctx.tenant, request))
         await planner.plan(selection)
         answer_ids = {answer.id for answer in planner.answers} - {row["id"] for row in selection.messages}
@@ -93,8 +96,8 @@ class Undos(UseCases):
         """Send steps, and tell whether all were accepted."""
         commands = [
             Undo(target=UndoTarget(agent=agent, invoker=user, undo=undo_id), parts=parts)
-            for (agent, user), things in steps.items()
-            for parts in _split_commands(things)
+            for (agent, user), step_groups in steps.items()
+            for parts in _split_commands(step_groups)
         ]
         # No idempotency key: a repeated call has other steps, and each step names its version.
         ctx = replace(ctx, idempotency_key=None)
@@ -106,11 +109,11 @@ class Undos(UseCases):
 
     async def _report(self, ctx: Context, request: UndoRequest, planner: Planner) -> UndoPlan:
         answers = planner.answers
-        shown = len(planner.changes) + len(planner.conflicts) + len(answers)
-        self.ports.record_usage(ctx, "audit", shown, agent=request.agent, invoker=request.user)
+        item_count = len(planner.changes) + len(planner.conflicts) + len(answers)
+        self.ports.record_usage(ctx, "audit", item_count, agent=request.agent, invoker=request.user)
         warnings = warn_of_many_echoes(sum(change.echo for change in planner.changes.values()), len(answers))
         if request.writer:
-            warnings += await self._warn(ctx.tenant, request.writer, found=shown > 0)
+            warnings += await self._warn_of_writer(ctx.tenant, request.writer, has_items=item_count > 0)
         return UndoPlan(
             id=planner.id,
             until=request.until or "",
@@ -120,8 +123,8 @@ class Undos(UseCases):
             warnings=warnings,
         )
 
-    async def _warn(self, tenant: str, writer: str, *, found: bool) -> list[str]:
-        if not found:
+    async def _warn_of_writer(self, tenant: str, writer: str, *, has_items: bool) -> list[str]:
+        if not has_items:
             return ["nothing of this writer is left to undo; a writer is an `actor` of a history, such as token/ID"]
         kind, _, identifier = writer.partition("/")
         read = {"token": self.ports.queries.all_tokens, "client": self.ports.queries.all_clients}.get(kind)
@@ -136,11 +139,11 @@ def name_reversal(tenant: str, undo_id: str) -> str:
     return proposal_id("undo", tenant, undo_id)
 
 
-def _split_commands(things: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ...]]:
+def _split_commands(step_groups: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ...]]:
     """Yield the parts of commands within their limits. The steps of one thing stay together."""
     parts: list[Step] = []
     size = 0
-    for steps in things:
+    for steps in step_groups:
         if len(parts) + len(steps) > BATCH_LIMIT or size > COMMAND_LIMIT // 2:
             yield tuple(parts)
             parts = []

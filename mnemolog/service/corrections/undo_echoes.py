@@ -51,14 +51,16 @@ def choose_answers(request: UndoRequest, answers: Iterable[Answer]) -> list[Answ
 
 async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) -> set[str]:
     """Return the ids of the answers that a reversal must not bring back: they repeat what another undo has taken."""
-    own = {row["id"] for row in selection.messages} | {row["id"] for row in selection.memories}
-    given = {item["id"] for row in selection.messages if row.get("withdrawn") for item in row.get("given", ())} - own
+    selected_ids = {row["id"] for row in selection.messages} | {row["id"] for row in selection.memories}
+    given_ids = {
+        source["id"] for row in selection.messages if row.get("withdrawn") for source in row.get("given", ())
+    } - selected_ids
     finder = EchoFinder(ports, ctx.tenant, selection.request.user, ctx.principal.user, reversible=True)
-    messages = await ports.provenance.read_messages(ctx.tenant, given)
+    messages = await ports.provenance.read_messages(ctx.tenant, given_ids)
     await finder.add_messages(row for row in messages if row.get("withdrawn") and ctx.principal.sees(row["invoker"]))
     changed = {
         row["id"]: row
-        for row in await ports.provenance.read_memories(ctx.tenant, given)
+        for row in await ports.provenance.read_memories(ctx.tenant, given_ids)
         if (row["text_version"] or row.get("retired") == "undone") and ctx.principal.sees(row["invoker"])
     }
     for identifier, facts in (await ports.audits.read_memories(ctx.tenant, changed)).items():

@@ -55,32 +55,32 @@ class Planner:
         answers = await find_answers(self._ports, self._ctx, selection)
         other_echoes = await find_other_echoes(self._ports, self._ctx, selection) if request.of else set()
         memories, messages = await self._ports.provenance.find_undone(self._tenant, self.id)
-        done = {row["id"] for row in memories} | {row["id"] for row in messages}
+        done_ids = {row["id"] for row in memories} | {row["id"] for row in messages}
         for message in selection.messages:
-            if message["id"] not in done:
+            if message["id"] not in done_ids:
                 self._plan_message(message, request.of, other_echoes)
         planned = []
         for row in selection.memories:
             steps, conflict, _ = reverse(selection.facts[row["id"]], selection.covers)
             if conflict:
                 self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
-            if steps and row["id"] not in done:
+            if steps and row["id"] not in done_ids:
                 planned.append((row, steps, self._apply(row, steps)))
-        planned.sort(key=lambda one: one[2].is_current(self._ports.clock()))  # first what frees a key
+        planned.sort(key=lambda memory_plan: memory_plan[2].is_current(self._ports.clock()))  # first what frees a key
         for row, steps, state in planned:
             await self._plan_memory(row, steps, state)
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
             await self._show_lineage(row)
-        chosen = {answer.row["id"] for answer in choose_answers(request, answers)}
+        withdrawn_ids = {answer.row["id"] for answer in choose_answers(request, answers)}
         for answer in answers:
             await asyncio.sleep(0)
-            self._plan_answer(answer, withdraw=answer.row["id"] in chosen)
+            self._plan_answer(answer, withdraw=answer.row["id"] in withdrawn_ids)
 
-    def _plan_message(self, row: MessageRow, of: str | None, other_echoes: Collection[str]) -> None:
+    def _plan_message(self, row: MessageRow, reversed_undo: str | None, other_echoes: Collection[str]) -> None:
         withdrawn = row.get("withdrawn", False)
-        if of is None and withdrawn:
+        if reversed_undo is None and withdrawn:
             return
-        if of is not None and row["undo"] != of:
+        if reversed_undo is not None and row["undo"] != reversed_undo:
             self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
         elif withdrawn and row["id"] in other_echoes:
             self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="echo")
@@ -91,15 +91,15 @@ class Planner:
 
     def _plan_answer(self, answer: Answer, *, withdraw: bool) -> None:
         row = answer.row
-        shown = describe_row(row) | {"words": answer.spell_words()}
-        given = [item["id"] for item in row.get("given", ()) if item["id"] in answer.given]
+        fields = describe_row(row) | {"words": answer.spell_words()}
+        given = [source["id"] for source in row.get("given", ()) if source["id"] in answer.given]
         created = to_text(row["created"])
         self.answers.append(
-            UndoAnswer(**shown, created=created, given=given, echo=answer.is_echo, possible=answer.is_possible)
+            UndoAnswer(**fields, created=created, given=given, echo=answer.is_echo, possible=answer.is_possible)
         )
         if withdraw and not row.get("withdrawn"):
             self.echo_steps[row["agent"], row["invoker"]].append([SetWithdrawn(message=row["id"], withdrawn=True)])
-            self.changes[row["id"]] = UndoChange(**shown, action="withdraw", echo=True)
+            self.changes[row["id"]] = UndoChange(**fields, action="withdraw", echo=True)
 
     async def _plan_memory(self, row: MemoryRow, steps: Sequence[SetText | SetStanding], state: MemoryState) -> None:
         if "key" in row and state.is_current(self._ports.clock()) and not await self._claim_key(row):
@@ -107,10 +107,10 @@ class Planner:
             return
         self._states[row["id"]] = state
         self.memory_steps[row["agent"], row["invoker"]].append(steps)
-        shown = describe_row(row)
+        fields = describe_row(row)
         if isinstance(steps[0], SetText):
-            shown |= {"text": steps[0].content[:SHOWN_CHARACTERS], "before": shown["text"]}
-        self.changes[row["id"]] = self._describe_change(row, state, UndoChange(**shown, action="update"))
+            fields |= {"text": steps[0].content[:SHOWN_CHARACTERS], "before": fields["text"]}
+        self.changes[row["id"]] = self._describe_change(row, state, UndoChange(**fields, action="update"))
 
     def _describe_change(self, row: MemoryRow, after: MemoryState, change: UndoChange) -> UndoChange:
         """Say what becomes of a memory. One that comes back only to be replaced or expired is not restored."""
@@ -127,7 +127,7 @@ class Planner:
     async def _claim_key(self, row: MemoryRow) -> bool:
         """Tell whether a memory's key is free for it after the steps so far."""
         key = Filter(row["agent"], row["invoker"], key=row["key"])
-        holders = {one["id"] for one in await self._ports.queries.memories(self._tenant, key, 0, 1)}
+        holders = {holder["id"] for holder in await self._ports.queries.memories(self._tenant, key, 0, 1)}
         if key in self._keys or holders - {row["id"]} - self._states.keys():
             return False
         self._keys.add(key)
@@ -136,7 +136,7 @@ class Planner:
     async def _show_lineage(self, member: MemoryRow) -> None:
         """Add the changes that the decision will make by itself."""
         rows = {row["id"]: row for row in await self._ports.provenance.find_lineage(self._tenant, member)}
-        states = {one: self._states.get(one) or _read_state(row) for one, row in rows.items()}
+        states = {identifier: self._states.get(identifier) or _read_state(row) for identifier, row in rows.items()}
         for draft in lineage.settle(states):
             row = rows[draft.subject]
             after = apply_change(states[draft.subject], draft.payload)

@@ -49,8 +49,8 @@ class Selection:
             return True
         if isinstance(payload, MemoryAdded) and fact.subject in self.misled:
             return True
-        named = request.conversation in {None, getattr(payload, "conversation", None)}
-        return named and request.writer in {None, fact.actor} and fact.time in self.period
+        is_in_conversation = request.conversation in {None, getattr(payload, "conversation", None)}
+        return is_in_conversation and request.writer in {None, fact.actor} and fact.time in self.period
 
     async def add_learned(self, ports: Ports, tenant: str, rows: Sequence[MemoryRow]) -> Sequence[MemoryRow]:
         """Select learned memories as well, and return those that still exist."""
@@ -70,48 +70,56 @@ class Selection:
 
 async def select(ports: Ports, tenant: str, request: UndoRequest) -> Selection:
     """Raises ServiceError if it is too much for one undo."""
-    found = Selection(request, _parse_period(request))
+    selection = Selection(request, _parse_period(request))
     if request.of is not None:
         memories, messages = await ports.provenance.find_undone(tenant, request.of)
     elif request.conversation is not None:
-        memories, messages = await _find_in_conversation(ports, tenant, found, request.conversation)
+        memories, messages = await _find_in_conversation(ports, tenant, selection, request.conversation)
     else:
-        subjects = await _find_written(ports, tenant, found)
+        subjects = await _find_written(ports, tenant, selection)
         check_size(len(subjects))
         ids = {subject: message_of(subject) for subject in subjects}
-        memories = [row for one in ids if one == ids[one] and (row := await ports.queries.memory(tenant, one))]
-        messages = [said for one in ids if one != ids[one] and (said := await ports.queries.message(tenant, ids[one]))]
-    found.messages = [row for row in messages if _is_owned(request, row)]
+        memories = [
+            row for subject in ids if subject == ids[subject] and (row := await ports.queries.memory(tenant, subject))
+        ]
+        messages = [
+            message_row
+            for subject in ids
+            if subject != ids[subject] and (message_row := await ports.queries.message(tenant, ids[subject]))
+        ]
+    selection.messages = [row for row in messages if _is_owned(request, row)]
     by_id = {row["id"]: row for row in memories if _is_owned(request, row)}
-    for pieces, message in {tuple(list_pieces(row)): row for row in found.messages}.items():
-        found.pieces.update(pieces)
+    for pieces, message in {tuple(list_pieces(row)): row for row in selection.messages}.items():
+        selection.pieces.update(pieces)
         by_id |= {row["id"]: row for row in await ports.provenance.find_learned(tenant, message)}
-    found.facts = await ports.audits.read_memories(tenant, by_id)
-    found.memories = sorted((by_id[one] for one in found.facts), key=lambda row: (row["created"], row["id"]))
-    return found
+    selection.facts = await ports.audits.read_memories(tenant, by_id)
+    selection.memories = sorted(
+        (by_id[subject] for subject in selection.facts), key=lambda row: (row["created"], row["id"])
+    )
+    return selection
 
 
 async def _find_in_conversation(
-    ports: Ports, tenant: str, found: Selection, name: str
+    ports: Ports, tenant: str, selection: Selection, name: str
 ) -> tuple[Sequence[MemoryRow], Sequence[MessageRow]]:
-    user = found.request.user
-    agent = found.request.agent
-    period = found.period
+    user = selection.request.user
+    agent = selection.request.agent
+    period = selection.period
     rows = await ports.queries.messages(tenant, Filter(agent, user, name), 0, UNDO_LIMIT + 1, PageEnd(period.start, ""))
     messages = [row for row in rows if row["created"] in period]
-    named = await ports.provenance.find_written_in(tenant, name, user, agent)
-    memories = [row for row in named if row["created"] < period.stop and row["updated"] >= period.start]
+    memory_rows = await ports.provenance.find_written_in(tenant, name, user, agent)
+    memories = [row for row in memory_rows if row["created"] < period.stop and row["updated"] >= period.start]
     check_size(len(messages) + len(memories))
-    if found.request.writer is not None:
-        written = set(map(message_of, await _find_written(ports, tenant, found)))
-        messages = [row for row in messages if row["id"] in written]
+    if selection.request.writer is not None:
+        written_ids = set(map(message_of, await _find_written(ports, tenant, selection)))
+        messages = [row for row in messages if row["id"] in written_ids]
     return memories, messages
 
 
-async def _find_written(ports: Ports, tenant: str, found: Selection) -> Sequence[str]:
-    request = found.request
+async def _find_written(ports: Ports, tenant: str, selection: Selection) -> Sequence[str]:
+    request = selection.request
     slots = None if request.user is None else await ports.provenance.find_slots(tenant, request.user, request.agent)
-    return await ports.audits.find_written(tenant, request.writer or "", found.period, slots)
+    return await ports.audits.find_written(tenant, request.writer or "", selection.period, slots)
 
 
 def _is_owned(request: UndoRequest, row: MemoryRow | MessageRow) -> bool:

@@ -79,21 +79,22 @@ class Backlogs:
         # The offsets of another epoch, as after a repartition, say nothing about this inbox.
         if (await self._edges.read_position(note.slot)).epoch != Position.unpack(extent.edge[0]).epoch:
             return
-        later: dict[int, set[int]] = defaultdict(set)
+        later_sources: dict[int, set[int]] = defaultdict(set)
         rewritten: dict[str, int] = {}
 
         def note_source(slot: int, row: Row) -> bool:
             if _is_named(backlog, row) and not extent.covers(slot, source := row.get("source", 0)):
-                later[slot % self._partitions].add(source)
+                later_sources[slot % self._partitions].add(source)
                 if "key" in row and row.get("text_version"):
                     rewritten[row["id"]] = slot % self._partitions
             return False
 
+        # This scan yields nothing of use: it runs only so that `note_source` sees every row.
         async for _ in self._scan(note, backlog, note_source):
             pass
         forwarded = {
             (partition, source)
-            for partition, sources in later.items()
+            for partition, sources in later_sources.items()
             for source in await _select_sources(self._inbox, backlog, partition, sources)
         }
         # By its key, a waiting record can write into a newer memory, whose history then has the text.
@@ -110,11 +111,11 @@ class Backlogs:
             async for records in self._scan(note, backlog, is_late):
                 yield records
 
-    async def _scan(self, note: HoldOrErasure, backlog: Backlog, wanted: Wanted) -> AsyncIterator[Records]:
+    async def _scan(self, note: HoldOrErasure, backlog: Backlog, is_wanted: Wanted) -> AsyncIterator[Records]:
         if backlog.user is not None:
-            yield await self._finder.find_person(note.tenant, backlog.user, wanted)
+            yield await self._finder.find_person(note.tenant, backlog.user, is_wanted)
         else:
-            async for part in self._finder.find_tenant(note.tenant, wanted, _OWNERS_AT_ONCE):
+            async for part in self._finder.find_tenant(note.tenant, is_wanted, _OWNERS_AT_ONCE):
                 yield part
 
 

@@ -40,7 +40,9 @@ class Edges:
     async def find_lagging(self, edge: Sequence[int]) -> list[int]:
         """Return the partitions whose views have not passed an edge."""
         reached = await self._read_positions()
-        return [partition for partition, at in enumerate(reached) if at.packed < edge[partition % len(edge)]]
+        return [
+            partition for partition, position in enumerate(reached) if position.packed < edge[partition % len(edge)]
+        ]
 
     async def wait_briefly(self, edge: Sequence[int]) -> list[int]:
         """Give the views a second to pass an edge; return the partitions that have not."""
@@ -63,7 +65,9 @@ class Edges:
         an operator's command do what a killed program has left.
         """
         notes = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
-        await self._bus.send_many(Context(ctx.principal), [ClosePerson(target=one, parts=(Things(),)) for one in notes])
+        await self._bus.send_many(
+            Context(ctx.principal), [ClosePerson(target=note, parts=(Things(),)) for note in notes]
+        )
 
     async def read_position(self, slot: int) -> Position:
         """Return how far the views of a slot are."""

@@ -45,11 +45,11 @@ class Holds:
         users = sorted({note.user for note in await self.find(tenant)})
         return {user: await self._finder.find_person(tenant, user) for user in users}
 
-    async def find_holders(self, tenant: str, thing: Records) -> list[str]:
+    async def find_holders(self, tenant: str, target: Records) -> list[str]:
         """Return the people whose holds would refuse a command that erases an owner's data, a space or a session."""
-        if thing.owners:
-            return sorted({note.user for note in await self.find(tenant)} & {user for _, user in thing.owners})
-        return name_holders(await self.find_records(tenant), thing)
+        if target.owners:
+            return sorted({note.user for note in await self.find(tenant)} & {user for _, user in target.owners})
+        return name_holders(await self.find_records(tenant), target)
 
     async def place(self, ctx: Context, user: str, reason: str | None) -> None:
         """Hold all that is stored about a person, now or later."""
@@ -60,9 +60,9 @@ class Holds:
         """End a person's hold; return whether there was one."""
         closed = set[str]()
         # A worker may spread the hold while its notes are being closed.
-        while left := [note.id for note in await self.find(ctx.tenant, user) if note.id not in closed]:
-            await self._close_notes(ctx, left)
-            closed.update(left)
+        while open_ids := [note.id for note in await self.find(ctx.tenant, user) if note.id not in closed]:
+            await self._close_notes(ctx, open_ids)
+            closed.update(open_ids)
         return bool(closed)
 
     async def spread(self) -> None:
@@ -74,8 +74,8 @@ class Holds:
             ctx = Context(Principal(tenant, ACTOR))
             added = await self._add_missing(ctx, user, notes[-1].reason, notes, Records())
             # If only newer copies are left, the hold was released meanwhile, and they must not bring it back.
-            left = await self.find(tenant, user) if added else ()
-            if left and all(note.actor == ACTOR and note not in notes for note in left):
+            remaining_notes = await self.find(tenant, user) if added else ()
+            if remaining_notes and all(note.actor == ACTOR and note not in notes for note in remaining_notes):
                 await self._close_notes(ctx, added)
 
     async def _add_missing(
@@ -83,17 +83,21 @@ class Holds:
     ) -> list[str]:
         """Write what a person's `notes` lack for the partitions and for `records`; return the ids of the new notes."""
         # The tenant's own slot comes first, because it refuses the erasure of the whole person.
-        needed = (slot_of(ctx.tenant), *list_hold_slots(ctx.tenant, self._partitions), *records.find_slots(ctx.tenant))
-        slots: dict[int, set[str]] = {slot: set() for slot in needed}
+        needed_slots = (
+            slot_of(ctx.tenant),
+            *list_hold_slots(ctx.tenant, self._partitions),
+            *records.find_slots(ctx.tenant),
+        )
+        slots: dict[int, set[str]] = {slot: set() for slot in needed_slots}
         for agent, _ in records.owners:
             slots[slot_of(ctx.tenant, agent, user)].add(agent)
-        known: dict[int, set[str]] = defaultdict(set)
+        held_agents: dict[int, set[str]] = defaultdict(set)
         for note in notes:
-            known[note.slot].update(note.agents)
+            held_agents[note.slot].update(note.agents)
         missing = [
             HoldPerson(target=PersonIn(user=user, slot=slot), parts=(HoldOf(reason=reason, agents=sorted(agents)),))
             for slot, agents in slots.items()
-            if slot not in known or not agents <= known[slot]
+            if slot not in held_agents or not agents <= held_agents[slot]
         ]
         results = await self._bus.send_steps(ctx, missing)
         return [own_id(result.facts[0].stream) for result in results if isinstance(result, Accepted)]
@@ -103,23 +107,27 @@ class Holds:
         await self._bus.send_steps(ctx, commands)
 
 
-def name_holders(under_hold: dict[str, Records], left: Records) -> list[str]:
+def name_holders(under_hold: dict[str, Records], remaining: Records) -> list[str]:
     """Return the people whose holds keep these records."""
-    users = {user for _, user in left.owners}
-    sessions = {*left.sessions, *(event.session for event in left.events)}
+    users = {user for _, user in remaining.owners}
+    sessions = {*remaining.sessions, *(event.session for event in remaining.events)}
     return [
         user
         for user, records in under_hold.items()
         if user in users
         or records.sessions.keys() & sessions
-        or left.spaces & {*records.spaces, *records.sessions.values()}
+        or remaining.spaces & {*records.spaces, *records.sessions.values()}
     ]
 
 
 def select_held(records: Records, under_hold: dict[str, Records]) -> Records:
     """Return those of the records that the holds of these people keep."""
-    sessions = {session for theirs in under_hold.values() for session in theirs.sessions}
-    spaces = {space for theirs in under_hold.values() for space in (*theirs.spaces, *theirs.sessions.values())}
+    sessions = {session for held_records in under_hold.values() for session in held_records.sessions}
+    spaces = {
+        space
+        for held_records in under_hold.values()
+        for space in (*held_records.spaces, *held_records.sessions.values())
+    }
     return Records(
         owners={owner: below for owner, below in records.owners.items() if owner[1] in under_hold},
         spaces=records.spaces & spaces,

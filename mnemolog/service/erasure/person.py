@@ -88,17 +88,17 @@ class ErasablePeople:
         """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge."""
         things = []
         if records is not None:
-            found: dict[str, Any] = {"counts": records.count()}
+            extent_fields: dict[str, Any] = {"counts": records.count()}
             if backlog is None:  # A backlog may bring data to any slot.
-                found["slots"] = sorted(records.find_slots(ctx.tenant))
-            extent = Extent(**dump_given(extent) | found)
-            things = _shorten(records.list_things(ctx.tenant))
+                extent_fields["slots"] = sorted(records.find_slots(ctx.tenant))
+            extent = Extent(**dump_given(extent) | extent_fields)
+            things = _limit_things(records.list_things(ctx.tenant))
         part = Things(things=things, extent=extent, **nonempty(backlog=backlog))
         command = ErasePerson(target=PersonTarget(user=user), parts=(part,))
         envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
         (result,) = await self._bus.send_envelopes(ctx, [envelope])
-        if extent.request and (first := await self.finder.find_request(ctx.tenant, extent.request)):
-            return first  # another attempt of the same call may have been faster
+        if extent.request and (earlier_request := await self.finder.find_request(ctx.tenant, extent.request)):
+            return earlier_request  # another attempt of the same call may have been faster
         if isinstance(result, Rejected):
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
@@ -135,10 +135,10 @@ class ErasablePeople:
         for note in await self.views.notes(ctx.tenant, user):
             if note.id == identifier:
                 return await self._hide_remains(ctx, note)
-        home = slot_of(ctx.tenant)
-        ctx.positions[home] = await self.edges.read_position(home)
-        ended = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
-        return Progress((ended[1] if ended else extent).counts)
+        tenant_slot = slot_of(ctx.tenant)
+        ctx.positions[tenant_slot] = await self.edges.read_position(tenant_slot)
+        recorded_request = await self.finder.find_request(ctx.tenant, extent.request) if extent.request else None
+        return Progress((recorded_request[1] if recorded_request else extent).counts)
 
     async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
         """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
@@ -149,16 +149,18 @@ class ErasablePeople:
         """
         notes = await self.views.notes(tenant)
         holds = frozenset(note.id for note in notes if note.what == "hold")
-        self._blocked = {note: then for note, then in self._blocked.items() if then[0] == holds}
-        down = set[int]()
+        # If a hold was placed or released since, a blocked erasure is tried again.
+        self._blocked = {note: blockers for note, blockers in self._blocked.items() if blockers[0] == holds}
+        stalled_partitions = set[int]()
         for note in notes:
             is_recent = before is not None and note.created >= before
             if note.what == "hold" or (is_recent and note.backlog is None) or await self._is_still_blocked(note):
                 continue
             ctx = Context(Principal(note.tenant, note.actor or ACTOR))
             if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
-                if probe and down.isdisjoint(lagging):
-                    down.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
+                # A partition that has not answered one probe is not waited for again in this call.
+                if probe and stalled_partitions.isdisjoint(lagging):
+                    stalled_partitions.update(lagging := await self.edges.wait(ctx, note.extent["edge"]))
                 if lagging:
                     continue
             progress = await self._hide_remains(ctx, note)
@@ -174,28 +176,38 @@ class ErasablePeople:
         if not (held := await self.holds.find_records(note.tenant)):
             return None
         records = await self._find_records(note)
-        async for late in self.backlogs.find_records(note):
-            records.merge(late)
+        async for late_records in self.backlogs.find_records(note):
+            records.merge(late_records)
         return "hold" if name_holders(held, records) else None
 
     async def hide(self, ctx: Context, records: Records) -> Records:
         """Hide records, so that the eraser removes them; return those that legal holds keep."""
-        left = Records()
-        owners = await self._send(ctx, {owner: _erase_owner(*owner, below) for owner, below in records.owners.items()})
-        left.owners = {owner: records.owners[owner] for owner in owners}
-        left.spaces = set(await self._send(ctx, {one: _erase("space", one) for one in sorted(records.spaces)}))
-        gone = records.spaces - left.spaces
-        sessions = {one: _erase("session", one) for one, space in records.sessions.items() if space not in gone}
-        left.sessions = {one: records.sessions[one] for one in await self._send(ctx, sessions)}
-        left.events = await self._send(
-            ctx, {one: Hide(target=HideTarget(**_describe_target(one))) for one in records.events}
+        held_records = Records()
+        owners = await self._send(
+            ctx, {owner: _make_owner_erasure(*owner, below) for owner, below in records.owners.items()}
         )
-        events = sorted(set(records.events).difference(left.events))
+        held_records.owners = {owner: records.owners[owner] for owner in owners}
+        held_records.spaces = set(
+            await self._send(ctx, {space: _make_erase_command("space", space) for space in sorted(records.spaces)})
+        )
+        erased_spaces = records.spaces - held_records.spaces
+        sessions = {
+            session: _make_erase_command("session", session)
+            for session, space in records.sessions.items()
+            if space not in erased_spaces
+        }
+        held_records.sessions = {session: records.sessions[session] for session in await self._send(ctx, sessions)}
+        held_records.events = await self._send(
+            ctx, {event: Hide(target=HideTarget(**_describe_target(event))) for event in records.events}
+        )
+        events = sorted(set(records.events).difference(held_records.events))
         while events:  # more than once only for an event with hundreds of versions
-            await self._send(ctx, {one: EraseRange(target=EraseTarget(**_describe_target(one))) for one in events})
+            await self._send(
+                ctx, {event: EraseRange(target=EraseTarget(**_describe_target(event))) for event in events}
+            )
             events = await self.finder.find_unfinished(ctx.tenant, events)
-        await self._send(ctx, {one: RevokeToken(target=TokenTarget(token=one)) for one in records.tokens})
-        return left
+        await self._send(ctx, {token: RevokeToken(target=TokenTarget(token=token)) for token in records.tokens})
+        return held_records
 
     async def _is_still_blocked(self, note: HoldOrErasure) -> bool:
         if note.id not in self._blocked:
@@ -218,10 +230,11 @@ class ErasablePeople:
     async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
         """Return the id of this call's open note, if it has one. A repeat spares what came after the first call."""
         if self._inbox is not None and ctx.idempotency_key is not None:
-            first = await self.finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
-            if first is not None:
+            earlier_request = await self.finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
+            if earlier_request is not None:
                 return next(
-                    (note.id for note in await self.views.notes(ctx.tenant, NOBODY) if note.id == first[0]), None
+                    (note.id for note in await self.views.notes(ctx.tenant, NOBODY) if note.id == earlier_request[0]),
+                    None,
                 )
         if pending is None:
             return None
@@ -234,31 +247,34 @@ class ErasablePeople:
         records = await self._find_records(note)
         counts = Counter(records.count())
         counts |= Counter[Any](extent.counts if extent else {})
-        left = await self.hide(ctx, records)
+        held_records = await self.hide(ctx, records)
         waiting = await self.backlogs.count_waiting(note)
         if not await self.backlogs.wait_for_views(ctx, note):
-            return Progress(counts - Counter(left.count()), left, None)
+            return Progress(counts - Counter(held_records.count()), held_records, None)
         things = [*note.things, *records.list_things(ctx.tenant)]
-        async for late in self.backlogs.find_records(note):
-            left.merge(await self._hide_late(ctx, late))
-            records.merge(late)
+        async for late_records in self.backlogs.find_records(note):
+            held_records.merge(await self._hide_late(ctx, late_records))
+            records.merge(late_records)
             counts |= Counter(records.count())
-            things += late.list_things(ctx.tenant)
-        if left or waiting:
-            return Progress(counts - Counter(left.count()), left, waiting)
-        listed: dict[str, Any] = {"things": _shorten(dict.fromkeys(things))}
+            things += late_records.list_things(ctx.tenant)
+        if held_records or waiting:
+            return Progress(counts - Counter(held_records.count()), held_records, waiting)
+        closing_fields: dict[str, Any] = {"things": _limit_things(dict.fromkeys(things))}
         if extent:
-            listed["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
-        await self._send(ctx, {note.id: ClosePerson(target=PersonNote(id=note.id), parts=(Things(**listed),))})
+            closing_fields["extent"] = extent.model_dump(exclude_defaults=True) | {"counts": dict(counts)}
+        await self._send(ctx, {note.id: ClosePerson(target=PersonNote(id=note.id), parts=(Things(**closing_fields),))})
         return Progress(counts)
 
     async def _hide_late(self, ctx: Context, records: Records) -> Records:
         """Hide what a backlog has made. Its owners may have newer data, so their rows are erased one by one."""
-        left = await self.hide(ctx, replace(records, owners={}))
-        rows = {row: _erase("memory" if kind_of(row) == "memory" else "message", own_id(row)) for row in records.rows}
+        held_records = await self.hide(ctx, replace(records, owners={}))
+        rows = {
+            row: _make_erase_command("memory" if kind_of(row) == "memory" else "message", own_id(row))
+            for row in records.rows
+        }
         if await self._send(ctx, rows):
-            left.owners = records.owners
-        return left
+            held_records.owners = records.owners
+        return held_records
 
     async def _find_records(self, note: HoldOrErasure) -> Records:
         if note.what == "tenant":
@@ -278,23 +294,23 @@ class ErasablePeople:
         return held
 
 
-def _shorten(things: Iterable[str]) -> list[str]:
+def _limit_things(things: Iterable[str]) -> list[str]:
     """Return as many as fit into a fact. A receipt finds the others by their slots."""
-    listed = list[str]()
+    fitting = list[str]()
     room = FACT_VALUE_LIMIT * 3 // 4
     for thing in things:
         room -= len(ascii(thing)) + 1
-        if room < 0 or len(listed) == THINGS:
+        if room < 0 or len(fitting) == THINGS:
             break
-        listed.append(thing)
-    return listed
+        fitting.append(thing)
+    return fitting
 
 
-def _erase_owner(agent: str, user: str, below: int) -> EraseOwner:
+def _make_owner_erasure(agent: str, user: str, below: int) -> EraseOwner:
     return EraseOwner(target=Owner(agent=agent, invoker=user), parts=(Bound(below=below),))
 
 
-def _erase(kind: Literal["space", "session", "memory", "message"], identifier: str) -> Erase:
+def _make_erase_command(kind: Literal["space", "session", "memory", "message"], identifier: str) -> Erase:
     return Erase(target=ThingTarget(kind=kind, id=identifier))
 
 

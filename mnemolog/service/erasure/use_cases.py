@@ -42,9 +42,9 @@ from mnemolog.service.use_case import UseCases, use_case
 _PLURALS = {"memory": "memories", "message": "messages", "session": "sessions", "space": "spaces"}
 _OWNERS_AT_ONCE = 20
 _POLL_SECONDS = 0.05
-_PROBE_EVERY = 20
-_QUIET_LOOKS = 40
-"""A wait that ends within so many looks is not worth a report."""
+_POLLS_PER_PROBE = 20
+_QUIET_POLLS = 40
+"""A wait that ends within so many polls is not worth a report."""
 _Preview = tuple[dict[str, int], list[str]]
 """The counts of a preview, and the people whose holds keep something."""
 
@@ -168,15 +168,15 @@ class Erasures(UseCases):
         ctx.principal.require_operator()
         finder = self.ports.people.finder
         waiting = await finder.find_erasing(ctx.tenant)
-        looks = itertools.count(1)
+        polls = itertools.count(1)
         while waiting:
-            look = next(looks)
-            if look > _QUIET_LOOKS:
+            poll = next(polls)
+            if poll > _QUIET_POLLS:
                 ctx.on_progress("hidden and being erased", len(waiting), 0)
-            if look % _PROBE_EVERY == 0:  # or this would wait for ever if nobody erases
+            if poll % _POLLS_PER_PROBE == 0:  # or this would wait for ever if nobody erases
                 await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
             await asyncio.sleep(_POLL_SECONDS)
-            waiting = {key: one for key, one in waiting.items() if await finder.read_row(one, key)}
+            waiting = {key: identifier for key, identifier in waiting.items() if await finder.read_row(identifier, key)}
 
     async def _count_tenant(self, tenant: str) -> _Preview:
         queries = self.ports.queries
@@ -212,21 +212,27 @@ class Erasures(UseCases):
             return {_PLURALS[kind]: 0}, []
         if kind in {"memory", "message"}:
             row = await (queries.memory if kind == "memory" else queries.message)(tenant, identifier)
-            thing = Records(owners={} if row is None else {(row["agent"], row["invoker"]): 0})
+            target = Records(owners={} if row is None else {(row["agent"], row["invoker"]): 0})
         else:
-            thing = Records(spaces={identifier}) if kind == "space" else Records(sessions={identifier: ""})
-        if holders := await self.ports.people.holds.find_holders(tenant, thing):
+            target = Records(spaces={identifier}) if kind == "space" else Records(sessions={identifier: ""})
+        if holders := await self.ports.people.holds.find_holders(tenant, target):
             return {_PLURALS[kind]: 0}, holders
         counts = {_PLURALS[kind]: 1}
-        if taken := await self.find_taken_along(tenant, request):
-            counts["memories"] = counts.get("memories", 0) + len(taken)
+        if taken_along_ids := await self.find_taken_along(tenant, request):
+            counts["memories"] = counts.get("memories", 0) + len(taken_along_ids)
         return counts, []
 
     async def _erase_tenant(self, ctx: Context, deadline: float) -> Erasure:
         people, counts = self.ports.people, Counter(owners=0, spaces=0, hidden_before=0)
 
-        def report(**more: object) -> Erasure:
-            fields = {"kind": "tenant", "id": ctx.tenant, "done": "reason" not in more, **counts, **more}
+        def report(**extra_fields: object) -> Erasure:
+            fields = {
+                "kind": "tenant",
+                "id": ctx.tenant,
+                "done": "reason" not in extra_fields,
+                **counts,
+                **extra_fields,
+            }
             return Erasure.model_validate(fields)
 
         # Counted before the first write, which starts the eraser of a folder that a command holds.
@@ -240,25 +246,26 @@ class Erasures(UseCases):
         held = await people.holds.find_records(ctx.tenant)
         # This comes first, too: the records that still name an owner are deleted as soon as the owner is hidden.
         counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))
-        left = Records()
+        held_records = Records()
         deleted = await people.finder.find_deleted(ctx.tenant)
         counts["hidden_before"] = max(erasing_at_first, len(await people.finder.find_erasing(ctx.tenant)))
-        worked = False
+        has_worked = False
         async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _OWNERS_AT_ONCE):
-            left.merge(_take_held(part, held))
-            if part and time.monotonic() > deadline and worked:
+            held_records.merge(_take_held(part, held))
+            # Each call hides at least one part, so that repeating it makes progress however short its time is.
+            if part and time.monotonic() > deadline and has_worked:
                 return report(reason="time")
-            worked = worked or bool(part)
-            left.merge(await people.hide(ctx, part))
-            gone = (part.spaces - left.spaces) | (part.sessions.keys() - left.sessions.keys())
-            counts["owners"] += len(part.owners.keys() - left.owners.keys())
-            counts["spaces"] += len((gone & part.spaces) - deleted)
-            counts["hidden_before"] += len(gone & deleted)
+            has_worked = has_worked or bool(part)
+            held_records.merge(await people.hide(ctx, part))
+            hidden_ids = (part.spaces - held_records.spaces) | (part.sessions.keys() - held_records.sessions.keys())
+            counts["owners"] += len(part.owners.keys() - held_records.owners.keys())
+            counts["spaces"] += len((hidden_ids & part.spaces) - deleted)
+            counts["hidden_before"] += len(hidden_ids & deleted)
         counts["usage_logs"] += await self._anonymize_reads(ctx.tenant, list(held))
-        if not left:
+        if not held_records:
             return report(reason="lag") if waits_for_inbox else report()
-        names = [user for user in name_holders(held, left) if ctx.principal.sees(user)]
-        return report(reason="hold", left=left.count(), held=names)
+        names = [user for user in name_holders(held, held_records) if ctx.principal.sees(user)]
+        return report(reason="hold", left=held_records.count(), held=names)
 
     async def _anonymize_reads(self, tenant: str, holders: Sequence[str]) -> int:
         if self.ports.recorder is not None:
@@ -271,21 +278,21 @@ class Erasures(UseCases):
         if ctx.idempotency_key is None:
             return Extent(edge=await people.edges.take(self.ports.command_ends))
         command = self.ports.bus.make_id(ctx)
-        first = await people.finder.find_request(ctx.tenant, command)
-        if first is None:
+        recorded_request = await people.finder.find_request(ctx.tenant, command)
+        if recorded_request is None:
             extent = Extent(edge=await people.edges.take(self.ports.command_ends), request=command, tenant=True)
-            first = await people.begin(ctx, NOBODY, extent, None)
-        return first[1]
+            recorded_request = await people.begin(ctx, NOBODY, extent, None)
+        return recorded_request[1]
 
 
 def _check_request(ctx: Context, request: ErasureRequest) -> None:
     """Raise ServiceError if it is not clear what to erase, or if the caller may not erase it."""
-    given = (request.id is not None, request.agent is not None, request.invoker is not None)
-    needed, field, detail = {
+    present_fields = (request.id is not None, request.agent is not None, request.invoker is not None)
+    required_fields, field, detail = {
         "tenant": ((False, False, False), "kind", "all of the tenant has neither an id nor an agentID or invokerID"),
         "owner": ((False, True, True), "agentID", "an owner is an agentID and an invokerID, and has no id"),
     }.get(request.kind, ((True, False, False), "id", "what is not an owner is named by its id alone"))
-    if given != needed:
+    if present_fields != required_fields:
         raise invalid_argument(detail, field)
     if request.kind == "tenant":
         ctx.principal.require_right("eraser")
@@ -296,11 +303,11 @@ def _check_request(ctx: Context, request: ErasureRequest) -> None:
 
 def _take_held(part: Records, under_hold: dict[str, Records]) -> Records:
     """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
-    kept = select_held(part, under_hold)
-    part.owners = {owner: below for owner, below in part.owners.items() if owner not in kept.owners}
-    part.sessions = {session: space for session, space in part.sessions.items() if session not in kept.sessions}
-    part.spaces -= kept.spaces
-    return kept
+    held_records = select_held(part, under_hold)
+    part.owners = {owner: below for owner, below in part.owners.items() if owner not in held_records.owners}
+    part.sessions = {session: space for session, space in part.sessions.items() if session not in held_records.sessions}
+    part.spaces -= held_records.spaces
+    return held_records
 
 
 def _anonymize_record(record: UsageRecord) -> UsageRecord:

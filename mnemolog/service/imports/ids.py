@@ -54,7 +54,7 @@ class OwnerIds:
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
-        self._never = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
+        self._unused_milliseconds = int.from_bytes(owner_hash[:_TIME_BYTES], "big")
         self._ids: dict[int, str] = {}
         self._pieces: dict[tuple[int, str], str] = {}
         self._lineages: dict[int, str] = {}
@@ -78,7 +78,7 @@ class OwnerIds:
 
     def translate_id(self, exported: str) -> str:
         """Return the id here, or one that nothing has."""
-        return self.find_id(exported) or _format_id(self._never, self.slot, 0, get_fingerprint(exported))
+        return self.find_id(exported) or _format_id(self._unused_milliseconds, self.slot, 0, get_fingerprint(exported))
 
     def translate_piece(self, exported: str) -> str:
         """Return the name of a piece, which follows from that of its first message."""
@@ -96,5 +96,5 @@ class OwnerIds:
 
 
 def _identify_piece(piece: str) -> tuple[int, str]:
-    first, _, suffix = piece.partition(".")
-    return get_fingerprint(first), "".join(digit for digit in suffix if digit in "0123456789")[:20]
+    first_message_id, _, suffix = piece.partition(".")
+    return get_fingerprint(first_message_id), "".join(digit for digit in suffix if digit in "0123456789")[:20]

@@ -32,8 +32,8 @@ from mnemolog.service.models import parse_metadata
 from mnemolog.service.ports import Ports
 
 _PAGE_ROWS = 500
-_PASSES = 20
-_SUCCESSORS = ("by", "instead_of")
+_MAX_PASSES = 20
+_SUCCESSOR_FIELDS = ("by", "instead_of")
 _Identity = tuple[str, int]
 """An agent and a fingerprint."""
 
@@ -67,7 +67,7 @@ class RecordPlanner:
         self._messages: dict[_Identity, _StoredMessage] = {}
         self._numbers: dict[tuple[str, str], set[int]] = defaultdict(set)
         self._sources: dict[str, list[str]] = defaultdict(list)
-        self._others: set[str] = set()
+        self._foreign_ids: set[str] = set()
 
     async def plan(self, records: Sequence[Record]) -> None:
         """Add the writes to the plan."""
@@ -75,7 +75,7 @@ class RecordPlanner:
         messages = [row for row in records if isinstance(row, ExportedMessage)]
         await self._read_stored()
         await self._read_histories(memories)
-        await self._find_others(messages)
+        await self._find_foreign_ids(messages)
         erased = set(self._find_erased(messages))
         for row in records:
             await asyncio.sleep(0)  # Other callers must not wait for a whole part.
@@ -99,18 +99,18 @@ class RecordPlanner:
         """One command stores memories and messages. Both are read on until none of its facts can be missing."""
         queries = self._ports.queries
         tenant = self._ctx.tenant
-        wanted = Filter(invoker=self._user, retired=None)
+        row_filter = Filter(invoker=self._user, retired=None)
         last_memory: PageEnd | None = None
         last_message: PageEnd | None = None
-        for nth in range(_PASSES):
-            before = last_memory
-            while memories := await queries.memories(tenant, wanted, 0, _PAGE_ROWS, last_memory):
+        for pass_number in range(_MAX_PASSES):
+            previous_last_memory = last_memory
+            while memories := await queries.memories(tenant, row_filter, 0, _PAGE_ROWS, last_memory):
                 for memory in memories:
                     self._note_memory(memory)
                 last_memory = PageEnd(memories[-1]["created"], memories[-1]["id"])
-            if nth and last_memory == before:
+            if pass_number and last_memory == previous_last_memory:
                 return
-            while messages := await queries.messages(tenant, wanted, 0, _PAGE_ROWS, last_message):
+            while messages := await queries.messages(tenant, row_filter, 0, _PAGE_ROWS, last_message):
                 for message in messages:
                     self._note_message(message)
                 last_message = PageEnd(messages[-1]["created"], messages[-1]["id"])
@@ -141,25 +141,25 @@ class RecordPlanner:
         """Read those of the export's memories, and those that may name one of them as their successor."""
         identities = {_identify(row) for row in exported}
         lineages = {get_fingerprint(row.learned.lineage) for row in exported if row.learned}
-        wanted = {
+        identities_by_id = {
             row["id"]: identity
             for identity, row in self._memories.items()
             if identity in identities or ("learned" in row and get_fingerprint(row["learned"]["lineage"]) in lineages)
         }
-        facts = await self._ports.audits.read_memories(self._ctx.tenant, wanted) if wanted else {}
-        for identifier, (agent, fingerprint) in wanted.items():
+        facts = await self._ports.audits.read_memories(self._ctx.tenant, identities_by_id) if identities_by_id else {}
+        for identifier, (agent, fingerprint) in identities_by_id.items():
             history = self._histories[agent, fingerprint] = format_history(facts.get(identifier, ()))
-            for successor in filter(None, (change.get(name) for change in history for name in _SUCCESSORS)):
+            for successor in filter(None, (change.get(name) for change in history for name in _SUCCESSOR_FIELDS)):
                 self._reserved[agent, get_fingerprint(successor)] = successor
 
-    async def _find_others(self, messages: Sequence[ExportedMessage]) -> None:
+    async def _find_foreign_ids(self, messages: Sequence[ExportedMessage]) -> None:
         """Find what answers were given of other people's data here."""
         ids = {given.id for row in messages for given in row.given or () if not self._find_own(row.agent, given.id)}
         provenance = self._ports.provenance
         tenant = self._ctx.tenant
         memories = await provenance.read_memories(tenant, ids)
         rows: list[MemoryRow | MessageRow] = [*memories, *await provenance.read_messages(tenant, ids)]
-        self._others = {row["id"] for row in rows if self._ctx.principal.sees(row["invoker"])}
+        self._foreign_ids = {row["id"] for row in rows if self._ctx.principal.sees(row["invoker"])}
 
     def _find_own(self, agent: str, exported: str) -> str | None:
         owners = (self._get_ids(agent), *self._owners.values())
@@ -170,15 +170,15 @@ class RecordPlanner:
         missing: dict[tuple[str, str], list[str]] = defaultdict(list)
         last_numbers: dict[tuple[str, str], int] = {}
         for row in messages:
-            talk = row.agent, row.group
+            conversation = row.agent, row.group
             if stored := self._messages.get(_identify(row)):
-                yield from missing.pop(talk, ())
-                last_numbers[talk] = stored.number
+                yield from missing.pop(conversation, ())
+                last_numbers[conversation] = stored.number
             else:
-                missing[talk].append(row.id)
-        for talk, last in last_numbers.items():
-            following = min((number for number in self._numbers[talk] if number > last), default=last + 1)
-            yield from missing[talk][: following - last - 1]
+                missing[conversation].append(row.id)
+        for conversation, last in last_numbers.items():
+            following = min((number for number in self._numbers[conversation] if number > last), default=last + 1)
+            yield from missing[conversation][: following - last - 1]
 
     # ---- messages ----------------------------------------------------------------------------------------------------
 
@@ -212,19 +212,21 @@ class RecordPlanner:
 
     def _needs_withdrawal(self, row: ExportedMessage, stored: _StoredMessage, undo: str) -> bool:
         """Tell whether the export has withdrawn a stored message by an undo that nobody has reversed here."""
-        reversals = {name_reversal(self._ctx.tenant, one) for one in (undo, row.undo) if one}
+        reversals = {name_reversal(self._ctx.tenant, undo_id) for undo_id in (undo, row.undo) if undo_id}
         return row.withdrawn and not stored.withdrawn and stored.undo not in reversals
 
     def _translate_message(self, row: ExportedMessage) -> Said:
         fields = row.model_dump(include={"metadata", "name", "title"}, exclude_none=True)
         if row.given is not None:
-            fields["given"] = [Given(id=self._translate_given(row, one.id), version=one.version) for one in row.given]
+            fields["given"] = [
+                Given(id=self._translate_given(row, source.id), version=source.version) for source in row.given
+            ]
         return Said(change="said", group=row.group, role=row.role, content=row.content, created=row.created, **fields)
 
     def _translate_given(self, answer: ExportedMessage, exported: str) -> str:
-        if own := self._find_own(answer.agent, exported):
-            return own
-        return exported if exported in self._others else self._get_ids(answer.agent).translate_id(exported)
+        if own_id := self._find_own(answer.agent, exported):
+            return own_id
+        return exported if exported in self._foreign_ids else self._get_ids(answer.agent).translate_id(exported)
 
     # ---- memories ----------------------------------------------------------------------------------------------------
 
@@ -235,13 +237,15 @@ class RecordPlanner:
         exported = [dump_given(change) for change in row.history]
         overlap = zip(history[row.skipped :], exported, strict=False)
         follows = (stored is None or history) and len(history) >= row.skipped
-        follows = follows and all(_normalize(ours) == _normalize(theirs) for ours, theirs in overlap)
+        follows = follows and all(
+            _normalize(stored_change) == _normalize(exported_change) for stored_change, exported_change in overlap
+        )
         changes = row.history[len(history) - row.skipped :] if follows else []
         if not changes:
             if not row.skipped and identity in self._memories:
                 self._plan.kept += _differs(row, self._memories[identity])
             return
-        if isinstance(changes[0], Added) == bool(history) or any(isinstance(one, Added) for one in changes[1:]):
+        if isinstance(changes[0], Added) == bool(history) or any(isinstance(change, Added) for change in changes[1:]):
             self._plan.problems.append(f"{_label(row)}: its history must begin with `added`, and have that only once")
             return
         ids = self._get_ids(row.agent)
@@ -280,7 +284,7 @@ class RecordPlanner:
     def _translate_change(self, row: ExportedMemory, change: MemoryChange) -> MemoryChange:
         ids = self._get_ids(row.agent)
         fields: dict[str, Any] = dump_given(change)
-        for name in _SUCCESSORS:
+        for name in _SUCCESSOR_FIELDS:
             if successor := fields.get(name):
                 fields[name] = ids.find_id(successor) or self._reserve_id(row.agent, successor)
         if fields.get("undo"):
@@ -320,16 +324,18 @@ def _list_pieces(reading: Reading | None) -> list[str]:
 
 def _translate_reading(reading: Reading, ids: OwnerIds, seen_by: list[str]) -> Read:
     piece = reading.piece and ids.translate_piece(reading.piece)
-    others = seen_by if seen_by != [piece] else None
-    return Read(change="read", **nonempty(piece=piece, seen_by=others, partly=reading.partly, unread=reading.unread))
+    reading_pieces = seen_by if seen_by != [piece] else None
+    return Read(
+        change="read", **nonempty(piece=piece, seen_by=reading_pieces, partly=reading.partly, unread=reading.unread)
+    )
 
 
 def _normalize(change: Mapping[str, Any]) -> Json:
     """Return a change without the ids, which differ from place to place."""
-    return {name: bool(value) if name in {"undo", *_SUCCESSORS} else value for name, value in change.items()}
+    return {name: bool(value) if name in {"undo", *_SUCCESSOR_FIELDS} else value for name, value in change.items()}
 
 
 def _differs(exported: ExportedMemory, stored: MemoryRow) -> bool:
-    theirs = exported.content, exported.metadata or {}, bool(exported.pinned)
-    ours = stored["content"], parse_metadata(stored["metadata"]), bool(stored.get("pinned"))
-    return theirs != ours or bool(exported.retired) != bool(stored.get("retired"))
+    exported_values = exported.content, exported.metadata or {}, bool(exported.pinned)
+    stored_values = stored["content"], parse_metadata(stored["metadata"]), bool(stored.get("pinned"))
+    return exported_values != stored_values or bool(exported.retired) != bool(stored.get("retired"))

@@ -49,7 +49,9 @@ class SpacePlanner:
         """Add the writes to the plan."""
         stored = await self._ports.people.finder.find_person(self._ctx.tenant, self._user)
         self._stored_spaces = {get_fingerprint(space): space for space in stored.spaces}
-        self._stored_sessions = {get_fingerprint(one): (space, one) for one, space in stored.sessions.items()}
+        self._stored_sessions = {
+            get_fingerprint(session_id): (space, session_id) for session_id, space in stored.sessions.items()
+        }
         for space in self._export.spaces:
             await self._plan_space(space, self._user)
         for session in self._export.sessions:
@@ -68,10 +70,10 @@ class SpacePlanner:
         slot = slot_of(tenant, user, key or str(get_fingerprint(row.id)))
         target = InSpace(space=self._id_maker.make_id(slot, row.id), user=user)
         label = f"memory space {row.id!r}"
-        first, *changes = self._list_changes(row, _SPACE_FIELDS, label)
-        facts = [first | row.model_dump(include={"deduplication_key"}, exclude_none=True), *changes]
+        first_values, *changes = self._list_changes(row, _SPACE_FIELDS, label)
+        facts = [first_values | row.model_dump(include={"deduplication_key"}, exclude_none=True), *changes]
         adds: Kind | None = None if row.was_sent else "spaces"
-        is_valid = self._add_write(target, target.space, [{"change": "space", **one} for one in facts], label, adds)
+        is_valid = self._add_write(target, target.space, [{"change": "space", **fact} for fact in facts], label, adds)
         self._targets[row.id] = target if is_valid else None
 
     async def _locate_space(self, identifier: str) -> InSpace | None:
@@ -95,8 +97,8 @@ class SpacePlanner:
             if target is None or await self._ports.queries.session(self._ctx.tenant, space, identifier) is None:
                 self._plan.kept += 1
                 return
-            last = await self._ports.queries.events(self._ctx.tenant, identifier, EventFilter(last=1))
-            events = [event for event in events if all(event.sequence > old["sequence"] for old in last.items)]
+            last_page = await self._ports.queries.events(self._ctx.tenant, identifier, EventFilter(last=1))
+            events = [event for event in events if all(event.sequence > old["sequence"] for old in last_page.items)]
         elif row.space is None:
             self._plan.problems.append(f"{label}: left out {len(events):,} events, as it is another person's session")
             return
@@ -118,13 +120,16 @@ class SpacePlanner:
             self._plan.kept += 1
             return None
         identifier = self._id_maker.make_id(slot_in(target.space), row.id)
-        first, *changes = self._list_changes(row, _SESSION_FIELDS, label)
-        first |= row.model_dump(include={"deduplication_key"}, exclude_none=True)
-        facts = [{"change": "opened", "participants": [*map(self._rename, row.participants)], **first}]
+        first_values, *changes = self._list_changes(row, _SESSION_FIELDS, label)
+        first_values |= row.model_dump(include={"deduplication_key"}, exclude_none=True)
+        facts = [{"change": "opened", "participants": [*map(self._rename, row.participants)], **first_values}]
         if row.version > 1 and not changes:
             changes = [{}]
         versions = [*range(2, len(changes) + 1), max(row.version, len(changes) + 1)]
-        facts += [{"change": "changed", "version": n, **change} for n, change in zip(versions, changes, strict=False)]
+        facts += [
+            {"change": "changed", "version": version, **change}
+            for version, change in zip(versions, changes, strict=False)
+        ]
         facts += [{"change": "due"}, {"change": "done"}] if row.extraction == "done" else []
         return (target, identifier) if self._add_write(target, identifier, facts, label, "sessions") else None
 
@@ -150,6 +155,7 @@ class SpacePlanner:
             self._plan.problems.append(f"{label}: left out all but the last {_EARLIER_LIMIT} earlier versions")
         values = row.model_dump(include=set(names), exclude_defaults=True)
         changes = []
+        # An export has the present values and those that each change replaced, so the history is rebuilt backwards.
         for old in reversed(row.earlier[-_EARLIER_LIMIT:]):
             replaced = {name: old[name] for name in names if name in old}
             changes.append({name: values.get(name) for name in replaced})

@@ -28,7 +28,7 @@ from mnemolog.service.imports.spaces import SpacePlanner
 from mnemolog.service.ports import Ports
 from mnemolog.service.use_case import UseCases, use_case
 
-_ROUNDS = 1_000
+_MAX_ROUNDS = 1_000
 _LISTED_PROBLEMS = 100
 _NO_HOLD = (
     "the export's legal hold is not placed, so its data can be erased here: this credential lacks the right `admin`;"
@@ -45,7 +45,7 @@ class Imports(UseCases):
         """Store what is new in an export. Its legal hold is placed only for a caller who may place holds."""
         user = ctx.principal.require_user(request.user)
         sender = _Sender(self.ports, ctx)
-        for _ in range(_ROUNDS):
+        for _ in range(_MAX_ROUNDS):
             plan = await self._plan(ctx, user, request)
             if request.dry_run:
                 sender.count(plan.writes)
@@ -101,9 +101,11 @@ class _Sender:
 
     async def _send_batch(self, batch: Sequence[Write], plan: ImportPlan) -> bool:
         """The things of a refused batch are sent one by one."""
-        first = batch[0].steps[0]
-        place = first.expected if isinstance(first, ImportStep) else getattr(first.fact, "sequence", None)
-        name = f"{slot_in(first.id)} {get_fingerprint(first.id)} {first.fact.change} {place}"
+        first_step = batch[0].steps[0]
+        place = (
+            first_step.expected if isinstance(first_step, ImportStep) else getattr(first_step.fact, "sequence", None)
+        )
+        name = f"{slot_in(first_step.id)} {get_fingerprint(first_step.id)} {first_step.fact.change} {place}"
         if name in self._clashes:  # It is still missing, so the earlier command's facts have been erased since.
             self._generation += 1
             self._clashes.clear()

@@ -23,7 +23,7 @@ from mnemolog.service.paging import parse_cursor
 
 ACTOR = "operator/learning"
 _log = logging.getLogger("mnemolog.service.idle_learning")
-_PIECES = 10
+_MAX_PIECES = 10
 """Of one conversation in a row, so that a long one does not hold up the others."""
 
 
@@ -52,40 +52,42 @@ class IdleLearning:
     async def learn_due(self, partitions: Iterable[int]) -> None:
         """Learn from the next idle conversations; a long backlog takes several calls. Raises Unavailable."""
         self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
-        for one in partitions:
+        for partition in partitions:
             before = self._clock() - self._idle
-            waiting, self._cursors[one] = await self._provenance.find_waiting(
-                one, before, self._cursors.get(one), self._tags
+            waiting, self._cursors[partition] = await self._provenance.find_waiting(
+                partition, before, self._cursors.get(partition), self._tags
             )
-            for talk in waiting:
-                if not await self._try_learning(talk, before):
+            for conversation in waiting:
+                if not await self._try_learning(conversation, before):
                     break
 
-    async def _try_learning(self, talk: WaitingConversation, before: int) -> bool:
+    async def _try_learning(self, conversation: WaitingConversation, before: int) -> bool:
         """Learn unless the conversation rests. Return False if others would fare no better now."""
-        backoff = self._backoffs.setdefault(hash(talk), Backoff())
+        backoff = self._backoffs.setdefault(hash(conversation), Backoff())
         if backoff.resting:
             return True
         try:
-            await self._learn(talk, before)
+            await self._learn(conversation, before)
         except ServiceError as error:
             backoff.rest(error.retry_after or 0)
-            _log.warning("a conversation of %s waits for %d s: %s", talk.tenant, backoff.seconds, error)
+            _log.warning("a conversation of %s waits for %d s: %s", conversation.tenant, backoff.seconds, error)
             return error.reason is not Failure.AWAY
         except Unavailable:
             backoff.rest()
             raise
-        del self._backoffs[hash(talk)]
+        del self._backoffs[hash(conversation)]
         return True
 
-    async def _learn(self, talk: WaitingConversation, before: int) -> None:
-        newest = await self._learner.queries.latest_messages(talk.tenant, Filter(talk.agent, talk.user, talk.name), 1)
+    async def _learn(self, conversation: WaitingConversation, before: int) -> None:
+        newest = await self._learner.queries.latest_messages(
+            conversation.tenant, Filter(conversation.agent, conversation.user, conversation.name), 1
+        )
         if not newest or newest[0]["created"] > before:
             return
-        ctx = Context(Principal(talk.tenant, ACTOR))
+        ctx = Context(Principal(conversation.tenant, ACTOR))
         after = None
-        target = Conversation(agent=talk.agent, invoker=talk.user, group=talk.name)
-        for _ in range(_PIECES):
+        target = Conversation(agent=conversation.agent, invoker=conversation.user, group=conversation.name)
+        for _ in range(_MAX_PIECES):
             learned = await self._learner.learn_piece(
                 ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after
             )

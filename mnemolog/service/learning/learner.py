@@ -171,46 +171,51 @@ class Learner:
     # ---- for conversations -------------------------------------------------------------------------------------------
 
     async def learn_piece(
-        self, ctx: Context, talk: Conversation, wanted: Wanted, after: PageEnd | None, instructions: str = ""
+        self, ctx: Context, conversation: Conversation, is_wanted: Wanted, after: PageEnd | None, instructions: str = ""
     ) -> Learned:
-        """Learn the next messages that are `wanted`. Raises ServiceError, Unavailable."""
-        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+        """Learn the next messages that are wanted. Raises ServiceError, Unavailable."""
+        scope = Scope(ctx.tenant, conversation.agent, conversation.invoker)
         task = Task(instructions)
         await self.require_finished_upgrade()
         # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
         async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
             for attempt in range(1, ATTEMPTS + 1):
                 room = self.measure_room(task)
-                async with aclosing(list_pieces_to_read(self.queries, ctx.tenant, talk, wanted, room, after)) as pieces:
+                async with aclosing(
+                    list_pieces_to_read(self.queries, ctx.tenant, conversation, is_wanted, room, after)
+                ) as pieces:
                     piece = await anext(pieces, None)
                 if piece is None:
                     return Learned(tokens=meter.tokens)
                 if attempt < ATTEMPTS:  # the last one goes without, in case the context is what is refused
                     piece.context = choose_context(await self.provenance.find_earlier(ctx.tenant, piece.rows[0]))
                 try:
-                    return await self._learn(ctx, talk, piece, task, meter)
+                    return await self._learn(ctx, conversation, piece, task, meter)
                 except _PieceChanged:
                     continue
         detail = "this conversation or the person's memories keep changing while the model reads; try again"
         raise ServiceError(Reason.VERSION_MISMATCH, detail)
 
-    async def _learn(self, ctx: Context, talk: Conversation, piece: MessagePiece, task: Task, meter: Meter) -> Learned:
-        first = piece.rows[0]["id"]
-        progress = self._unfinished.pop(first, Progress())
-        scope = Scope(ctx.tenant, talk.agent, talk.invoker)
+    async def _learn(
+        self, ctx: Context, conversation: Conversation, piece: MessagePiece, task: Task, meter: Meter
+    ) -> Learned:
+        first_id = piece.rows[0]["id"]
+        progress = self._unfinished.pop(first_id, Progress())
+        scope = Scope(ctx.tenant, conversation.agent, conversation.invoker)
         try:
             task = task._replace(retry=not all(map(is_unread, piece.rows)))
             findings = await self._find(scope, piece, task, progress, meter)
         except (ModelUnavailable, ServiceError) as error:
-            self._unfinished[first] = progress
+            self._unfinished[first_id] = progress
+            # The progress of the piece that was tried longest ago is dropped; its readings must be paid for again.
             if len(self._unfinished) > _UNFINISHED_PIECES:
                 del self._unfinished[next(iter(self._unfinished))]
             if isinstance(error, ServiceError):
                 raise
-            _log.warning("the model has not read the piece %s: %s", first, error)
+            _log.warning("the model has not read the piece %s: %s", first_id, error)
             detail = f"the language model has not read this piece, and nothing is lost: {error}"
             raise ServiceError(Failure.AWAY, detail, retry_after=max(_REST_SECONDS, int(error.retry_after))) from None
-        facts = await self._store(ctx, talk, piece, findings, meter)
+        facts = await self._store(ctx, conversation, piece, findings, meter)
         return await self._report(ctx.tenant, piece, findings, facts, meter)
 
     async def _find(self, scope: Scope, piece: MessagePiece, task: Task, progress: Progress, meter: Meter) -> _Findings:
@@ -218,13 +223,17 @@ class Learner:
         readings = [await self.read(scope.tenant, lines, task, progress, meter) for lines in parts]
         await self._require_unchanged(scope.tenant, piece)
         stored = self.open_memories(scope)
-        kept, dropped = await _drop_known(stored, [sentence for reading in readings for sentence in reading.sentences])
-        links = await self._link(stored, kept, progress, meter)
+        new_sentences, dropped = await _drop_known(
+            stored, [sentence for reading in readings for sentence in reading.sentences]
+        )
+        links = await self._link(stored, new_sentences, progress, meter)
         failed_lines = {line for reading in readings for line in reading.failed}
         read_numbers = {line.number for lines in parts for line in lines if line not in failed_lines}
         failed_numbers = {line.number for line in failed_lines}
         return _Findings(
-            sentences=[_make_sentence(piece, sentence, link) for sentence, link in zip(kept, links, strict=True)],
+            sentences=[
+                _make_sentence(piece, sentence, link) for sentence, link in zip(new_sentences, links, strict=True)
+            ],
             dropped=dropped,
             failed=[piece.get_row(number) for number in sorted(failed_numbers - read_numbers)],
             partly=bool(failed_numbers & read_numbers) or any(drop.reason == "unsupported" for drop in dropped),
@@ -251,18 +260,20 @@ class Learner:
             raise _PieceChanged
 
     async def _store(
-        self, ctx: Context, talk: Conversation, piece: MessagePiece, findings: _Findings, meter: Meter
+        self, ctx: Context, conversation: Conversation, piece: MessagePiece, findings: _Findings, meter: Meter
     ) -> Sequence[Landed]:
         """Send one command for the messages that were read, and one for those that have failed for the first time."""
         await self._require_unchanged(ctx.tenant, piece)
-        common = {**dump_given(talk), "model": self.reader.model}
+        piece_fields = {**dump_given(conversation), "model": self.reader.model}
         commands = []
-        if read := [row["id"] for row in piece.rows if row not in findings.failed]:
+        if read_ids := [row["id"] for row in piece.rows if row not in findings.failed]:
             context = [row["id"] for row in piece.context if findings.sentences]
             outcome = nonempty(tokens=meter.tokens, context=context, partly=findings.partly)
-            commands.append(Learn(target=Piece(**common, messages=read, **outcome), parts=tuple(findings.sentences)))
-        if failed := [row["id"] for row in findings.failed if is_unread(row)]:
-            commands.append(Learn(target=Piece(**common, messages=failed, failed=True)))
+            commands.append(
+                Learn(target=Piece(**piece_fields, messages=read_ids, **outcome), parts=tuple(findings.sentences))
+            )
+        if failed_ids := [row["id"] for row in findings.failed if is_unread(row)]:
+            commands.append(Learn(target=Piece(**piece_fields, messages=failed_ids, failed=True)))
         # No idempotency key: a model says something else each time, and the state refuses a second reading anyway.
         results = await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), commands)
         if results and isinstance(results[0], Rejected):
@@ -272,12 +283,12 @@ class Learner:
     async def _report(
         self, tenant: str, piece: MessagePiece, findings: _Findings, facts: Sequence[Landed], meter: Meter
     ) -> Learned:
-        changed = dict.fromkeys(fact.subject for fact in facts if kind_of(fact.stream) == "memory")
-        added = {fact.subject for fact in facts if not fact.version}
-        rows = [row for identifier in changed if (row := await self.queries.memory(tenant, identifier))]
+        changed_ids = dict.fromkeys(fact.subject for fact in facts if kind_of(fact.stream) == "memory")
+        added_ids = {fact.subject for fact in facts if not fact.version}
+        rows = [row for identifier in changed_ids if (row := await self.queries.memory(tenant, identifier))]
         return Learned(
-            added=tuple(Entry.from_row(row) for row in rows if row["id"] in added),
-            replaced=tuple(Entry.from_row(row) for row in rows if row["id"] not in added),
+            added=tuple(Entry.from_row(row) for row in rows if row["id"] in added_ids),
+            replaced=tuple(Entry.from_row(row) for row in rows if row["id"] not in added_ids),
             dropped=tuple(findings.dropped),
             failed=tuple(row["id"] for row in (piece.rows if findings.partly else findings.failed)),
             messages=len(piece.rows),
@@ -296,15 +307,15 @@ async def _drop_known(
         for text, _, reason in sentences
         if reason and normalize(text) not in supported
     ]
-    kept: list[ExtractedSentence] = []
+    new_sentences: list[ExtractedSentence] = []
     for sentence in sorted(supported.values(), key=lambda sentence: sentence.cites[-1]):
-        if len(kept) == SENTENCE_LIMIT:
+        if len(new_sentences) == SENTENCE_LIMIT:
             dropped.append(Dropped(text=sentence.text, reason="too many"))
         elif await stored.find_known(sentence.text):
             dropped.append(Dropped(text=sentence.text, reason="known"))
         else:
-            kept.append(sentence)
-    return kept, dropped
+            new_sentences.append(sentence)
+    return new_sentences, dropped
 
 
 def _make_sentence(piece: MessagePiece, sentence: ExtractedSentence, link: Link) -> Sentence:

@@ -55,7 +55,7 @@ class MessagePiece:
         parts = list(
             pack((part for line in lines for part in split_line(line, self.size)), self.size, TranscriptLine.measure)
         )
-        return [[*self._list_earlier(), *part] if nth == 0 else part for nth, part in enumerate(parts)]
+        return [[*self._list_earlier(), *part] if index == 0 else part for index, part in enumerate(parts)]
 
     def _list_earlier(self) -> list[TranscriptLine]:
         """Of a long earlier message only the end is shown, where a question usually is."""
@@ -65,13 +65,13 @@ class MessagePiece:
 
 
 async def list_pieces_to_read(
-    queries: Queries, tenant: str, talk: Conversation, wanted: Wanted, size: int, after: PageEnd | None
+    queries: Queries, tenant: str, conversation: Conversation, is_wanted: Wanted, size: int, after: PageEnd | None
 ) -> AsyncGenerator[MessagePiece, None]:
-    """Yield the `wanted` messages in pieces, without their context. A message that is read already ends a piece."""
+    """Yield the wanted messages in pieces, without their context. A message that is read already ends a piece."""
     piece = MessagePiece(size)
     room = size
-    async for row in _list_spoken(queries, tenant, talk, after):
-        if not wanted(row):
+    async for row in _list_spoken(queries, tenant, conversation, after):
+        if not is_wanted(row):
             room = -1 if piece.rows else size
             continue
         length = _make_line(row, PIECE_LIMIT).measure()
@@ -104,10 +104,10 @@ def _answers_reread(piece: MessagePiece, row: MessageRow) -> bool:
 
 
 async def _list_spoken(
-    queries: Queries, tenant: str, talk: Conversation, after: PageEnd | None
+    queries: Queries, tenant: str, conversation: Conversation, after: PageEnd | None
 ) -> AsyncIterator[MessageRow]:
-    whose = Filter(talk.agent, talk.invoker, talk.group)
-    while page := await queries.messages(tenant, whose, 0, PIECE_LIMIT, after):
+    row_filter = Filter(conversation.agent, conversation.invoker, conversation.group)
+    while page := await queries.messages(tenant, row_filter, 0, PIECE_LIMIT, after):
         for row in page:
             if row["role"] in SPOKEN_ROLES and not row.get("withdrawn"):
                 yield row

@@ -99,23 +99,23 @@ class SessionLearning:
         """Learn from the sessions that are due and not resting; return from how many. Raises Unavailable."""
         waiting = [due for partition in partitions for due in await self._find_due(partition)]
         self._tries = {due: self._tries.get(due) or _Tries() for due in waiting}
-        done = 0
+        completed_count = 0
         for due, tries in self._tries.items():
             if tries.backoff.resting or (session := await self._load(due)) is None:
                 continue
             try:
-                done += await self._learn(due, session, tries)
+                completed_count += await self._learn(due, session, tries)
             except (MnemologError, OSError, ValueError) as error:
                 if isinstance(error, _Refused) and error.reason is Reason.STALE_EVENT:
                     continue
                 tries.backoff.rest(error.retry_after or 0 if isinstance(error, ModelUnavailable | ServiceError) else 0)
-                why = str(error) or type(error).__name__
+                reason = str(error) or type(error).__name__
                 _log.warning(
-                    "no memories of session %s yet, again in %d s: %s", due.session, tries.backoff.seconds, why
+                    "no memories of session %s yet, again in %d s: %s", due.session, tries.backoff.seconds, reason
                 )
                 if isinstance(error, ModelUnavailable) and not error.counts:  # the others would fare no better now
                     break
-        return done
+        return completed_count
 
     async def _find_due(self, partition: int) -> Sequence[DueExtraction]:
         waiting: list[DueExtraction] = []
@@ -137,7 +137,7 @@ class SessionLearning:
     async def _learn(self, due: DueExtraction, session: _Session, tries: _Tries) -> bool:
         """Ask, write, and mark the session as done; tell whether it is."""
         await self._learner.require_finished_upgrade()
-        before = await self._read_versions(session)
+        earlier_versions = await self._read_versions(session)
         events = await self._read_events(session)
         sentences = await self._drop_known(session, await self._read(session, events, tries))
         if events != await self._read_events(session) or await self._load(due) is None:
@@ -145,14 +145,14 @@ class SessionLearning:
         if not any(reading.failed for reading in tries.pieces.values()):
             through = max((event["created"] for event in events), default=0)
             try:
-                await self._store(session, sentences, before, through, is_written=sentences == tries.held)
+                await self._store(session, sentences, earlier_versions, through, is_written=sentences == tries.held)
             except _Refused as refusal:
                 tries.held = sentences if refusal.reason is Reason.HELD else None
                 raise
             return True
         if sentences != tries.stored:
             _log.error("the model fails on some events of session %s, which stays due", due.session)
-            await self._store(session, sentences, before, None)
+            await self._store(session, sentences, earlier_versions, None)
             tries.stored = sentences
         tries.backoff.rest()
         return False
@@ -164,8 +164,10 @@ class SessionLearning:
         size = self._learner.measure_room(task)
         lines = {hash(part): part for event in events for part in split_line(_make_line(session, event), size)}
         tries.pieces = {piece: reading for piece, reading in tries.pieces.items() if piece <= lines.keys()}
-        paid = set[int]().union(*tries.pieces)
-        for piece in pack((line for name, line in lines.items() if name not in paid), size, TranscriptLine.measure):
+        paid_hashes = set[int]().union(*tries.pieces)
+        for piece in pack(
+            (line for name, line in lines.items() if name not in paid_hashes), size, TranscriptLine.measure
+        ):
             async with self._learner.budget.open_meter(tenant) as meter:
                 reading = await self._learner.read(tenant, piece, task, tries.progress, meter)
             tries.pieces[frozenset(map(hash, piece))] = reading
@@ -185,7 +187,7 @@ class SessionLearning:
         self,
         session: _Session,
         sentences: Sequence[ExtractedSentence],
-        before: _Versions,
+        earlier_versions: _Versions,
         through: int | None,
         *,
         is_written: bool = False,
@@ -196,38 +198,40 @@ class SessionLearning:
         try:
             for number, sentence in enumerate(sentences):
                 key = f"{session.key_prefix}{number}"
-                target = Keyed(agent=agent, invoker=user, key=key, expected=before.pop(key, ("", 0))[1])
+                target = Keyed(agent=agent, invoker=user, key=key, expected=earlier_versions.pop(key, ("", 0))[1])
                 metadata = {**session.metadata, **session.source, "events": list(sentence.cites)}
                 put = PutMemory(target=target, parts=(NewMemory(content=sentence.text, metadata=metadata),))
                 if not is_written:
                     written.append(await self._require(session, put))
             if through is None:
                 return
-            for memory, version in before.values():
+            for memory, version in earlier_versions.values():
                 await self._require(session, DeleteMemory(target=MemoryTarget(memory=memory, expected=version)))
-            done = ExtractedTarget(**session.source, user=session.space["user"], through=to_text(through))
-            await self._require(session, CompleteExtraction(target=done))
+            completion = ExtractedTarget(**session.source, user=session.space["user"], through=to_text(through))
+            await self._require(session, CompleteExtraction(target=completion))
         except _Refused as refusal:
             if refusal.reason is Reason.HELD:  # The memories are right; the session is completed after the release.
                 raise
             for accepted in written:
                 (fact,) = accepted.facts
-                taken = MemoryTarget(memory=fact.subject, expected=fact.version + 1)
-                await self._send(session, DeleteMemory(target=taken))  # refused where another has written since
+                written_memory = MemoryTarget(memory=fact.subject, expected=fact.version + 1)
+                await self._send(
+                    session, DeleteMemory(target=written_memory)
+                )  # refused where another has written since
             raise
 
     async def _read_versions(self, session: _Session) -> _Versions:
         tenant, agent, user = session.scope
-        wanted = Filter(agent=agent, invoker=user, where=parse({"session": session.row["id"]}))
-        rows = await self._queries.memories(tenant, wanted, 0, None)
-        own = (row for row in rows if row.get("key", "").startswith(session.key_prefix))
-        return {row["key"]: (row["id"], get_version(row)) for row in own}
+        row_filter = Filter(agent=agent, invoker=user, where=parse({"session": session.row["id"]}))
+        rows = await self._queries.memories(tenant, row_filter, 0, None)
+        session_rows = (row for row in rows if row.get("key", "").startswith(session.key_prefix))
+        return {row["key"]: (row["id"], get_version(row)) for row in session_rows}
 
     async def _read_events(self, session: _Session) -> Sequence[EventRow]:
         events: list[EventRow] = []
         while True:
-            wanted = EventFilter(skip=len(events), limit=_PAGE_EXTRACTIONS)
-            page = await self._queries.events(session.scope.tenant, session.row["id"], wanted)
+            event_filter = EventFilter(skip=len(events), limit=_PAGE_EXTRACTIONS)
+            page = await self._queries.events(session.scope.tenant, session.row["id"], event_filter)
             events += page.items
             if len(page.items) < _PAGE_EXTRACTIONS:
                 return events

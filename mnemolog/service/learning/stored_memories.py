@@ -19,7 +19,7 @@ from mnemolog.projections.provenance import Provenance
 
 NEAREST = 30
 """How many memories are offered for a sentence if not all fit the model's window."""
-_LISTED, _HITS = 500, 100
+_MAX_LISTED_MEMORIES, _MAX_HITS = 500, 100
 
 
 class Link(TypedDict, total=False):
@@ -46,7 +46,7 @@ class StoredMemories:
     search: Search
     mode: Mode
     scope: Scope
-    _listed: Sequence[MemoryRow] | None = field(default=None, init=False)
+    _current_rows: Sequence[MemoryRow] | None = field(default=None, init=False)
     _nearest: dict[str, Sequence[MemoryRow]] = field(default_factory=dict, init=False)
 
     async def find_known(self, text: str) -> list[MemoryRow]:
@@ -78,25 +78,27 @@ class StoredMemories:
         for sentence in sentences:
             if sentence.text not in linked:
                 earlier = [
-                    _Candidate(other.text, nth)
-                    for nth, other in enumerate(sentences)
-                    if other.cites[-1] < sentence.cites[-1] and other.text not in linked
+                    _Candidate(earlier_sentence.text, index)
+                    for index, earlier_sentence in enumerate(sentences)
+                    if earlier_sentence.cites[-1] < sentence.cites[-1] and earlier_sentence.text not in linked
                 ]
                 offered[sentence.text] = await self._list_candidates(sentence.text, earlier[::-1][:NEAREST], reader)
         texts = {text: [candidate.text for candidate in candidates] for text, candidates in offered.items()}
         links: dict[str, Link] = {}
         outdated = []
         for text, (position, repeats) in (await compare_sentences(reader, texts, meter)).items():
-            chosen = offered[text][position].source
+            choice = offered[text][position].source
             if not repeats:
-                if chosen in outdated:  # Two sentences that contradict it need not contradict each other.
+                if choice in outdated:  # Two sentences that contradict it need not contradict each other.
                     continue
-                outdated.append(chosen)
-            if isinstance(chosen, int):
-                links[text] = Link(follows=EarlierSentence(part=chosen, repeats=repeats))
+                outdated.append(choice)
+            if isinstance(choice, int):
+                links[text] = Link(follows=EarlierSentence(part=choice, repeats=repeats))
             else:
-                same = chosen["id"] if repeats else await self._find_equal_member(text, chosen)
-                links[text] = Link(replaces=_name_version(chosen)) | (Link(repeats=same) if same else Link())
+                repeated_id = choice["id"] if repeats else await self._find_equal_member(text, choice)
+                links[text] = Link(replaces=_name_version(choice)) | (
+                    Link(repeats=repeated_id) if repeated_id else Link()
+                )
         return links
 
     async def _find_equal_member(self, text: str, current: MemoryRow) -> str | None:
@@ -112,29 +114,29 @@ class StoredMemories:
             candidates = [*earlier, *(_Candidate(row["content"], row) for row in rows)]
             return candidates[: count_fitting(reader, [candidate.text for candidate in candidates])]
 
-        listed = await self._list_current()
-        learned = [row for row in listed if _is_as_learned(row)]
-        complete = len(listed) < _LISTED and len(keep_fitting(learned)) == len(earlier) + len(learned)
-        if complete and len(learned) <= 1:
+        current_rows = await self._list_current()
+        learned = [row for row in current_rows if _is_as_learned(row)]
+        all_fit = len(current_rows) < _MAX_LISTED_MEMORIES and len(keep_fitting(learned)) == len(earlier) + len(learned)
+        if all_fit and len(learned) <= 1:
             return keep_fitting(learned)
         rows = {row["id"]: row for row in (*await self._find_nearest(text), *reversed(learned)) if _is_as_learned(row)}
-        return keep_fitting(list(rows.values())[: None if complete else NEAREST])
+        return keep_fitting(list(rows.values())[: None if all_fit else NEAREST])
 
     async def _find_equal(self, text: str) -> list[MemoryRow]:
-        listed = await self._list_current()
-        rows = listed if len(listed) < _LISTED else await self._find_nearest(text)
+        current_rows = await self._list_current()
+        rows = current_rows if len(current_rows) < _MAX_LISTED_MEMORIES else await self._find_nearest(text)
         return [row for row in rows if normalize(row["content"]) == normalize(text)]
 
     async def _list_current(self) -> Sequence[MemoryRow]:
-        if self._listed is None:
+        if self._current_rows is None:
             tenant, agent, user = self.scope
-            self._listed = await self.queries.memories(tenant, Filter(agent, user), 0, _LISTED)
-        return self._listed
+            self._current_rows = await self.queries.memories(tenant, Filter(agent, user), 0, _MAX_LISTED_MEMORIES)
+        return self._current_rows
 
     async def _find_nearest(self, text: str) -> Sequence[MemoryRow]:
         """Search; by words alone if the index is late, because the model's answer is paid for."""
         if text not in self._nearest:
-            question = SearchQuestion(text, self.mode, limit=_HITS, strict=True)
+            question = SearchQuestion(text, self.mode, limit=_MAX_HITS, strict=True)
             try:
                 answer = await self.search.find(self.scope, question)
             except (Unavailable, TimeoutError):

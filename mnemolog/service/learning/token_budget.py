@@ -46,8 +46,8 @@ class TokenBudget:
 
     async def require_tokens(self, tenant: str, meter: Meter) -> None:
         """Raise ServiceError if today's tokens are spent, together with those of an open meter."""
-        left = await self.count_left(tenant)
-        if left is not None and left <= meter.tokens:
+        tokens_left = await self.count_left(tenant)
+        if tokens_left is not None and tokens_left <= meter.tokens:
             detail = f"learning has spent today's {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
             raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 

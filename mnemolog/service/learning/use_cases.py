@@ -34,24 +34,24 @@ class Learning(UseCases):
     @use_case()
     async def learn(self, ctx: Context, request: LearnRequest) -> Learned:
         """Have the language model read the next unread piece of a conversation."""
-        talk = _make_target(ctx, request)
-        wanted = may_be_retried if request.failed else is_unread
+        conversation = _make_target(ctx, request)
+        is_wanted = may_be_retried if request.failed else is_unread
         after = parse_cursor(request.after)
-        return await self._require_learner().learn_piece(ctx, talk, wanted, after, request.instructions)
+        return await self._require_learner().learn_piece(ctx, conversation, is_wanted, after, request.instructions)
 
     @use_case()
     async def estimate(self, ctx: Context, request: EstimateRequest) -> LearningEstimate:
         """Count the unread messages of a conversation, and estimate their tokens. No model is asked."""
-        talk = _make_target(ctx, request)
+        conversation = _make_target(ctx, request)
         learner = self._require_learner()
-        wanted = may_be_retried if request.failed else is_unread
+        is_wanted = may_be_retried if request.failed else is_unread
         room = learner.measure_room(Task(request.instructions))
         messages = tokens = 0
-        async for piece in list_pieces_to_read(self.ports.queries, ctx.tenant, talk, wanted, room, None):
+        async for piece in list_pieces_to_read(self.ports.queries, ctx.tenant, conversation, is_wanted, room, None):
             messages += len(piece.rows)
             for lines in piece.list_parts():
                 tokens += estimate_tokens(lines, request.instructions, compares=learner.replaces)
-        self.ports.record_usage(ctx, "count", messages, agent=talk.agent, invoker=talk.invoker)
+        self.ports.record_usage(ctx, "count", messages, agent=conversation.agent, invoker=conversation.invoker)
         return LearningEstimate(
             messages=messages, tokens=tokens, tokens_left=await learner.budget.count_left(ctx.tenant)
         )

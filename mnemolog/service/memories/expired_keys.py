@@ -15,10 +15,10 @@ async def retire_former_holders(ports: Ports, ctx: Context, holder: MemoryRow) -
     """Retire the memories that had the key of `holder` until they expired."""
     if "key" not in holder:
         return
-    wanted = Filter(holder["agent"], holder["invoker"], key=holder["key"], retired=True)
+    row_filter = Filter(holder["agent"], holder["invoker"], key=holder["key"], retired=True)
     commands = [
         RetireExpired(target=ExpiryTarget(memory=row["id"], cutoff=ports.clock()))
-        for row in await ports.queries.memories(ctx.tenant, wanted, 0, None)
+        for row in await ports.queries.memories(ctx.tenant, row_filter, 0, None)
         if not row.get("retired") and row["id"] != holder["id"]
     ]
     await ports.bus.send_steps(ctx, commands)

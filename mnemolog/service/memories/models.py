@@ -143,8 +143,8 @@ class Entry(ResultModel):
     pinned: bool = False
 
     @classmethod
-    def from_row(cls, row: MemoryRow, **more: Any) -> Self:
-        """Return the memory in a row of the views, present or past. `more` are the fields of a subclass."""
+    def from_row(cls, row: MemoryRow, **extra_fields: Any) -> Self:
+        """Return the memory in a row of the views, present or past. `extra_fields` are the fields of a subclass."""
         return cls(
             id=row["id"],
             text=row["content"],
@@ -161,7 +161,7 @@ class Entry(ResultModel):
             conversation=row.get("conversation"),
             sources=tuple(row["learned"]["cites"]) if "learned" in row else (),
             pinned=row.get("pinned", False),
-            **more,
+            **extra_fields,
         )
 
 

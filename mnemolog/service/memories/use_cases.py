@@ -107,17 +107,19 @@ class Memories(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: EntryQuery) -> Entries:
         """List memories by time of creation."""
-        wanted = _make_filter(ctx, request)
-        rows, cursor = await read_page(self.ports.queries.memories, ctx.tenant, wanted, request.limit, request.after)
-        self.ports.record_usage(ctx, "list", len(rows), agent=wanted.agent, invoker=wanted.invoker)
+        row_filter = _make_filter(ctx, request)
+        rows, cursor = await read_page(
+            self.ports.queries.memories, ctx.tenant, row_filter, request.limit, request.after
+        )
+        self.ports.record_usage(ctx, "list", len(rows), agent=row_filter.agent, invoker=row_filter.invoker)
         return Entries(items=[Entry.from_row(self._mark_expired(row)) for row in rows], next=cursor)
 
     @use_case()
     async def count(self, ctx: Context, request: EntryFilter) -> EntryCount:
         """Count the memories that all pages of a list would have."""
-        wanted = _make_filter(ctx, request)
-        count = await self.ports.queries.count_memories(ctx.tenant, wanted)
-        self.ports.record_usage(ctx, "count", count, agent=wanted.agent, invoker=wanted.invoker)
+        row_filter = _make_filter(ctx, request)
+        count = await self.ports.queries.count_memories(ctx.tenant, row_filter)
+        self.ports.record_usage(ctx, "count", count, agent=row_filter.agent, invoker=row_filter.invoker)
         return EntryCount(count=count)
 
     @use_case()
@@ -125,15 +127,15 @@ class Memories(UseCases):
         """Search the memories that an agent keeps about a person, best first."""
         scope = Scope(ctx.tenant, request.agent, ctx.principal.require_user(request.user))
         if request.as_of is None:
-            found = await self._search_present(scope, request)
+            answer = await self._search_present(scope, request)
         else:
-            found = await self._search_past(scope, request, request.as_of)
+            answer = await self._search_past(scope, request, request.as_of)
         action: Action = "search" if request.as_of is None else "audit"
         self.ports.record_usage(
-            ctx, action, len(found.hits), agent=scope.agent, invoker=scope.invoker, query=request.query
+            ctx, action, len(answer.hits), agent=scope.agent, invoker=scope.invoker, query=request.query
         )
-        hits = [Hit.from_row(hit.memory, score=hit.score, similarity=hit.similarity) for hit in found.hits]
-        return Hits(items=hits, missing=found.waiting)
+        hits = [Hit.from_row(hit.memory, score=hit.score, similarity=hit.similarity) for hit in answer.hits]
+        return Hits(items=hits, missing=answer.waiting)
 
     @use_case()
     async def history(self, ctx: Context, request: EntryId) -> Versions:
@@ -145,11 +147,13 @@ class Memories(UseCases):
         retired = None
         items = []
         for fact in facts:
-            changes = [one | {"field": _PUBLIC_NAMES.get(one["field"], one["field"])} for one in fact["changes"]]
+            changes = [
+                change | {"field": _PUBLIC_NAMES.get(change["field"], change["field"])} for change in fact["changes"]
+            ]
             fields |= {change["field"]: change.get("after") for change in changes}
             retired = {"memory-retired": fields.get("why"), "memory-restored": None}.get(fact["what"], retired)
-            written = {"version": fact["version"] + 1, "time": fact["time"], "actor": fact["actor"]}
-            items.append(Version(**written, text=fields["text"], changes=changes, retired=retired))
+            version_fields = {"version": fact["version"] + 1, "time": fact["time"], "actor": fact["actor"]}
+            items.append(Version(**version_fields, text=fields["text"], changes=changes, retired=retired))
         return Versions(items=items)
 
     # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
@@ -166,8 +170,10 @@ class Memories(UseCases):
     async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
         """Return a memory."""
         row = await self._load(ctx, normalize_id(identifier, _NOUN))
-        if why := row.get("retired"):
-            raise ServiceError(Reason.NOT_FOUND, f"there is no current memory with this id: it is retired as {why}")
+        if retired_reason := row.get("retired"):
+            raise ServiceError(
+                Reason.NOT_FOUND, f"there is no current memory with this id: it is retired as {retired_reason}"
+            )
         self.ports.record_usage(ctx, "read", 1, agent=row["agent"], invoker=row["invoker"])
         return row
 
@@ -189,14 +195,14 @@ class Memories(UseCases):
         if not ctx.principal.sees(user):
             return []
         try:
-            found = await self.ports.search.search(Scope(ctx.tenant, agent, user), query, threshold, top)
+            hits = await self.ports.search.search(Scope(ctx.tenant, agent, user), query, threshold, top)
         except Unready as error:
             raise ServiceError(Failure.AWAY, f"search is not ready, see /health/ready: {error}") from None
         except Unavailable:
             detail = "the search index is away or has not come to the last change of this scope; search again shortly"
             raise ServiceError(Failure.AWAY, detail) from None
-        self.ports.record_usage(ctx, "search", len(found), agent=agent, invoker=user, query=query)
-        return found
+        self.ports.record_usage(ctx, "search", len(hits), agent=agent, invoker=user, query=query)
+        return hits
 
     async def _finish_adding(
         self, ctx: Context, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
@@ -231,10 +237,12 @@ class Memories(UseCases):
             return await self.ports.search.find(scope, question)
         except (Unavailable, TimeoutError):
             reasons = await self.ports.ready()
+        # The index is only behind. A caller who did not ask for a strict search gets what is indexed so far.
         if request.strict is None and "search" not in reasons:
             return await self.ports.search.find(scope, replace(question, strict=False))
         detail = reasons.get("search", "the search index has not come to the last change of these memories yet")
-        if detail.startswith(NOT_LOADED):  # clients that wait for a while need not begin to
+        # Waiting does not help if the model cannot be loaded. The long delay keeps clients from retrying.
+        if detail.startswith(NOT_LOADED):
             raise ServiceError(Failure.AWAY, detail, retry_after=3_600)
         raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
 
@@ -270,14 +278,14 @@ def parse_where(where: Json | None) -> Condition | None:
         raise invalid_argument(str(error), "where") from None
 
 
-def _make_command(ctx: Context, new: NewEntry, *at: str | int) -> memory.AddMemory | memory.PutMemory:
-    """Return the command that adds a memory; `at` is its place in the request."""
-    user, part = ctx.principal.require_user(new.user, *at), make_part(memory.NewMemory, new)
+def _make_command(ctx: Context, new: NewEntry, *path: str | int) -> memory.AddMemory | memory.PutMemory:
+    """Return the command that adds a memory; `path` is its place in the request."""
+    user, part = ctx.principal.require_user(new.user, *path), make_part(memory.NewMemory, new)
     if new.key is not None:
         return memory.PutMemory(target=make_part(memory.Keyed, new, agent=new.agent, invoker=user), parts=(part,))
     if new.expected is not None:
         detail = "is for memories with a key: give one, or change the memory by its id"
-        raise invalid_argument(detail, *at, "expected")
+        raise invalid_argument(detail, *path, "expected")
     return memory.AddMemory(target=memory.Owner(agent=new.agent, invoker=user), parts=(part,))
 
 

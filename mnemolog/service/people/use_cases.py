@@ -40,10 +40,10 @@ from mnemolog.service.people.models import (
 )
 from mnemolog.service.use_case import UseCases, use_case
 
-_COMPARED = 10_000
+_MAX_COMPARED_NAMES = 10_000
 """The most names that exports and erasures compare with the person's, so that they stay fast in a large tenant."""
-_NAMED = 10
-_SPOKEN_IN = 1_000
+_MAX_HINTED_NAMES = 10
+_MAX_SPOKEN_CONVERSATIONS = 1_000
 _NOUN = "person"
 
 
@@ -57,13 +57,13 @@ class People(UseCases):
         after = request.after or ""
         prefix = request.prefix or ""
         if (user := ctx.principal.user) is not None:
-            own = await views.person(ctx.tenant, user)
-            found = [own.summarize()] if own.known and user > after and user.startswith(prefix) else []
+            person = await views.person(ctx.tenant, user)
+            summaries = [person.summarize()] if person.known and user > after and user.startswith(prefix) else []
         else:
-            found = list(await views.people(ctx.tenant, after, request.limit + 1, prefix))
-            self.ports.record_usage(ctx, "list", min(request.limit, len(found)))
-        items = [PersonSummary(**one._asdict()) for one in found[: request.limit]]
-        return PeoplePage(items=items, next=items[-1].user if len(found) > request.limit else None)
+            summaries = list(await views.people(ctx.tenant, after, request.limit + 1, prefix))
+            self.ports.record_usage(ctx, "list", min(request.limit, len(summaries)))
+        items = [PersonSummary(**summary._asdict()) for summary in summaries[: request.limit]]
+        return PeoplePage(items=items, next=items[-1].user if len(summaries) > request.limit else None)
 
     @use_case()
     async def get(self, ctx: Context, request: PersonRef) -> Person:
@@ -82,7 +82,7 @@ class People(UseCases):
         ctx.principal.require_access(user, _NOUN)
         copy = await self.ports.people.views.copy(ctx.tenant, user)
         copy["searches"] = await self._find_searches(ctx, user)
-        similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        similar, compared = await self._find_similar(ctx, user, _MAX_COMPARED_NAMES)
         if not any(rows for rows in copy.values() if isinstance(rows, list)):
             raise _make_unknown_person_error(similar)
         self.ports.record_usage(ctx, "read", 1, invoker=user)
@@ -108,7 +108,7 @@ class People(UseCases):
             self.ports.record_usage(ctx, "count", len(records.rows), invoker=user)
         memories = sum(kind_of(row) == "memory" for row in records.rows)
         held = await people.holds.find_records(ctx.tenant)
-        kept = records if user in held else select_held(records, held)
+        held_records = records if user in held else select_held(records, held)
         return PersonPreview(
             user=user,
             found=ErasureCounts(**records.count()),
@@ -116,7 +116,7 @@ class People(UseCases):
             messages=len(records.rows) - memories,
             spoke_in=spoke_in,
             held=[*filter(ctx.principal.sees, name_holders(held, records))],
-            left=ErasureCounts(**kept.count()) if kept else None,
+            left=ErasureCounts(**held_records.count()) if held_records else None,
             similar=similar,
         )
 
@@ -130,10 +130,10 @@ class People(UseCases):
             raise _make_unknown_person_error([])
         # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
         ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
-        first = await people.finder.find_request(ctx.tenant, command) if command else None
-        identifier, extent = first or await self._begin_erasure(ctx, user, command)
+        earlier_request = await people.finder.find_request(ctx.tenant, command) if command else None
+        identifier, extent = earlier_request or await self._begin_erasure(ctx, user, command)
         progress = await people.finish(ctx, user, identifier, extent)
-        similar, compared = await self._find_similar(ctx, user, _COMPARED)
+        similar, compared = await self._find_similar(ctx, user, _MAX_COMPARED_NAMES)
         spoke_in = await self._find_speech(ctx, user)
         holders = name_holders(await people.holds.find_records(ctx.tenant), progress.left) if progress.left else []
         return PersonErased(
@@ -178,14 +178,14 @@ class People(UseCases):
             records = await people.finder.find_person(ctx.tenant, user, before_edge(extent))
             if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
                 raise await self._explain_absence(ctx, user)
-        begun = await people.begin(ctx, user, extent, records, backlog)
+        erasure = await people.begin(ctx, user, extent, records, backlog)
         if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
-        return begun
+        return erasure
 
     async def _explain_absence(self, ctx: Context, user: str) -> ServiceError:
         """Return the error for a person of whom nothing is kept, with the likely cause if there is one."""
-        error = _make_unknown_person_error((await self._find_similar(ctx, user, _COMPARED))[0])
+        error = _make_unknown_person_error((await self._find_similar(ctx, user, _MAX_COMPARED_NAMES))[0])
         # Only a caller without a credential names the tenant, and so can misspell it.
         if ctx.principal.rights == RIGHTS and not await self.ports.people.views.people(ctx.tenant, "", 1, ""):
             return ServiceError(error.reason, f"{error.detail}, nor of anybody else in the tenant {ctx.tenant!r}")
@@ -203,7 +203,7 @@ class People(UseCases):
             return []
         return [
             SpokenIn(**speech._asdict())
-            for speech in await self.ports.people.finder.find_speech(ctx.tenant, user, _SPOKEN_IN)
+            for speech in await self.ports.people.finder.find_speech(ctx.tenant, user, _MAX_SPOKEN_CONVERSATIONS)
             # The index still has what an unfinished erasure hides.
             if await self.ports.queries.count_messages(
                 ctx.tenant, Filter(speech.agent, speech.user, group=speech.conversation)
@@ -213,18 +213,24 @@ class People(UseCases):
     async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
         if not self.ports.search_texts:
             return []
-        wanted = UsageFilter(ctx.tenant, invoker=user)
-        unwritten = self.ports.recorder.find(wanted) if self.ports.recorder else ()
-        stored = await self.ports.use_usage_log(lambda usage: usage.records(wanted))
+        usage_filter = UsageFilter(ctx.tenant, invoker=user)
+        unwritten = self.ports.recorder.find(usage_filter) if self.ports.recorder else ()
+        stored = await self.ports.use_usage_log(lambda usage: usage.records(usage_filter))
         return [
-            {"agent": one.scope.agent, "first": to_text(one.first), "last": to_text(one.last), "texts": [*one.queries]}
-            for one in {record.key: record for record in (*stored, *unwritten)}.values()
-            if one.queries
+            {
+                "agent": usage_record.scope.agent,
+                "first": to_text(usage_record.first),
+                "last": to_text(usage_record.last),
+                "texts": [*usage_record.queries],
+            }
+            # A record may be both stored and unwritten. The unwritten one is newer, and replaces the other.
+            for usage_record in {record.key: record for record in (*stored, *unwritten)}.values()
+            if usage_record.queries
         ]
 
 
 def _make_unknown_person_error(similar: list[str]) -> ServiceError:
-    names = ", ".join(map(repr, similar[:_NAMED]))
+    names = ", ".join(map(repr, similar[:_MAX_HINTED_NAMES]))
     hint = f", but these users have similar names: {names}" if names else ""
     return ServiceError(Reason.NOT_FOUND, f"nothing is kept of this person{hint}")
 
@@ -234,6 +240,8 @@ def _make_person(person: KnownPerson) -> Person:
         return {name: to_text(value) if name == "created" else value for name, value in row._asdict().items()}
 
     fields = {name: [*map(format_row, getattr(person, name))] for name in ("agents", "spaces", "credentials")}
-    sessions = [format_row(one) | {"said": len(one.said), "sequences": one.said} for one in person.sessions]
+    sessions = [
+        format_row(session) | {"said": len(session.said), "sequences": session.said} for session in person.sessions
+    ]
     hold = None if person.hold is None else format_row(person.hold)
     return Person.model_validate({"user": person.user, "hold": hold, "sessions": sessions, **fields})

@@ -39,8 +39,8 @@ class Answers(UseCases):
         source = await queries.memory(ctx.tenant, identifier) or await queries.message(ctx.tenant, identifier)
         if source is None or not ctx.principal.sees(source["invoker"]):
             raise not_found_error(noun)
-        wanted = Filter(given=identifier, invoker=ctx.principal.user)
-        rows, cursor = await read_page(queries.messages, ctx.tenant, wanted, request.limit, request.after)
+        row_filter = Filter(given=identifier, invoker=ctx.principal.user)
+        rows, cursor = await read_page(queries.messages, ctx.tenant, row_filter, request.limit, request.after)
         self.ports.record_usage(ctx, "list", len(rows), agent=source["agent"], invoker=source["invoker"])
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
@@ -49,7 +49,7 @@ class Answers(UseCases):
         """Return what an answer was given, and what has become of it."""
         answer = await Conversations(self.ports).get_row(ctx, request.id)
         if "given" in answer:
-            items = await self._resolve_all(ctx, [(one["id"], one["version"]) for one in answer["given"]])
+            items = await self._resolve_all(ctx, [(source["id"], source["version"]) for source in answer["given"]])
             return GivenRecord(source="recorded", query=None, items=items)
         query = await self._find_question(ctx.tenant, answer)
         items = []
@@ -86,7 +86,9 @@ class Answers(UseCases):
             text: str | None = memory["content"]
             if not memory["text_version"] < version <= get_version(memory):
                 history = await Memories(self.ports).history(ctx, EntryId(id=identifier))
-                text = next((one.text for one in history.items if one.version == version), None)
+                text = next(
+                    (past_version.text for past_version in history.items if past_version.version == version), None
+                )
             if not is_current(memory, self.ports.clock()):
                 status = "retired"
             return GivenItem(
@@ -120,10 +122,10 @@ class Answers(UseCases):
 
     async def _find_question(self, tenant: str, answer: MessageRow) -> str | None:
         """Return the text of the person's last message before an answer."""
-        wanted = Filter(agent=answer["agent"], invoker=answer["invoker"], group=answer["group"], role="USER")
+        row_filter = Filter(agent=answer["agent"], invoker=answer["invoker"], group=answer["group"], role="USER")
         question = None
         after = None
-        while rows := await self.ports.queries.messages(tenant, wanted, 0, ROWS_AT_ONCE, after):
+        while rows := await self.ports.queries.messages(tenant, row_filter, 0, ROWS_AT_ONCE, after):
             for row in rows:
                 if row["number"] >= answer["number"]:
                     return question

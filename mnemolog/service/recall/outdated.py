@@ -16,7 +16,7 @@ from mnemolog.domain.reversal import list_texts
 from mnemolog.projections.words.telling import find_telling_words
 from mnemolog.service.ports import Ports
 
-_RETIRED_AT_MOST = 200
+_MAX_RETIRED_MEMORIES = 200
 """How many of an owner's replaced memories, and of the removed ones, answers are compared with; the newest count."""
 _COMPARED_CHARACTERS = 5_000
 
@@ -73,22 +73,23 @@ class _CorrectionFinder:
     async def _trace(self, memory: MemoryRow) -> _Change | None:
         """Follow a memory to its last successor. Return None if what it says still holds."""
         cites = memory["learned"]["cites"] if "learned" in memory else ()
-        last = memory
+        latest = memory
         was_replaced = False
         if memory.get("successor"):
             members = await self._read_lineage(memory)
+            # No chain is longer than its lineage, so this also ends if successors form a circle.
             for _ in members:
-                if (successor := members.get(last.get("successor") or "")) is None:
+                if (successor := members.get(latest.get("successor") or "")) is None:
                     break
-                was_replaced |= last.get("retired") == "replaced"
-                last = successor
-        if last.get("retired") == "undone":
+                was_replaced |= latest.get("retired") == "replaced"
+                latest = successor
+        if latest.get("retired") == "undone":
             return None
-        if not is_current(last, self._ports.clock()):
+        if not is_current(latest, self._ports.clock()):
             return _Change(memory["content"], None, cites)
-        was_reworded = last["text_version"] > last.get("original", 0)
-        if was_reworded or (was_replaced and last["content"].casefold() != memory["content"].casefold()):
-            return _Change(memory["content"], last, cites)
+        was_reworded = latest["text_version"] > latest.get("original", 0)
+        if was_reworded or (was_replaced and latest["content"].casefold() != memory["content"].casefold()):
+            return _Change(memory["content"], latest, cites)
         return None
 
     async def _read_lineage(self, memory: MemoryRow) -> Mapping[str, MemoryRow]:
@@ -101,7 +102,7 @@ class _CorrectionFinder:
     async def _find_stale_answers(self, answers: Sequence[MessageRow]) -> list[tuple[MessageRow, _Change]]:
         retired: list[MemoryRow] = []
         for owner in {(row["agent"], row["invoker"]) for row in answers}:
-            retired += await self._ports.provenance.find_superseded(self._tenant, *owner, limit=_RETIRED_AT_MOST)
+            retired += await self._ports.provenance.find_superseded(self._tenant, *owner, limit=_MAX_RETIRED_MEMORIES)
         changes = await self._find_rewordings(answers)
         if not retired and not changes:
             return []
@@ -120,7 +121,7 @@ class _CorrectionFinder:
 
     async def _find_rewordings(self, answers: Sequence[MessageRow]) -> list[_Change]:
         """Return the earlier texts of memories, and the expired ones, as far as these answers were given them."""
-        given = {(item["id"], item["version"]) for row in answers for item in row.get("given", ())}
+        given = {(source["id"], source["version"]) for row in answers for source in row.get("given", ())}
         rows = await self._ports.provenance.read_memories(self._tenant, {identifier for identifier, _ in given})
         users = {row["invoker"] for row in answers}
         now = self._ports.clock()
@@ -132,7 +133,9 @@ class _CorrectionFinder:
             for row in rows
             if row["id"] not in current and row.get("retired") in {None, "expired"}
         ]
-        earlier = sorted(item for item in given if item[0] in current and item[1] <= current[item[0]]["text_version"])
+        earlier = sorted(
+            source for source in given if source[0] in current and source[1] <= current[source[0]]["text_version"]
+        )
         if not earlier:
             return expired
         facts = await self._ports.audits.read_memories(self._tenant, {identifier for identifier, _ in earlier})

@@ -77,9 +77,9 @@ class Recall(UseCases):
         now = resolve_now(request.now, self.ports.clock())
         since, until = resolve_range(request.since, request.until, now.tzinfo)
         query = keep_ends(strip_machinery(request.query), _MAX_QUERY_CHARACTERS)
-        searched = await self._choose_query(scopes[0], query, request)
+        search_text = await self._choose_query(scopes[0], query, request)
         question = MessageQuestion(
-            searched or "",
+            search_text or "",
             limit=min(max(request.budget // _LINE_TOKENS, _MIN_CANDIDATES), _MAX_CANDIDATES),
             since=since,
             until=until,
@@ -92,7 +92,7 @@ class Recall(UseCases):
             threshold=request.threshold,
             include=request.include,
         )
-        answers = await self._search(scopes, question) if searched else []
+        answers = await self._search(scopes, question) if search_text else []
         memories = sorted((hit for answer, _ in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
         messages = sorted((hit for _, answer in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
         pinned, pinned_unread = await self._read_pinned(scopes, question)
@@ -113,14 +113,14 @@ class Recall(UseCases):
         block = await asyncio.to_thread(pack_context, question.text, candidates, request.budget, now)
         items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
         for scope in scopes:
-            found = sum(item.agent == scope.agent for item in items)
+            result_count = sum(item.agent == scope.agent for item in items)
             # Search texts are erased with the data of the agent that asks, so no other agent's record gets a copy.
-            self._record(ctx, scope, query if scope is scopes[0] else None, found)
+            self._record(ctx, scope, query if scope is scopes[0] else None, result_count)
         return TurnContext(
             text=block.text,
             items=items,
             tokens=block.tokens,
-            missing=sum(answer.waiting for both in answers for answer in both),
+            missing=sum(answer.waiting for answer_pair in answers for answer in answer_pair),
             pinned_omitted=block.pinned_omitted + pinned_unread,
         )
 
@@ -161,10 +161,10 @@ class Recall(UseCases):
         rows: list[MemoryRow] = []
         unread = 0
         for scope in scopes if "memories" in question.include else ():
-            wanted = Filter(scope.agent, scope.invoker, where=question.where, pinned=True)
-            rows += (page := await self.ports.queries.memories(scope.tenant, wanted, 0, GIVEN_LIMIT))
+            row_filter = Filter(scope.agent, scope.invoker, where=question.where, pinned=True)
+            rows += (page := await self.ports.queries.memories(scope.tenant, row_filter, 0, GIVEN_LIMIT))
             if len(page) == GIVEN_LIMIT:
-                unread += max(await self.ports.queries.count_memories(scope.tenant, wanted) - GIVEN_LIMIT, 0)
+                unread += max(await self.ports.queries.count_memories(scope.tenant, row_filter) - GIVEN_LIMIT, 0)
         return rows, unread
 
     async def _read_previous(self, scope: Scope, request: ContextRequest) -> list[RankedMessage]:
@@ -178,11 +178,11 @@ class Recall(UseCases):
             return []
         rows = await self.ports.queries.latest_messages(scope.tenant, replace(owner, group=name), _EARLIER_MESSAGES)
         speeches = [(row, extract_speech(row)) for row in reversed(rows) if not row.get("withdrawn")]
-        last = [RankedMessage({**row, "content": speech}, math.inf) for row, speech in speeches if speech]
-        return last[: request.previous]
+        latest_messages = [RankedMessage({**row, "content": speech}, math.inf) for row, speech in speeches if speech]
+        return latest_messages[: request.previous]
 
-    def _record(self, ctx: Context, scope: Scope, query: str | None, found: int) -> None:
-        self.ports.record_usage(ctx, "search", found, agent=scope.agent, invoker=scope.invoker, query=query)
+    def _record(self, ctx: Context, scope: Scope, query: str | None, result_count: int) -> None:
+        self.ports.record_usage(ctx, "search", result_count, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
 def _make_memory_line(row: MemoryRow, score: float) -> ContextLine:

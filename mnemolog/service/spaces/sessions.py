@@ -61,11 +61,11 @@ class Sessions(UseCases):
 
     @use_case()
     async def page(
-        self, ctx: Context, space: str, wanted: SessionFilter, skip: int, limit: int
+        self, ctx: Context, space: str, session_filter: SessionFilter, skip: int, limit: int
     ) -> CountedPage[SessionRow]:
         """List the sessions of a memory space by time of creation."""
         await read_space(self.ports, ctx, space)
-        page = await self.ports.queries.sessions(ctx.tenant, space, wanted, skip, limit)
+        page = await self.ports.queries.sessions(ctx.tenant, space, session_filter, skip, limit)
         self.ports.record_usage(ctx, "list", len(page.items), stream=f"space/{space}")
         return page
 
@@ -131,8 +131,8 @@ class Sessions(UseCases):
             base = after if after is not None and after["created"] == time else before or after
             if base is None:
                 raise not_found_error(EVENT)
-            written = {name: value for name, value in dump_given(change).items() if name in _EVENT_FIELDS}
-            rows.append(cast("EventRow", {**base, **written, "created": time}))
+            changed_fields = {name: value for name, value in dump_given(change).items() if name in _EVENT_FIELDS}
+            rows.append(cast("EventRow", {**base, **changed_fields, "created": time}))
         return rows
 
     @use_case()
@@ -142,10 +142,10 @@ class Sessions(UseCases):
         await self.ports.bus.send(ctx, commands.DeleteEvent(target=target), EVENT)
 
     @use_case()
-    async def list_events(self, ctx: Context, ref: SessionRef, wanted: EventFilter) -> CountedPage[EventRow]:
+    async def list_events(self, ctx: Context, ref: SessionRef, event_filter: EventFilter) -> CountedPage[EventRow]:
         """List events by sequence id: a page, or the last ones."""
         await self._read_session(ctx, ref)
-        page = await self.ports.queries.events(ctx.tenant, ref.session, wanted)
+        page = await self.ports.queries.events(ctx.tenant, ref.session, event_filter)
         self.ports.record_usage(ctx, "list", len(page.items), stream=f"session/{ref.session}")
         return page
 

@@ -74,8 +74,8 @@ class Turns(UseCases):
         return await withdraw_late_echo(self.ports, ctx, question, answer, request.texts)
 
     async def _append(self, ctx: Context, conversation: ConversationName, new: NewMessage) -> Message:
-        whose = conversation.model_dump(include={"name", "user", "agent"})
-        added = await Conversations(self.ports).append(ctx, NewMessages(**whose, messages=[new]))
+        conversation_fields = conversation.model_dump(include={"name", "user", "agent"})
+        added = await Conversations(self.ports).append(ctx, NewMessages(**conversation_fields, messages=[new]))
         if not added.items:
             raise ServiceError(Reason.NOT_FOUND, "the message was added, and has been erased since")
         return added.items[0]
@@ -100,8 +100,8 @@ class Turns(UseCases):
 
 
 def _make_message(request: TurnStart | TurnEnd, fields: dict[str, Any]) -> NewMessage:
-    about = {"name": request.speaker, "metadata": request.metadata, **fields}
-    return parse_request(NewMessage, {name: value for name, value in about.items() if value is not None})
+    message_fields = {"name": request.speaker, "metadata": request.metadata, **fields}
+    return parse_request(NewMessage, {name: value for name, value in message_fields.items() if value is not None})
 
 
 def _extract_prompt(row: MessageRow) -> str:
