@@ -21,13 +21,18 @@ from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
-_CITATIONS = 5
+_MAX_CITATIONS = 5
 _MAX_WORD_CHARACTERS = 16
 _SENTENCE_END = re.compile(r"(?<=[.!?])\s+|(?<=[\u3002\uff01\uff1f\n])")
 _SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
-_STATEMENTS = 200
-_UNRELATED = ("What time is it?", "Hello, how are you?", "Thank you, that is all.", "The parcel arrives on Monday.")
-_PARAPHRASE, _COPY = 0.3, 0.7
+_MAX_STATEMENTS = 200
+_UNRELATED_TEXTS = (
+    "What time is it?",
+    "Hello, how are you?",
+    "Thank you, that is all.",
+    "The parcel arrives on Monday.",
+)
+_PARAPHRASE_SIMILARITY, _COPY_SIMILARITY = 0.3, 0.7
 """Similarities on a scale from 0, for the unrelated texts, to 1. Plain cosines differ too much between models."""
 
 Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
@@ -39,54 +44,58 @@ class Citer:
 
     def __init__(self, lines: Sequence[TranscriptLine]) -> None:
         self._lines = lines
-        self._own = [(line, _find_terms(line.text)) for line in lines if line.by == "user"]
+        self._user_lines = [(line, _find_terms(line.text)) for line in lines if line.by == "user"]
         names = (word for line in lines for word in normalize_text(line.name or "").split())
         self._speakers = {"user", "assistant", *names}
 
-    def cite(self, sentence: str, named: Sequence[int] = ()) -> list[TranscriptLine]:
-        """Return the lines that support a sentence by its words, or else those that the model has `named`.
+    def cite(self, sentence: str, named_numbers: Sequence[int] = ()) -> list[TranscriptLine]:
+        """Return the lines that support a sentence by its words, or else those that the model has named.
 
         If the earlier lines have all of the sentence that the others have, and more, then it comes from them.
         """
         words = {word: _find_terms(word, asked=True) for word in sentence.split() if self._is_telling(word)}
         shared = [
-            (line, +Counter({word: _count_shared(word, own, line_terms) for word, own in words.items()}))
-            for line, line_terms in self._own
+            (line, +Counter({word: _count_shared(word, word_terms, line_terms) for word, word_terms in words.items()}))
+            for line, line_terms in self._user_lines
         ]
-        said_now = reduce(or_, (counts for line, counts in shared if not line.earlier), Counter[str]())
-        said_earlier = reduce(or_, (counts for line, counts in shared if line.earlier), Counter[str]())
-        if said_now and not said_now < said_earlier:
+        shared_now = reduce(or_, (counts for line, counts in shared if not line.earlier), Counter[str]())
+        shared_earlier = reduce(or_, (counts for line, counts in shared if line.earlier), Counter[str]())
+        if shared_now and not shared_now < shared_earlier:
             scores = [(line, counts.total()) for line, counts in shared if not line.earlier]
             best = max(score for _, score in scores)
-            return [line for line, score in scores if score == best][-_CITATIONS:]
-        chosen = [line for line, _ in self._own if line.number in named]
+            return [line for line, score in scores if score == best][-_MAX_CITATIONS:]
+        named_lines = [line for line, _ in self._user_lines if line.number in named_numbers]
         earlier = [line for line, counts in shared if line.earlier and counts]
-        return [line for line in chosen if not line.earlier][-_CITATIONS:] or earlier or chosen
+        return [line for line in named_lines if not line.earlier][-_MAX_CITATIONS:] or earlier or named_lines
 
     async def cite_by_meaning(self, sentences: Sequence[str], embed: Embed) -> dict[str, TranscriptLine]:
         """Return the person's nearest line for each sentence that has a near one, and does not copy the assistant."""
+        # The person's lines come first, so the limit on statements cuts the assistant's before theirs.
         lines = sorted(self._lines, key=lambda line: line.by != "user")
         statements = [(line, text) for line in lines for text in _SENTENCE_END.split(line.text) if text.strip()]
-        statements = statements[:_STATEMENTS]
+        statements = statements[:_MAX_STATEMENTS]
         claims = [_SUBJECT.sub("", sentence) for sentence in sentences]
-        vectors = await embed([*claims, *_UNRELATED, *(text for _, text in statements)])
+        vectors = await embed([*claims, *_UNRELATED_TEXTS, *(text for _, text in statements)])
         if vectors is None or not statements:
             return {}
         matrix = np.asarray(vectors)
         cosines = matrix[: len(claims)] @ matrix[len(claims) :].T
-        floor = cosines[:, : len(_UNRELATED)].mean(axis=1, keepdims=True)
-        similarities = (cosines[:, len(_UNRELATED) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps)
+        # The similarity to unrelated texts is the zero of the scale, whichever model made the vectors.
+        floor = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
+        similarities = (cosines[:, len(_UNRELATED_TEXTS) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps)
         by_user = np.array([line.by == "user" for line, _ in statements])
-        cited = {}
+        citations = {}
         for sentence, row in zip(sentences, similarities, strict=True):
-            own = np.where(by_user, row, -1)
-            if own.max() >= _PARAPHRASE and row.max() <= max(own.max(), _COPY):
-                cited[sentence] = statements[int(own.argmax())][0]
-        return cited
+            user_similarities = np.where(by_user, row, -1)
+            if user_similarities.max() >= _PARAPHRASE_SIMILARITY and row.max() <= max(
+                user_similarities.max(), _COPY_SIMILARITY
+            ):
+                citations[sentence] = statements[int(user_similarities.argmax())][0]
+        return citations
 
     def _is_telling(self, word: str) -> bool:
-        bare = normalize_text(word).replace("\u2019", "'").strip(punctuation).removesuffix("'s")
-        return bare not in self._speakers and not is_stop_word(word)
+        bare_word = normalize_text(word).replace("\u2019", "'").strip(punctuation).removesuffix("'s")
+        return bare_word not in self._speakers and not is_stop_word(word)
 
 
 def _find_terms(text: str, *, asked: bool = False) -> set[int]:

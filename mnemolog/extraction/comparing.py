@@ -66,11 +66,11 @@ def count_fitting(reader: ModelReader, texts: Sequence[str]) -> int:
 
 async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
     """Return the choice for each sentence that repeats or contradicts a candidate. Raises ModelUnavailable."""
-    chosen: dict[str, Choice] = {}
-    asked = [pair for pair in candidates.items() if pair[1]]
-    for batch in pack(asked, reader.piece, lambda pair: len(_format_question(dict([pair])).encode())):
-        chosen |= await _ask(reader, dict(batch), meter)
-    return chosen
+    choices: dict[str, Choice] = {}
+    questions = [pair for pair in candidates.items() if pair[1]]
+    for batch in pack(questions, reader.piece, lambda pair: len(_format_question(dict([pair])).encode())):
+        choices |= await _ask(reader, dict(batch), meter)
+    return choices
 
 
 async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
@@ -81,10 +81,10 @@ async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dic
         if not isinstance(error, WindowExceeded | TextRefused) or sum(map(len, candidates.values())) == 1:
             _log.warning("the model cannot compare memories, so old ones stay beside the new: %s", error)
             return {}
-    chosen: dict[str, Choice] = {}
+    choices: dict[str, Choice] = {}
     for new, old in candidates.items():
-        chosen |= await _ask(reader, {new: old if len(candidates) > 1 else old[: len(old) // 2]}, meter)
-    return chosen
+        choices |= await _ask(reader, {new: old if len(candidates) > 1 else old[: len(old) // 2]}, meter)
+    return choices
 
 
 def make_comparison(candidates: Candidates) -> Prompt:
@@ -92,7 +92,10 @@ def make_comparison(candidates: Candidates) -> Prompt:
     options = {
         str(number): {
             "type": "string",
-            "enum": [_NONE, *(f"{how} {label}" for label in _list_labels(len(old)) for how in (_SAME, _CHANGED))],
+            "enum": [
+                _NONE,
+                *(f"{relation} {label}" for label in _list_labels(len(old)) for relation in (_SAME, _CHANGED)),
+            ],
         }
         for number, old in enumerate(candidates.values(), 1)
     }
@@ -119,11 +122,11 @@ def _parse_choices(candidates: Candidates, answer: Mapping[str, object]) -> dict
     choices = {}
     for number, (new, old) in enumerate(candidates.items(), 1):
         match = _CHOICE.fullmatch(str(answer.get(str(number), "")).strip().lower())
-        how, label = match.groups() if match else (None, "")
+        relation, label = match.groups() if match else (None, "")
         if label != _NONE:
             position = _list_labels(len(old)).index(label.upper())
             # A model that is held to no schema may give the letter alone.
-            repeats = how == _SAME if how else _find_stems(new) == _find_stems(old[position])
+            repeats = relation == _SAME if relation else _find_stems(new) == _find_stems(old[position])
             choices[new] = Choice(position, repeats)
     return choices
 

@@ -16,7 +16,7 @@ ATTEMPTS = 3
 """Invalid answers to one question."""
 INTERRUPTIONS = 5
 """Tries of one piece that may have cost tokens, but ended without an answer."""
-_JSON_STARTS = 20
+_MAX_JSON_STARTS = 20
 T = TypeVar("T")
 
 
@@ -83,11 +83,12 @@ class ModelReader:
             try:
                 answer = await self.endpoint.complete(self.model, prompt, meter, vary=vary or attempt > 0)
                 return _find_json(answer, parse)
+            # The same prompt would fail again; the caller has to make it smaller.
             except (WindowExceeded, TextRefused):
                 raise
             except InvalidAnswer as error:
-                last = error
-        raise last
+                last_error = error
+        raise last_error
 
 
 def _find_json(answer: str, parse: Callable[[Any], T]) -> T:
@@ -95,7 +96,7 @@ def _find_json(answer: str, parse: Callable[[Any], T]) -> T:
     if not answer.lstrip().startswith("{"):
         answer = re.split(r"</think(?:ing)?>|\[/THINK]", answer, maxsplit=1)[-1]
     unfinished = answer.lstrip().startswith(("<think", "[THINK]"))
-    for start in () if unfinished else islice(re.finditer("{", answer), _JSON_STARTS):
+    for start in () if unfinished else islice(re.finditer("{", answer), _MAX_JSON_STARTS):
         try:
             return parse(json.JSONDecoder().raw_decode(answer, start.start())[0])
         except (ValueError, RecursionError):

@@ -158,23 +158,23 @@ class PieceReader:
         from mnemolog.extraction.citing import Citer  # loads numpy
 
         citer = Citer(lines)
-        shown = _format_lines(lines).lower()
+        transcript = _format_lines(lines).lower()
         notes = notes[:_NOTES_CONSIDERED]
-        cited = {
+        citations = {
             note.text: citer.cite(note.text, [note.event] if type(note.event) is int else [])
             for note in notes
             if len(note.text) <= SENTENCE_LENGTH
-            and not any(word in note.text.lower() and word not in shown for word in _EXAMPLE_WORDS)
+            and not any(word in note.text.lower() and word not in transcript for word in _EXAMPLE_WORDS)
         }
-        if self.embed and (wordless := [text for text, support in cited.items() if not support]):
-            cited |= {text: [line] for text, line in (await citer.cite_by_meaning(wordless, self.embed)).items()}
-        new = [note.text for note in notes if not any(line.earlier for line in cited.get(note.text, []))]
-        return [_make_sentence(text, nth, cited.get(text, [])) for nth, text in enumerate(new)]
+        if self.embed and (wordless := [text for text, support in citations.items() if not support]):
+            citations |= {text: [line] for text, line in (await citer.cite_by_meaning(wordless, self.embed)).items()}
+        new_texts = [note.text for note in notes if not any(line.earlier for line in citations.get(note.text, []))]
+        return [_make_sentence(text, position, citations.get(text, [])) for position, text in enumerate(new_texts)]
 
 
-def _make_sentence(text: str, nth: int, support: Sequence[TranscriptLine]) -> ExtractedSentence:
-    if nth >= SENTENCES_PER_ANSWER or len(text) > SENTENCE_LENGTH:
-        reason: DropReason = "too many" if nth >= SENTENCES_PER_ANSWER else "too long"
+def _make_sentence(text: str, position: int, support: Sequence[TranscriptLine]) -> ExtractedSentence:
+    if position >= SENTENCES_PER_ANSWER or len(text) > SENTENCE_LENGTH:
+        reason: DropReason = "too many" if position >= SENTENCES_PER_ANSWER else "too long"
         return ExtractedSentence(text[:SENTENCE_LENGTH], dropped=reason)
     return ExtractedSentence(text, sorted({line.number for line in support}), None if support else "unsupported")
 
@@ -182,8 +182,11 @@ def _make_sentence(text: str, nth: int, support: Sequence[TranscriptLine]) -> Ex
 def make_prompt(lines: Sequence[TranscriptLine], custom: str = "") -> Prompt:
     """Return the prompt that asks for the memories in these lines."""
     examples = [
-        (_format_lines(shown), format_json({"memories": [{"text": text, "event": at} for text, at in notes.items()]}))
-        for shown, notes in _EXAMPLES
+        (
+            _format_lines(example_lines),
+            format_json({"memories": [{"text": text, "event": line_number} for text, line_number in notes.items()]}),
+        )
+        for example_lines, notes in _EXAMPLES
     ]
     return Prompt(f"{_INSTRUCTIONS}\n\n{custom}" if custom else _INSTRUCTIONS, examples, _format_lines(lines), _SCHEMA)
 
