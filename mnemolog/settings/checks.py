@@ -17,7 +17,7 @@ from mnemolog.settings.nightly import NightlySchedule
 from mnemolog.settings.settings import PREFIX, BadConfiguration, Settings
 from mnemolog.settings.tls import TLS, tls
 
-_NO_FILES = {"qdrant_key"}
+_NOT_FILE_SETTINGS = {"qdrant_key"}
 _MAX_WAIT_SECONDS = 3_600
 _LAST_PORT = 65_535
 _KEY_BYTES = 32
@@ -33,12 +33,12 @@ _CHOICES = {
 }
 _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 """A host name, IPv4 address or bracketed IPv6 address, with or without a port; or an IPv6 address without brackets."""
-_PLACES = re.compile(r"([0-9]{1,4}@[0-9]{1,19}(, *|$))*")
+_FACT_POSITIONS = re.compile(r"([0-9]{1,4}@[0-9]{1,19}(, *|$))*")
 _PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
 _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
 _WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait")
 _YEAR_HOURS = 8_760
-_LEAST = {
+_MINIMUMS = {
     "embed_dimensions": 0,
     "extract_piece": 1_000,
     "learn_after": 0,
@@ -72,19 +72,20 @@ def _check_values(settings: Settings) -> Iterator[str]:
     """Check the values of single settings."""
     for name, choices in _CHOICES.items():
         if (value := getattr(settings, name)) not in choices:
-            named = [choice or "nothing" for choice in choices]
-            yield f"{variable(name)} must be {', '.join(named[:-1])} or {named[-1]}, not {value!r}"
+            choice_names = [choice or "nothing" for choice in choices]
+            yield f"{variable(name)} must be {', '.join(choice_names[:-1])} or {choice_names[-1]}, not {value!r}"
     for name in ("port", "health_port"):
         if not 0 <= (port := getattr(settings, name)) <= _LAST_PORT:
             yield f"{variable(name)} must be 0 to {_LAST_PORT}, not {port}"
     for name in _WAITS:
         if not 0 < (seconds := getattr(settings, name)) <= _MAX_WAIT_SECONDS:
             yield f"{variable(name)} must be more than 0 and at most {_MAX_WAIT_SECONDS} seconds, not {seconds}"
-    for name, least in _LEAST.items():
-        if (number := getattr(settings, name)) < least:
-            yield f"{variable(name)} must be {least} or more, not {number}"
+    for name, minimum in _MINIMUMS.items():
+        if (number := getattr(settings, name)) < minimum:
+            yield f"{variable(name)} must be {minimum} or more, not {number}"
     if not 0 <= settings.command_hours <= _YEAR_HOURS:
         yield f"MNEMOLOG_COMMAND_HOURS must be 0 to {_YEAR_HOURS}, not {settings.command_hours}"
+    # Unlike `<= 0`, this also refuses NaN.
     if not settings.audit_every > 0:
         yield f"MNEMOLOG_AUDIT_EVERY must be more than 0 seconds, not {settings.audit_every}"
     try:
@@ -233,7 +234,7 @@ def _check_connections(settings: Settings) -> Iterator[str]:
         yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"
     if (settings.kafka_user or settings.kafka_password) and not settings.kafka_sasl:
         yield "MNEMOLOG_KAFKA_USER or MNEMOLOG_KAFKA_PASSWORD is set, but MNEMOLOG_KAFKA_SASL names no way to log in"
-    if not _PLACES.fullmatch(settings.skip_facts):
+    if not _FACT_POSITIONS.fullmatch(settings.skip_facts):
         yield "MNEMOLOG_SKIP_FACTS must name facts by partition and offset, like 0@1234,3@77"
     if not _is_url(settings.redis, "redis", "rediss", "unix"):
         yield "MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
@@ -245,19 +246,21 @@ def _check_connections(settings: Settings) -> Iterator[str]:
             )
     if (settings.redis_user or settings.redis_password) and "@" in settings.redis:
         yield "MNEMOLOG_REDIS names a user or a password, and so does MNEMOLOG_REDIS_USER or MNEMOLOG_REDIS_PASSWORD"
-    spoken = {
+    encryption = {
         "kafka": (settings.kafka_tls, "MNEMOLOG_KAFKA_TLS is not true"),
         "redis": (settings.redis.startswith("rediss://"), "MNEMOLOG_REDIS is not rediss://"),
         "oidc": (settings.oidc_issuer.startswith("https://"), "MNEMOLOG_OIDC_ISSUER is not https://"),
         "qdrant": (settings.qdrant.startswith("https://") or not settings.qdrant, "MNEMOLOG_QDRANT is not https://"),
     }
-    for server, (on, why) in spoken.items():
-        named = [name for part in TLS if getattr(settings, name := f"{server}_{part}", "") and name not in _NO_FILES]
-        if named and not on:
-            yield f"{', '.join(map(variable, named))}: nothing is encrypted, as {why}"
-        elif f"{server}_key" in named and f"{server}_certificate" not in named:
+    for server, (is_encrypted, reason) in encryption.items():
+        file_settings = [
+            name for part in TLS if getattr(settings, name := f"{server}_{part}", "") and name not in _NOT_FILE_SETTINGS
+        ]
+        if file_settings and not is_encrypted:
+            yield f"{', '.join(map(variable, file_settings))}: nothing is encrypted, as {reason}"
+        elif f"{server}_key" in file_settings and f"{server}_certificate" not in file_settings:
             yield f"{variable(f'{server}_key')} needs {variable(f'{server}_certificate')}, whose key it is"
-        elif named:
+        elif file_settings:
             try:
                 tls(settings, server)
             except BadConfiguration as error:

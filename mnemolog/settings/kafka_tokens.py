@@ -16,7 +16,7 @@ from mnemolog.settings.settings import Settings
 _TIMEOUT_SECONDS = 5.0
 _RETRY_SECONDS = 1.0
 _DEFAULT_LIFETIME_SECONDS = 300.0
-_RENEW_AT = 0.5
+_RENEWAL_SHARE = 0.5
 """The share of its lifetime after which a token is replaced. Brokers may end a connection when its token expires."""
 
 FetchToken = Callable[[], tuple[str, float]]
@@ -32,19 +32,19 @@ class TokenCache:
         self._clock = clock
         self._lock = threading.Lock()
         self._token = self._failure = ""
-        self._renew = self._expires = clock()
+        self._renew_at = self._expires_at = clock()
 
     def get_token(self) -> str:
         """Return a valid token; this may block. Raises Unavailable."""
         with self._lock:
-            if (now := self._clock()) >= self._renew:
+            if (now := self._clock()) >= self._renew_at:
                 try:
                     self._token, lifetime = self._fetch()
                 except Unavailable as error:
-                    self._failure, self._renew = str(error), self._clock() + _RETRY_SECONDS
+                    self._failure, self._renew_at = str(error), self._clock() + _RETRY_SECONDS
                 else:
-                    self._renew, self._expires = now + lifetime * _RENEW_AT, now + lifetime
-            if now >= self._expires:
+                    self._renew_at, self._expires_at = now + lifetime * _RENEWAL_SHARE, now + lifetime
+            if now >= self._expires_at:
                 message = f"there is no token for Kafka: {self._failure}"
                 raise Unavailable(message)
             return self._token
@@ -96,6 +96,7 @@ def request_token(settings: Settings) -> tuple[str, float]:
     form = {"grant_type": "client_credentials"} | (
         {"scope": settings.kafka_oauth_scope} if settings.kafka_oauth_scope else {}
     )
+    # RFC 6749, 2.3.1 has the id and the secret form-encoded before they go into Basic authentication.
     login = quote_plus(settings.kafka_user), quote_plus(settings.kafka_password)
     try:
         with create_client(settings.kafka_oauth_url, timeout=_TIMEOUT_SECONDS) as client:

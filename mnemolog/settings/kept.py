@@ -72,10 +72,10 @@ def _overlay(settings: Settings, kept: Mapping[str, KeptValue], names: frozenset
     return replace(settings, **{name: kept[name].value for name in names & kept.keys()})
 
 
-def keep_settings(folder: Path, named: Mapping[str, Any]) -> None:
+def keep_settings(folder: Path, values: Mapping[str, Any]) -> None:
     """Write those of the named settings to a folder that belong to it. Raises Corrupt, Unavailable."""
-    named = {name: value for name, value in named.items() if name in OF_FOLDER}
-    if not named or not _find_changes(read_kept(folder), named):
+    values = {name: value for name, value in values.items() if name in OF_FOLDER}
+    if not values or not _find_changes(read_kept(folder), values):
         return
     from mnemolog.files import FileLock  # every command reads the settings, also without the extras for a folder
 
@@ -86,19 +86,20 @@ def keep_settings(folder: Path, named: Mapping[str, Any]) -> None:
             message = f"another program is changing the settings of {folder}, and has not finished"
             raise Unavailable(message)
         kept = read_kept(folder)
-        _write(folder, kept | _find_changes(kept, named))
+        # The file was read again under the lock, because another program may have changed it meanwhile.
+        _write(folder, kept | _find_changes(kept, values))
     except OSError as error:
-        message = f"the data folder {folder} cannot keep {', '.join(named)} ({error}); check its owner and free space"
+        message = f"the data folder {folder} cannot keep {', '.join(values)} ({error}); check its owner and free space"
         raise Unavailable(message) from error
     finally:
         lock.release()
 
 
-def _find_changes(kept: Mapping[str, KeptValue], named: Mapping[str, Any]) -> dict[str, KeptValue]:
+def _find_changes(kept: Mapping[str, KeptValue], named_settings: Mapping[str, Any]) -> dict[str, KeptValue]:
     program = Path(sys.argv[0]).name if sys.argv and sys.argv[0] not in {"", "-", "-c"} else "python"
     today = datetime.now(UTC).date().isoformat()
     changes = {}
-    for name, value in named.items():
+    for name, value in named_settings.items():
         if name not in kept:
             changes[name] = KeptValue(value, program, today)
         elif (old := kept[name]).value != value:
@@ -109,11 +110,12 @@ def _find_changes(kept: Mapping[str, KeptValue], named: Mapping[str, Any]) -> di
 def _write(folder: Path, kept: Mapping[str, KeptValue]) -> None:
     from mnemolog.files import fsync_path
 
-    fresh = folder / f"{KEPT_FILE}.new"
-    fresh.touch(mode=0o600)
-    fresh.write_text(json.dumps({name: asdict(entry) for name, entry in kept.items()}, indent=2) + "\n", "ascii")
-    fsync_path(fresh)
-    fresh.replace(folder / KEPT_FILE)
+    new_file = folder / f"{KEPT_FILE}.new"
+    new_file.touch(mode=0o600)
+    new_file.write_text(json.dumps({name: asdict(entry) for name, entry in kept.items()}, indent=2) + "\n", "ascii")
+    # The content is on disk before the rename, so that a crash leaves the old file or the whole new one.
+    fsync_path(new_file)
+    new_file.replace(folder / KEPT_FILE)
     fsync_path(folder)
 
 

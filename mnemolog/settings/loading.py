@@ -20,9 +20,9 @@ from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, BadConfiguration, Settings, without_passwords
 
-_OTHERS = re.compile(r"MNEMOLOG_(URL|TOKEN|MCP_.*|TEST_.*)")
+_OTHER_VARIABLES = re.compile(r"MNEMOLOG_(URL|TOKEN|MCP_.*|TEST_.*)")
 """Variables that are no settings: for clients, for the MCP server, and for tests."""
-_FILE = "_file"
+_FILE_SUFFIX = "_file"
 _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
 
 
@@ -46,30 +46,32 @@ def read_named(options: Mapping[str, Any], file: Path | None = None) -> NamedSet
 
 def read_arguments(arguments: Mapping[str, Any], usable: Collection[str]) -> NamedSettings:
     """Return what a program names in its code. Raises BadConfiguration, also for a setting that is not `usable`."""
-    named = _merge([(name, _normalize_name(name), value) for name, value in arguments.items() if value is not None])
-    _refuse([_explain_unusable(source) for name, source in named.sources.items() if name not in usable])
-    return named
+    named_settings = _merge(
+        [(name, _normalize_name(name), value) for name, value in arguments.items() if value is not None]
+    )
+    _refuse([_explain_unusable(source) for name, source in named_settings.sources.items() if name not in usable])
+    return named_settings
 
 
 def read_variables(usable: Collection[str]) -> tuple[NamedSettings, list[str]]:
     """Return the `usable` settings in the environment, and a remark on each other variable. Raises BadConfiguration."""
-    used = []
+    usable_variables = []
     remarks = []
     for source, name, raw in _from_environment():
         setting = _strip_file_suffix(name)
         if not raw or setting == "data":  # a program names its folder itself
             continue
         if setting in usable:
-            used.append((source, name, raw))
+            usable_variables.append((source, name, raw))
         else:
             remarks.append(_explain_unusable(source) if setting in MEANINGS else _explain_unknown(source, name))
-    return _merge(used), remarks
+    return _merge(usable_variables), remarks
 
 
-def check_settings(named: Mapping[str, Any]) -> Settings:
+def check_settings(named_settings: Mapping[str, Any]) -> Settings:
     """Return the settings with these values. Raises BadConfiguration if they are invalid or contradictory."""
-    settings = Settings(**named)
-    if named:
+    settings = Settings(**named_settings)
+    if named_settings:
         from mnemolog.settings.checks import complaints
 
         _refuse(list(complaints(settings)))
@@ -79,7 +81,7 @@ def check_settings(named: Mapping[str, Any]) -> Settings:
 def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
     """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one."""
     defaults = Settings()
-    named = NamedSettings()
+    named_settings = NamedSettings()
     mistakes: list[str] = []
     for layer in layers:
         sources: dict[str, str] = {}
@@ -93,12 +95,14 @@ def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
                 sources[setting] = source
                 try:
                     value = _read_secret(source, raw) if setting != name else raw
-                    named[setting] = _read(source, value, getattr(defaults, setting), secret=setting in SECRETS)
+                    named_settings[setting] = _convert_value(
+                        source, value, getattr(defaults, setting), secret=setting in SECRETS
+                    )
                 except BadConfiguration as error:
                     mistakes.append(str(error))
-        named.sources |= sources
+        named_settings.sources |= sources
     _refuse(mistakes)
-    return named
+    return named_settings
 
 
 def _refuse(mistakes: list[str]) -> None:
@@ -107,12 +111,12 @@ def _refuse(mistakes: list[str]) -> None:
 
 
 def _strip_file_suffix(name: str) -> str:
-    return name.removesuffix(_FILE) if name.removesuffix(_FILE) in SECRETS else name
+    return name.removesuffix(_FILE_SUFFIX) if name.removesuffix(_FILE_SUFFIX) in SECRETS else name
 
 
 def _explain_unknown(source: str, name: str) -> str:
-    near = get_close_matches(name, MEANINGS, 1)
-    advice = f"did you mean {near[0]}?" if near else "`mnemolog config show` lists them"
+    close_matches = get_close_matches(name, MEANINGS, 1)
+    advice = f"did you mean {close_matches[0]}?" if close_matches else "`mnemolog config show` lists them"
     return f"{source} is not a setting of mnemolog; {advice}"
 
 
@@ -126,16 +130,16 @@ def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
     text = ""
     try:
         text = text_of(file.read_bytes())
-        found = tomllib.loads(text)
+        document = tomllib.loads(text)
     except (OSError, Malformed, tomllib.TOMLDecodeError) as error:
-        said = error.strerror if isinstance(error, OSError) else f"{error}{_guess_mistake(text, str(error))}"
-        message = f"the configuration file {file} cannot be read: {said}"
+        reason = error.strerror if isinstance(error, OSError) else f"{error}{_guess_mistake(text, str(error))}"
+        message = f"the configuration file {file} cannot be read: {reason}"
         raise BadConfiguration(message) from None
-    own = found.pop("mnemolog", {})  # settings may also be in a table of this name
-    if not isinstance(own, dict):
+    table = document.pop("mnemolog", {})  # settings may also be in a table of this name
+    if not isinstance(table, dict):
         message = f"mnemolog in {file} is not a setting; it can only be a table of settings"
         raise BadConfiguration(message)
-    return [(f"{name} in {file}", _normalize_name(name), value) for name, value in [*found.items(), *own.items()]]
+    return [(f"{name} in {file}", _normalize_name(name), value) for name, value in [*document.items(), *table.items()]]
 
 
 def _guess_mistake(text: str, error: str) -> str:
@@ -144,9 +148,10 @@ def _guess_mistake(text: str, error: str) -> str:
     if place is None:
         return ""
     line = text.split("\n")[int(place[1]) - 1]
-    odd = next((char for char in line.partition("#")[0] if not char.isascii() and not char.isalnum()), None)
-    if odd is not None:
-        return f"; there is a {unicodedata.name(odd, 'sign')} (U+{ord(odd):04X}): type a plain quote or space instead"
+    odd_char = next((char for char in line.partition("#")[0] if not char.isascii() and not char.isalnum()), None)
+    if odd_char is not None:
+        char_name = unicodedata.name(odd_char, "sign")
+        return f"; there is a {char_name} (U+{ord(odd_char):04X}): type a plain quote or space instead"
     if re.match(r"\s*[\w-]+\s*=\s*[^\s\"'\[{]", line):
         return '; text needs quotes: name = "value"'
     return "; each line is a setting: name = value"
@@ -158,12 +163,14 @@ def _normalize_name(name: str) -> str:
 
 
 def _from_environment() -> list[tuple[str, str, Any]]:
-    ours = [name for name in sorted(os.environ) if name.startswith(PREFIX) and not _OTHERS.fullmatch(name)]
-    return [(name, name.removeprefix(PREFIX).lower(), os.environ[name]) for name in ours]
+    variables = [
+        name for name in sorted(os.environ) if name.startswith(PREFIX) and not _OTHER_VARIABLES.fullmatch(name)
+    ]
+    return [(name, name.removeprefix(PREFIX).lower(), os.environ[name]) for name in variables]
 
 
 def _from_options(options: Mapping[str, Any]) -> list[tuple[str, str, Any]]:
-    return [(f"--{n.replace('_', '-')}", n, value) for n, value in options.items() if value is not None]
+    return [(f"--{name.replace('_', '-')}", name, value) for name, value in options.items() if value is not None]
 
 
 def _read_secret(source: str, file: Any) -> str:
@@ -171,15 +178,15 @@ def _read_secret(source: str, file: Any) -> str:
     try:
         return text_of(Path(file).expanduser().read_bytes()).rstrip("\n")
     except (OSError, Malformed, TypeError, RuntimeError) as error:
-        said = error.strerror if isinstance(error, OSError) else error
+        reason = error.strerror if isinstance(error, OSError) else error
         # The value may be the secret itself by mistake, so it is only quoted if it is a path in an existing folder.
-        named = isinstance(file, str | Path) and Path(file).parent != Path() and Path(file).parent.is_dir()
-        what = repr(file) if named else "what it says"
-        message = f"{source} must name a file that holds the secret, and {what} cannot be read: {said}"
+        is_path = isinstance(file, str | Path) and Path(file).parent != Path() and Path(file).parent.is_dir()
+        file_label = repr(file) if is_path else "what it says"
+        message = f"{source} must name a file that holds the secret, and {file_label} cannot be read: {reason}"
         raise BadConfiguration(message) from None
 
 
-def _read(source: str, raw: Any, default: object, *, secret: bool) -> Any:
+def _convert_value(source: str, raw: Any, default: object, *, secret: bool) -> Any:
     """Convert a value to the type of the default."""
     try:
         match default:

@@ -55,9 +55,9 @@ def describe_settings(settings: Settings, sources: Mapping[str, str] | None = No
     if as_json:
         return json.dumps({**mask_secrets(settings), "sources": dict(sources or {})}, indent=2) + "\n"
     rows = list_rows(settings, sources or {})
-    first, second = (max(len(row[column]) for row in rows) for column in (0, 1))
+    name_width, value_width = (max(len(row[column]) for row in rows) for column in (0, 1))
     return "".join(
-        f"{name:<{first}}  {value:<{second}}  {meaning}{f' [from {source}]' if source else ''}\n"
+        f"{name:<{name_width}}  {value:<{value_width}}  {meaning}{f' [from {source}]' if source else ''}\n"
         for name, value, source, meaning in rows
     )
 
@@ -70,19 +70,19 @@ def list_rows(settings: Settings, sources: Mapping[str, str]) -> list[tuple[str,
 
 def mask_secrets(settings: Settings) -> Mapping[str, object]:
     """Return the settings' values, with secrets and passwords in URLs masked."""
-    shown: dict[str, object] = {}
+    masked_values: dict[str, object] = {}
     for field in fields(Settings):
         value = getattr(settings, field.name)
         match value:
             case Path():
-                shown[field.name] = str(value)
+                masked_values[field.name] = str(value)
             case str() if value and field.name in SECRETS:
-                shown[field.name] = _MASK
+                masked_values[field.name] = _MASK
             case str():
-                shown[field.name] = without_passwords(value)
+                masked_values[field.name] = without_passwords(value)
             case _:
-                shown[field.name] = value
-    return shown
+                masked_values[field.name] = value
+    return masked_values
 
 
 def reference() -> str:

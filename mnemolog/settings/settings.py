@@ -38,7 +38,7 @@ _PASSWORD = re.compile(r"(?P<user>(?<=://)[^/@,\s:]*:)[^/,\s]*(?=@)|(?P<query>[?
 
 def without_passwords(text: str) -> str:
     """Return a text with the passwords in its URLs masked."""
-    return _PASSWORD.sub(lambda found: f"{found['user'] or found['query']}***", text)
+    return _PASSWORD.sub(lambda match: f"{match['user'] or match['query']}***", text)
 
 
 class BadConfiguration(MnemologError):

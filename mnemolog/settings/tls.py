@@ -68,6 +68,7 @@ def tls(settings: Settings, server: str) -> ssl.SSLContext:
         raise BadConfiguration(message) from None
     try:
         if certificate:
+            # The empty passphrase makes an encrypted key fail; OpenSSL would otherwise prompt for one.
             context.load_cert_chain(certificate, key or None, lambda: "")
     except OSError as error:
         message = (
@@ -86,7 +87,7 @@ def _name_security_layer(settings: Settings) -> str:
 def _explain_error(error: OSError, *files: str) -> str:
     """Return what is wrong. OpenSSL does not say if a file starts with a byte-order mark or is in UTF-16."""
     for file in filter(None, files):
-        with suppress(OSError), Path(file).open("rb") as opened:
-            if not opened.read(4).isascii():
+        with suppress(OSError), Path(file).open("rb") as stream:
+            if not stream.read(4).isascii():
                 return f"{file} is no PEM: it begins with a byte-order mark, or is a binary file"
     return error.strerror or str(error)
