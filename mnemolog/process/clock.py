@@ -20,16 +20,16 @@ FAR = DAY
 LONG = 90 * DAY
 EARLIEST = 1_761_955_200 * SECOND
 """2025-11-01. A clock before this date has lost its battery."""
-_AGAIN = 60 * SECOND
+_REPORT_INTERVAL_MICROSECONDS = 60 * SECOND
 _log = logging.getLogger("mnemolog.runtime.process.clock")
-_RUNS_ON: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+_UPTIME_CLOCK: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """A clock that cannot be set, and that includes the time while the machine is suspended."""
 
 
 def _read_uptime() -> int:
-    if _RUNS_ON is None:  # Windows, where the usual one is such a clock
+    if _UPTIME_CLOCK is None:  # Windows, where the usual one is such a clock
         return time.monotonic_ns() // 1_000
-    return time.clock_gettime_ns(_RUNS_ON) // 1_000
+    return time.clock_gettime_ns(_UPTIME_CLOCK) // 1_000
 
 
 class SteadyClock:
@@ -37,25 +37,25 @@ class SteadyClock:
 
     def __init__(self) -> None:
         """Accept the clock as it is now."""
-        self._seen = time.time_ns() // 1_000, _read_uptime()
-        self._told = 0
+        self._last_reading = time.time_ns() // 1_000, _read_uptime()
+        self._reported_at = 0
 
     def now(self) -> int:
         """Return the time in µs since 1970."""
-        shown = time.time_ns() // 1_000
-        running = _read_uptime()
-        before, then = self._seen
-        expected = before + running - then
-        if abs(shown - expected) < FAR:
-            self._seen = shown, running
-            return shown
-        if not self._told or running - self._told > _AGAIN:
-            self._told = running
+        wall_time = time.time_ns() // 1_000
+        uptime = _read_uptime()
+        last_wall_time, last_uptime = self._last_reading
+        expected = last_wall_time + uptime - last_uptime
+        if abs(wall_time - expected) < FAR:
+            self._last_reading = wall_time, uptime
+            return wall_time
+        if not self._reported_at or uptime - self._reported_at > _REPORT_INTERVAL_MICROSECONDS:
+            self._reported_at = uptime
             _log.error(
                 "the machine's clock has jumped from %s to %s, which is ignored: correct it, or restart the server"
                 " if it is right now",
                 to_text(expected),
-                to_text(shown),
+                to_text(wall_time),
             )
         return expected
 

@@ -67,7 +67,8 @@ def _detect_type(path: Path, mounts: Path) -> str:
     except OSError:
         return ""
     for line in lines:
-        before, _, after = line.partition(" - ")
-        if before.split(" ")[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
-            return after.split(" ")[0]
+        # In mountinfo, the third field is the device, and the type is the first field after the dash.
+        mount_fields, _, file_system_fields = line.partition(" - ")
+        if mount_fields.split(" ")[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
+            return file_system_fields.split(" ")[0]
     return ""

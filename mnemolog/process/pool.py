@@ -29,11 +29,11 @@ T = TypeVar("T")
 class _ProgressSender:
     """Reports the progress of a process."""
 
-    said: Any
+    progress_queue: Any
 
-    def __call__(self, what: str, done: int, whole: int) -> None:
+    def __call__(self, step: str, done: int, total: int) -> None:
         """Send the progress to the main process."""
-        self.said.put((what, done, whole))
+        self.progress_queue.put((step, done, total))
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,24 +41,26 @@ class Processes:
     """Processes that have been started already."""
 
     pool: ProcessPoolExecutor
-    said: Any
+    progress_queue: Any
     on_progress: OnProgress
 
-    async def run(self, work: Callable[..., T], each: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
+    async def run(self, work: Callable[..., T], argument_tuples: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
         """Call a function with each of these arguments, and one for its progress; yield results as they come."""
-        going = {self.pool.submit(work, *arguments, _ProgressSender(self.said)) for arguments in each}
-        while going:
+        pending = {
+            self.pool.submit(work, *arguments, _ProgressSender(self.progress_queue)) for arguments in argument_tuples
+        }
+        while pending:
             await asyncio.sleep(_POLL_SECONDS)
-            ready = {future for future in going if future.done()}
+            finished = {future for future in pending if future.done()}
             self._relay_progress()
-            for future in ready:
+            for future in finished:
                 yield future.result()
-            going -= ready
+            pending -= finished
 
     def _relay_progress(self) -> None:
         try:
             while True:
-                self.on_progress(*self.said.get_nowait())
+                self.on_progress(*self.progress_queue.get_nowait())
         except queue.Empty:
             return
 
@@ -71,6 +73,7 @@ def processes(jobs: int, on_progress: OnProgress) -> Iterator[Processes]:
     manager.start(_set_up_child)
     try:
         with manager, ProcessPoolExecutor(jobs, context, _set_up_child) as pool:
+            # The pool starts a process only when there is work for it, so each gets an empty task now.
             for _ in range(jobs):
                 pool.submit(begin)
             yield Processes(pool, manager.Queue(), on_progress)

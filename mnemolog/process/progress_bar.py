@@ -24,7 +24,7 @@ class ProgressBar:
         columns = TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
         self._progress = Progress(*columns, console=self._console, transient=True)
         self._tasks: dict[str, TaskID] = {}
-        self._said: dict[str, float] = {}
+        self._printed_at: dict[str, float] = {}
 
     def __enter__(self) -> Self:
         """Start showing progress."""
@@ -39,14 +39,14 @@ class ProgressBar:
         if self._console.is_terminal:
             self._progress.stop()
 
-    def update(self, what: str, done: int, whole: int) -> None:
-        """Show that `done` of `whole` is done. If `whole` is 0, the total is unknown."""
+    def update(self, step: str, done: int, total: int) -> None:
+        """Show that `done` of `total` is done. If `total` is 0, the total is unknown."""
         if self._console.is_terminal:
-            if what not in self._tasks:
-                self._tasks[what] = self._progress.add_task(what)
-            self._progress.update(self._tasks[what], completed=done, total=whole or None)
+            if step not in self._tasks:
+                self._tasks[step] = self._progress.add_task(step)
+            self._progress.update(self._tasks[step], completed=done, total=total or None)
         elif self._terminal_only:
             return
-        elif time.monotonic() - self._said.get(what, -_REPORT_SECONDS) >= _REPORT_SECONDS or done == whole:
-            self._said[what] = time.monotonic()
-            sys.stderr.write(f"{what}: {done:,}{f' of {whole:,}' if whole else ''}\n")
+        elif time.monotonic() - self._printed_at.get(step, -_REPORT_SECONDS) >= _REPORT_SECONDS or done == total:
+            self._printed_at[step] = time.monotonic()
+            sys.stderr.write(f"{step}: {done:,}{f' of {total:,}' if total else ''}\n")

@@ -53,13 +53,13 @@ class ServerProcess:
 
     def _read_url(self) -> str:
         lines = self._process.stdout
-        first = lines.readline() if lines else ""
-        if " serves " not in first:
+        first_line = lines.readline() if lines else ""
+        if " serves " not in first_line:
             message = f"the server did not start; see {self._log.name}"
             raise Unavailable(message)
         if lines:  # keep reading, or the server would block when the pipe is full
-            threading.Thread(target=_read_off, args=[lines], daemon=True).start()
-        return first.split(" serves ")[1].split(" ")[0]
+            threading.Thread(target=_drain_pipe, args=[lines], daemon=True).start()
+        return first_line.split(" serves ")[1].split(" ")[0]
 
     def wait_ready(self, seconds: float = _READY_SECONDS) -> Self:
         """Wait until the server answers writes and searches. Raises Unavailable."""
@@ -95,19 +95,19 @@ class ServerProcess:
         return self._process.pid
 
 
-def _read_off(lines: IO[str]) -> None:
+def _drain_pipe(lines: IO[str]) -> None:
     with lines:
         lines.read()
 
 
 def run(*arguments: str) -> str:
     """Run a mnemolog command and return its output. Raises Unavailable with its error message."""
-    done = subprocess.run(  # noqa: S603 -- our own command
+    process = subprocess.run(  # noqa: S603 -- our own command
         [*_COMMAND, *arguments], capture_output=True, text=True, check=False, env=os.environ
     )
-    if done.returncode:
-        raise Unavailable(done.stderr.strip())
-    return done.stdout
+    if process.returncode:
+        raise Unavailable(process.stderr.strip())
+    return process.stdout
 
 
 def run_json(*arguments: str) -> Any:

@@ -15,13 +15,13 @@ import gc
 import os
 import sys
 
-_YOUNG, _MIDDLE, _OLD = 50_000, 20, 100
+_GC_YOUNG_OBJECTS, _GC_MIDDLE_RUNS, _GC_OLD_RUNS = 50_000, 20, 100
 _SWITCH_SECONDS = 0.0005
 
 
 def set_up() -> None:
     """Configure the garbage collector and the switching of threads."""
-    gc.set_threshold(_YOUNG, _MIDDLE, _OLD)
+    gc.set_threshold(_GC_YOUNG_OBJECTS, _GC_MIDDLE_RUNS, _GC_OLD_RUNS)
     sys.setswitchinterval(_SWITCH_SECONDS)
 
 

@@ -34,12 +34,12 @@ class DetachedThread(threading.Thread):
         super().__init__(target=work, name=name, daemon=True)
 
 
-def join_thread(thread: threading.Thread, what: str) -> None:
+def join_thread(thread: threading.Thread, description: str) -> None:
     """Wait for a thread that has been told to end. Log it if that takes more than a moment."""
     if thread.is_alive():
         thread.join(_JOIN_SECONDS)
     if thread.is_alive():
-        _log.info("stopping: waiting for %s", what)
+        _log.info("stopping: waiting for %s", description)
         thread.join()
 
 
@@ -65,16 +65,16 @@ def open_runner(
 
 def run_blocking(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine to its end on a loop of its own, also if the caller's thread runs another."""
-    running = None
+    running_loop = None
     with suppress(RuntimeError):
-        running = asyncio.get_running_loop()
-    if running is None:
+        running_loop = asyncio.get_running_loop()
+    if running_loop is None:
         # Unlike `asyncio.run`, this leaves the loop alone that the program may have set for its thread.
         with open_runner() as runner:
             runner.run(work)
     else:
-        with ThreadPoolExecutor(1, "mnemolog-blocking") as other:
-            other.submit(asyncio.run, work).result()
+        with ThreadPoolExecutor(1, "mnemolog-blocking") as executor:
+            executor.submit(asyncio.run, work).result()
 
 
 def finish_loading() -> None:
@@ -85,7 +85,7 @@ def finish_loading() -> None:
 
 
 def leave(code: int) -> int:
-    """Return the exit code. If an `DetachedThread` thread still runs, end the process with this code at once."""
+    """Return the exit code. If a `DetachedThread` still runs, end the process with this code at once."""
     if any(isinstance(thread, DetachedThread) for thread in threading.enumerate()):
         logging.shutdown()
         sys.stdout.flush()
@@ -95,15 +95,15 @@ def leave(code: int) -> int:
 
 async def run_until_stopped(work: Coroutine[Any, Any, None], stopping: asyncio.Event) -> None:
     """Do work that never ends by itself, and cancel it when `stopping` is set. Raises what the work raises."""
-    working = asyncio.ensure_future(work)
-    waiting = asyncio.ensure_future(stopping.wait())
+    work_task = asyncio.ensure_future(work)
+    stop_task = asyncio.ensure_future(stopping.wait())
     try:
-        await asyncio.wait({working, waiting}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({work_task, stop_task}, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        waiting.cancel()
-        working.cancel()
+        stop_task.cancel()
+        work_task.cancel()
     with suppress(asyncio.CancelledError):
-        await working
+        await work_task
 
 
 if TYPE_CHECKING:
