@@ -29,7 +29,7 @@ from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.monitoring.tracing import NullTracing, OpenSpan, Tracing
 from mnemolog.projections.search import ScopedSearch
 
-_requests = logging.getLogger("mnemolog.requests")
+_request_log = logging.getLogger("mnemolog.requests")
 _SERVER_ERROR = 500
 
 
@@ -44,15 +44,15 @@ class Instrumentation:
     # ---- the hooks of the workers ------------------------------------------------------------------------------------
 
     def record_commit(
-        self, condition: PartitionHealth, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float
+        self, condition: PartitionHealth, commands: Sequence[CommandRecord], transaction: Transaction, seconds: float
     ) -> None:
         """Record a decided batch."""
-        self.metrics.record_commit(taken, transaction, seconds)
-        if not taken:
+        self.metrics.record_commit(commands, transaction, seconds)
+        if not commands:
             return
-        condition.report_caught_up(taken[-1].time)
-        traced = [record for record in taken if record.headers.get("ce_id")]
-        for record, (kind, outcome) in zip(traced, list_decisions(taken, transaction), strict=True):
+        condition.report_caught_up(commands[-1].time)
+        traced = [record for record in commands if record.headers.get("ce_id")]
+        for record, (kind, outcome) in zip(traced, list_decisions(commands, transaction), strict=True):
             if trace := trace_of(record.headers.get("traceparent", "")):
                 attributes: dict[str, str | int | float] = {
                     "messaging.destination.partition.id": str(condition.partition),
@@ -72,7 +72,7 @@ class Instrumentation:
     ) -> None:
         """Record that a role has applied a batch of facts."""
         self.metrics.batches.labels(role).observe(seconds)
-        newest = next((r.headers["ce_time"] for r in reversed(records) if "ce_time" in r.headers), None)
+        newest = next((record.headers["ce_time"] for record in reversed(records) if "ce_time" in record.headers), None)
         if newest is not None:
             condition.report_caught_up(from_text(newest))
         for record in records:
@@ -96,26 +96,27 @@ class Instrumentation:
 class MeasuredRequest:
     """A request in progress."""
 
-    def __init__(self, metrics: Metrics, span: OpenSpan | None, brought: str) -> None:
-        """`brought` is the caller's traceparent. Until the response, log lines contain the trace's id."""
+    def __init__(self, metrics: Metrics, span: OpenSpan | None, caller_trace: str) -> None:
+        """`caller_trace` is the caller's traceparent. Until the response, log lines contain the trace's id."""
         self._metrics = metrics
         self._span = span
-        self._begun = time.perf_counter()
+        self._start_time = time.perf_counter()
         self.trace = span.trace if span else ""
-        trace = (self.trace or brought)[3:35]
+        # A traceparent is `version-traceid-spanid-flags`, with 2 and 32 digits in its first two parts.
+        trace = (self.trace or caller_trace)[3:35]
         self._logging: AbstractContextManager[None] = bind_trace_id(trace=trace) if trace else nullcontext()
         self._logging.__enter__()
 
     def record_response(self, method: str, route: str, status: int, command: str) -> None:
         """Record the response."""
-        seconds = time.perf_counter() - self._begun
+        seconds = time.perf_counter() - self._start_time
         self._metrics.under_way.dec()
         self._metrics.record_response(method, route, status, seconds)
         level = logging.WARNING if status >= _SERVER_ERROR else logging.DEBUG
-        if _requests.isEnabledFor(level):
+        if _request_log.isEnabledFor(level):
             ids = {"method": method, "route": route, "status": status, "ms": round(seconds * 1_000, 3)}
             extra = {"ids": ids | ({"command": command} if command else {})}
-            _requests.log(level, "%s %s answered %d in %.1f ms", method, route, status, seconds * 1_000, extra=extra)
+            _request_log.log(level, "%s %s answered %d in %.1f ms", method, route, status, seconds * 1_000, extra=extra)
         if self._span:
             attributes: dict[str, str | int | float] = {
                 "http.request.method": method,
@@ -172,10 +173,10 @@ class WatchedSearch:
 
     @contextmanager
     def _time_search(self) -> Iterator[None]:
-        begun = time.perf_counter()
+        start_time = time.perf_counter()
         result = "refused"
         try:
             yield
             result = "found"
         finally:
-            self._metrics.searches.labels(result).observe(time.perf_counter() - begun)
+            self._metrics.searches.labels(result).observe(time.perf_counter() - start_time)

@@ -23,19 +23,19 @@ from types import TracebackType
 from mnemolog.domain.values.errors import MnemologError
 
 FORMATS = ("text", "json")
-_LINE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+_LINE_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _REPEAT_SECONDS = 10.0
-_OF_REQUESTS = ("mnemolog.requests", "mnemolog.gateway")
+_REQUEST_LOGGERS = ("mnemolog.requests", "mnemolog.gateway")
 _trace: ContextVar[str] = ContextVar("trace", default="")
-_Raised = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
+_ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
 
 def configure(level: str, form: str) -> None:
     """Start logging to stderr."""
-    logging.basicConfig(level=level.upper(), format=_LINE, stream=sys.stderr)
+    logging.basicConfig(level=level.upper(), format=_LINE_FORMAT, stream=sys.stderr)
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each URL, which may name a person
     logging.getLogger("aiokafka").setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
-    formatter = JsonFormatter() if form == "json" else Text(_LINE)
+    formatter = JsonFormatter() if form == "json" else Text(_LINE_FORMAT)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)
         if level != "debug":
@@ -67,11 +67,12 @@ class _RepeatFilter(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether to write a line."""
-        if record.levelno < logging.WARNING or record.exc_info or record.name.startswith(_OF_REQUESTS):
+        if record.levelno < logging.WARNING or record.exc_info or record.name.startswith(_REQUEST_LOGGERS):
             return True
         line = f"{record.name} {record.msg} {record.args}"
         now = time.monotonic()
         with self._lock:
+            # Lines are kept in the order of their writing, so the expired ones are at the front.
             while self._written and now - next(iter(self._written.values())) >= _REPEAT_SECONDS:
                 del self._written[next(iter(self._written))]
             if line in self._written:
@@ -88,18 +89,18 @@ def _is_not_printed(record: logging.LogRecord) -> bool:
 @contextmanager
 def bind_trace_id(*, trace: str) -> Iterator[None]:
     """Add the trace's id to lines that are logged within the `with` block."""
-    before = _trace.get()
+    outer_trace = _trace.get()
     _trace.set(trace)
     try:
         yield
     finally:
-        _trace.set(before)
+        _trace.set(outer_trace)
 
 
 class Text(logging.Formatter):
     """A line for people. An error's message is only shown if that is allowed."""
 
-    def formatException(self, ei: _Raised) -> str:  # noqa: N802 -- logging's name
+    def formatException(self, ei: _ExcInfo) -> str:  # noqa: N802 -- logging's name
         """Return the traceback and type of an error."""
         kind, places, text = _format_error(ei[1])
         return "\n".join([*places, f"{kind}: {text}" if text else kind])
@@ -129,6 +130,6 @@ def _format_error(error: BaseException | None) -> tuple[str, list[str], str]:
     """Return an error's type, its places, and its message if that may be shown."""
     if error is None:
         return "", [], ""
-    places = [f"{f.filename}:{f.lineno} in {f.name}" for f in traceback.extract_tb(error.__traceback__)]
+    places = [f"{frame.filename}:{frame.lineno} in {frame.name}" for frame in traceback.extract_tb(error.__traceback__)]
     text = str(error) if isinstance(error, MnemologError | OSError) and not isinstance(error, UnicodeError) else ""
     return type(error).__qualname__, places, text

@@ -26,7 +26,7 @@ from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord, Transaction
 from mnemolog.version import read_version
 
-_FAST = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_LATENCY_BUCKETS_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 UNKNOWN = "unknown"
 disable_created_metrics()  # type: ignore[no-untyped-call] # counters start with the process
 
@@ -59,7 +59,10 @@ class Metrics:
         )
         self.facts = Counter("mnemolog_facts", "Facts committed.", registry=registry)
         self.transactions = Histogram(
-            "mnemolog_transaction_seconds", "Time to commit a batch.", buckets=_FAST, registry=registry
+            "mnemolog_transaction_seconds",
+            "Time to commit a batch.",
+            buckets=_LATENCY_BUCKETS_SECONDS,
+            registry=registry,
         )
         self.replayed = Gauge(
             "mnemolog_replay_offset", "Next fact of a partition's replay.", ["partition"], registry=registry
@@ -73,7 +76,7 @@ class Metrics:
             "mnemolog_batch_seconds",
             "Time to apply a batch of facts, by role: projector, vectors.",
             ["role"],
-            buckets=_FAST,
+            buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
         )
         self.unembedded = Counter(
@@ -91,7 +94,7 @@ class Metrics:
             "mnemolog_http_request_seconds",
             "Time to answer an HTTP request, by method and route template.",
             ["method", "route"],
-            buckets=_FAST,
+            buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
         )
         self._routes: dict[tuple[str, str, int], tuple[Counter, Histogram]] = {}
@@ -100,7 +103,7 @@ class Metrics:
             "mnemolog_search_seconds",
             "Time to search, waiting for the scope included, by result: found, refused.",
             ["result"],
-            buckets=_FAST,
+            buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
         )
         self.search_cache = Gauge(
@@ -155,13 +158,13 @@ class Metrics:
 
     def _get_route_metrics(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
         """Return the metrics of a route. Looking them up by their labels each time would take longer than counting."""
-        known = self._routes.get((method, route, status))
-        if known is None:
-            known = self.requests.labels(method, route, str(status)), self.latency.labels(method, route)
-            self._routes[method, route, status] = known
-        return known
+        route_metrics = self._routes.get((method, route, status))
+        if route_metrics is None:
+            route_metrics = self.requests.labels(method, route, str(status)), self.latency.labels(method, route)
+            self._routes[method, route, status] = route_metrics
+        return route_metrics
 
-    def record_commit(self, taken: Sequence[CommandRecord], transaction: Transaction, seconds: float) -> None:
+    def record_commit(self, commands: Sequence[CommandRecord], transaction: Transaction, seconds: float) -> None:
         """Count the results of a batch."""
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
@@ -169,7 +172,7 @@ class Metrics:
         self.dead_letters.inc(sum(not letter.reason.startswith(Reason.HELD) for letter in transaction.dead_letters))
         tally = Tally[tuple[str, str]]()
         reasons = Tally[tuple[str, str]]()
-        for kind, outcome in list_decisions(taken, transaction):
+        for kind, outcome in list_decisions(commands, transaction):
             result = result_of(outcome)
             tally[kind, result] += 1
             if result == "rejected":
@@ -180,10 +183,10 @@ class Metrics:
             self.rejections.labels(kind, reason).inc(count)
 
 
-def list_decisions(taken: Sequence[CommandRecord], transaction: Transaction) -> Sequence[tuple[str, OutcomeRecord]]:
+def list_decisions(commands: Sequence[CommandRecord], transaction: Transaction) -> Sequence[tuple[str, OutcomeRecord]]:
     """Return type and outcome of a batch's commands, in order. Records without an id have no outcome."""
-    named = [kind_of(record) for record in taken if record.headers.get("ce_id")]
-    return list(zip(named, transaction.outcomes, strict=True))
+    kinds = [kind_of(record) for record in commands if record.headers.get("ce_id")]
+    return list(zip(kinds, transaction.outcomes, strict=True))
 
 
 def kind_of(record: CommandRecord) -> str:

@@ -34,15 +34,15 @@ class PartitionHealth:
     erasing: int = 0
     known_end: int = 0
     waiting: str = "it has only just been assigned"
-    _told: float = field(default_factory=time.monotonic)
+    _reported_at: float = field(default_factory=time.monotonic)
     _as_of: float | None = None
 
     @property
     def trouble(self) -> str:
         """Why the work has stopped; empty if it has not."""
-        silent = time.monotonic() - self._told
-        if not self.waiting and silent > _SILENCE_SECONDS:
-            return f"nothing has answered for {silent:.0f} s"
+        silent_seconds = time.monotonic() - self._reported_at
+        if not self.waiting and silent_seconds > _SILENCE_SECONDS:
+            return f"nothing has answered for {silent_seconds:.0f} s"
         return self.waiting
 
     @property
@@ -50,9 +50,9 @@ class PartitionHealth:
         """How many seconds the work is behind; None if unknown."""
         return None if self._as_of is None else max(0.0, time.time() - self._as_of)
 
-    def report_progress(self, at: int) -> None:
+    def report_progress(self, offset: int) -> None:
         """Report that everything before an offset has been handled, and that the work continues."""
-        self.at = at
+        self.at = offset
         self.report_blocked("")
 
     def report_caught_up(self, newest: int | None = None) -> None:
@@ -62,10 +62,10 @@ class PartitionHealth:
     def report_blocked(self, reason: str) -> None:
         """Report why the work has stopped."""
         self.waiting = reason
-        self._told = time.monotonic()
+        self._reported_at = time.monotonic()
 
 
-_ASK_SECONDS = 2.0
+_LAG_TIMEOUT_SECONDS = 2.0
 _LABELS = ("role", "partition")
 MEDIA_TYPE = "text/plain; version=0.0.4"
 
@@ -156,26 +156,26 @@ class PartitionMetrics:
             self._shares.labels(role.name).set(len(conditions))
             gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
             for condition, gap in zip(conditions, gaps, strict=True):
-                at = (role.name, str(condition.partition))
-                self._working.labels(*at).set(not condition.trouble)
+                labels = (role.name, str(condition.partition))
+                self._working.labels(*labels).set(not condition.trouble)
                 if gap is not None:
-                    self._gaps.labels(*at).set(gap)
+                    self._gaps.labels(*labels).set(gap)
                 if condition.behind is not None:
-                    self._lags.labels(*at).set(condition.behind)
+                    self._lags.labels(*labels).set(condition.behind)
 
 
 async def page(metrics: Metrics, roles: Sequence[MonitoredRole]) -> bytes:
     """Return all metrics of a process in Prometheus' text format."""
-    standing = PartitionMetrics()
-    await standing.look(roles)
+    partition_metrics = PartitionMetrics()
+    await partition_metrics.look(roles)
     erasing = sum(condition.erasing for role in roles for condition in role.conditions())
     metrics.not_gone.labels("erasing").set(erasing)
-    return generate_latest(standing.registry) + generate_latest(metrics.registry)
+    return generate_latest(partition_metrics.registry) + generate_latest(metrics.registry)
 
 
 async def _measure_gap(role: MonitoredRole, condition: PartitionHealth) -> int | None:
     try:
-        async with asyncio.timeout(_ASK_SECONDS):
+        async with asyncio.timeout(_LAG_TIMEOUT_SECONDS):
             return await role.lag(condition)
     except (Unavailable, TimeoutError):
         return None

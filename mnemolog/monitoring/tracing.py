@@ -119,6 +119,7 @@ class _Span:
     @property
     def trace(self) -> str:
         context = self._span.get_span_context()
+        # This is the W3C format of a traceparent, in its version 00.
         return f"00-{context.trace_id:032x}-{context.span_id:016x}-{int(context.trace_flags):02x}"
 
     def end(self, name: str, attributes: Attributes, *, failed: bool = False) -> None:
@@ -133,17 +134,17 @@ class _Span:
 
 def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tracing:
     """Return the tracing that the standard variables ask for. Raises BadConfiguration if it is not available."""
-    wanted = environment.get("OTEL_TRACES_EXPORTER", "").strip().lower()
-    if environment.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or wanted == "none":
+    exporter_name = environment.get("OTEL_TRACES_EXPORTER", "").strip().lower()
+    if environment.get("OTEL_SDK_DISABLED", "").strip().lower() == "true" or exporter_name == "none":
         return NullTracing()
-    if not wanted and not any(environment.get(name) for name in _ENDPOINTS):
+    if not exporter_name and not any(environment.get(name) for name in _ENDPOINTS):
         return NullTracing()
     try:
         from opentelemetry.sdk.resources import SERVICE_NAME, Resource
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-        exporter = _create_exporter(wanted or "otlp", environment)
+        exporter = _create_exporter(exporter_name or "otlp", environment)
     except ImportError as error:
         message = f"the OTEL_* variables ask for traces, which need the extra `create_tracing`: {error}"
         raise BadConfiguration(message) from error
@@ -153,18 +154,18 @@ def create_tracing(role: str, environment: Mapping[str, str] = os.environ) -> Tr
     return Otel(provider)
 
 
-def _create_exporter(wanted: str, environment: Mapping[str, str]) -> SpanExporter:
-    if wanted == "console":
+def _create_exporter(exporter_name: str, environment: Mapping[str, str]) -> SpanExporter:
+    if exporter_name == "console":
         import sys
 
         from opentelemetry.sdk.trace.export import ConsoleSpanExporter
 
         return ConsoleSpanExporter(out=sys.stderr)
     protocol = environment.get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL") or environment.get("OTEL_EXPORTER_OTLP_PROTOCOL")
-    if wanted != "otlp" or protocol not in {None, "", "http/protobuf"}:
+    if exporter_name != "otlp" or protocol not in {None, "", "http/protobuf"}:
         message = (
             f"OTEL_TRACES_EXPORTER must be otlp, console or none, and OTEL_EXPORTER_OTLP_PROTOCOL http/protobuf,"
-            f" not {wanted!r} and {protocol!r}"
+            f" not {exporter_name!r} and {protocol!r}"
         )
         raise BadConfiguration(message)
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter

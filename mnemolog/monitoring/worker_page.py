@@ -21,10 +21,10 @@ class Health:
 
     def __init__(self, settings: Settings, roles: Sequence[MonitoredRole], metrics: Metrics) -> None:
         """Take where to listen, whom to ask, and what is counted."""
-        self._where = (settings.host, settings.health_port)
+        self._address = (settings.host, settings.health_port)
         self._token = settings.metrics_token
         self._roles = roles
-        self._figures = metrics
+        self._metrics = metrics
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
@@ -40,7 +40,7 @@ class Health:
         runner = web.AppRunner(app, access_log=None)
         await runner.setup()
         try:
-            await web.TCPSite(runner, *self._where).start()
+            await web.TCPSite(runner, *self._address).start()
             await self._stopping.wait()
         finally:
             await runner.cleanup()
@@ -60,19 +60,23 @@ class Health:
         A role without partitions is a spare, which is no failure.
         """
         del request
-        ready = all(role.joined and not any(c.trouble for c in role.conditions()) for role in self._roles)
-        shown = {
-            role.name: {str(c.partition): c.trouble or "works" for c in role.conditions()}
+        ready = all(
+            role.joined and not any(condition.trouble for condition in role.conditions()) for role in self._roles
+        )
+        role_states = {
+            role.name: {str(condition.partition): condition.trouble or "works" for condition in role.conditions()}
             if role.joined
             else role.waiting
             for role in self._roles
         }
-        return web.json_response({"status": "ready" if ready else "not ready", **shown}, status=200 if ready else 503)
+        return web.json_response(
+            {"status": "ready" if ready else "not ready", **role_states}, status=200 if ready else 503
+        )
 
     async def _answer_metrics(self, request: web.Request) -> web.Response:
         """Return the metrics in Prometheus' text format, if the request has the token for them."""
         if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
             message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"
             return web.Response(text=message, status=401, headers={"WWW-Authenticate": "Bearer"})
-        shown = await page(self._figures, self._roles)
-        return web.Response(body=shown, headers={"Content-Type": MEDIA_TYPE})
+        body = await page(self._metrics, self._roles)
+        return web.Response(body=body, headers={"Content-Type": MEDIA_TYPE})
