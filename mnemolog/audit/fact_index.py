@@ -20,7 +20,7 @@ from mnemolog.domain.values.records import READ_BYTES, FactRecord
 from mnemolog.domain.values.streams import own_id
 
 _PAGE_ROWS = 10_000
-_NEAR = 8
+_MAX_GAP_RECORDS = 8
 """Records between two wanted ones that are read along with them, because that is faster than another request."""
 
 
@@ -59,9 +59,9 @@ class FactIndex:
             if (slot := AuditSubject(stream=name if "/" in name else f"{tenant}/{name}").slot) is None:
                 continue
             partition = partition_of(slot, self.partitions)
-            own = fact_lists.of_stream(tenant, own_id(name))
-            if "/" in name or await self._store.offsets(partition, own, limit=1):
-                lists[partition] |= {own, fact_lists.of_parents(tenant, slot)}
+            stream_list = fact_lists.of_stream(tenant, own_id(name))
+            if "/" in name or await self._store.offsets(partition, stream_list, limit=1):
+                lists[partition] |= {stream_list, fact_lists.of_parents(tenant, slot)}
             else:
                 lists[partition].add(fact_lists.of_slot(slot))
         return await self._select(lists)
@@ -79,16 +79,20 @@ class FactIndex:
 
     async def writer(self, tenant: str, actor: str) -> Selection:
         """Select an actor's facts about memories and messages."""
-        return await self._select({one: [fact_lists.of_writer(tenant, actor)] for one in range(self.partitions)})
+        return await self._select(
+            {partition: [fact_lists.of_writer(tenant, actor)] for partition in range(self.partitions)}
+        )
 
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
-        found = {}
+        offset_lists = {}
         for partition, names in lists.items():
             checkpoint = await self._store.read_checkpoint(partition)
             end = checkpoint.offset if checkpoint else 0
-            each = [await self._read_list(partition, name, end) for name in names]
-            found[partition] = _OffsetList(each[0] if len(each) == 1 else sorted(set().union(*each)), end)
-        return Selection(found)
+            listed_offsets = [await self._read_list(partition, name, end) for name in names]
+            offset_lists[partition] = _OffsetList(
+                listed_offsets[0] if len(listed_offsets) == 1 else sorted(set().union(*listed_offsets)), end
+            )
+        return Selection(offset_lists)
 
     async def _read_list(self, partition: int, name: str, end: int) -> Sequence[int]:
         offsets = array("q")
@@ -113,17 +117,18 @@ class _SelectedFacts:
         if partition not in self._partitions:
             return []
         offsets, end = self._partitions[partition]
-        for at in range(bisect_left(offsets, start), len(offsets), limit):
-            if found := await read_at(self._log, partition, offsets[at : at + limit]):
-                return found
+        for index in range(bisect_left(offsets, start), len(offsets), limit):
+            if records := await read_at(self._log, partition, offsets[index : index + limit]):
+                return records
+        # The lists end at the store's checkpoint, so every record after it is returned.
         start = max(start, end)
         return await self._log.facts(partition, start, limit) if start < await self._log.end(partition) else []
 
 
 async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequence[FactRecord]:
     """Return the records that the log still has at these rising offsets; only the first ones if they are large."""
-    wanted = set(offsets)
-    found = list[FactRecord]()
+    selected_offsets = set(offsets)
+    records = list[FactRecord]()
     start = 0
     size = 0
     for first, last in _group_offsets(offsets):
@@ -133,18 +138,18 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
             if not page and start < await log.end(partition):  # only a read after `end` is sure to reach it
                 page = await log.facts(partition, start, last - start + 1)
             if not page:
-                return found
-            kept = [record for record in page if record.offset in wanted]
-            found += kept
-            size += sum(len(record.value or b"") for record in kept)
+                return records
+            matches = [record for record in page if record.offset in selected_offsets]
+            records += matches
+            size += sum(len(record.value or b"") for record in matches)
             start = page[-1].offset + 1
-    return found
+    return records
 
 
 def _group_offsets(offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
     """Yield the first and last of each group of offsets that lie near one another."""
     first = 0
-    for at in range(1, len(offsets) + 1):
-        if at == len(offsets) or offsets[at] - offsets[at - 1] > _NEAR:
-            yield offsets[first], offsets[at - 1]
-            first = at
+    for index in range(1, len(offsets) + 1):
+        if index == len(offsets) or offsets[index] - offsets[index - 1] > _MAX_GAP_RECORDS:
+            yield offsets[first], offsets[index - 1]
+            first = index

@@ -92,15 +92,15 @@ async def read_until_explained(
     `missing` returns (slot, ordinal) of the first missing fact of each slot. An `Erased` that explains it is in the log
     by the end of a pass, so what is still missing after the next pass was not erased.
     """
-    before: set[tuple[int, int]] = set()
+    previous_gaps: set[tuple[int, int]] = set()
     while True:
         async for page in pages(log, partition, start, on_progress=on_progress):
             start = page[-1].offset + 1
             yield page
-        now = missing()
-        if not now or now & before:
+        gaps = missing()
+        if not gaps or gaps & previous_gaps:
             return
-        before = now
+        previous_gaps = gaps
 
 
 async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -> _Result:
@@ -138,16 +138,16 @@ class AuditSubject:
             return None
         if "/" in self.stream and kind_of(self.stream) in SINGLETONS:
             return slot_of(tenant_of(self.stream))
-        known = parse_id(own_id(self.stream))
-        return None if known is None else slot_in(known)
+        parsed_id = parse_id(own_id(self.stream))
+        return None if parsed_id is None else slot_in(parsed_id)
 
     def names(self, stream: str, subject: str) -> bool:
         """Return whether an entry of a matching stream is asked about.
 
         All entries are, unless the question names a single message: then only that message of its group.
         """
-        alone = self.stream is not None and "/" not in self.stream and own_id(stream) != self.stream
-        return not alone or subject == f"message/{self.stream}"
+        is_single_message = self.stream is not None and "/" not in self.stream and own_id(stream) != self.stream
+        return not is_single_message or subject == f"message/{self.stream}"
 
     def wants(self, record: FactRecord) -> bool:
         """Return whether a record may answer the question.
@@ -160,10 +160,10 @@ class AuditSubject:
         if self.stream is not None:
             name = headers["stream"]
             message = f"message/{self.stream}"
-            mine = name == self.stream if "/" in self.stream else own_id(name) == self.stream
+            is_same_stream = name == self.stream if "/" in self.stream else own_id(name) == self.stream
             # An erasure of several messages names them only in its value.
-            taken = headers["ce_type"] == MessageErased.TYPE and message.encode() in record.value
-            return mine or headers["ce_subject"] == message or taken
+            erases_message = headers["ce_type"] == MessageErased.TYPE and message.encode() in record.value
+            return is_same_stream or headers["ce_subject"] == message or erases_message
         if self.owner is not None:
             return headers["tenant"] == self.owner[0] and int(headers["slot"]) == self.slot
         return self.tenant is None or headers["tenant"] == self.tenant
@@ -172,20 +172,21 @@ class AuditSubject:
 async def collect_records(
     log: Facts,
     partitions: Sequence[int],
-    wanted: Callable[[FactRecord], bool],
+    predicate: Callable[[FactRecord], bool],
     on_progress: OnProgress = ignore_progress,
 ) -> list[FactRecord]:
-    """Return the records that `wanted` accepts, partition by partition, oldest first, without those already erased."""
-    found: list[FactRecord] = []
-    gone: set[str] = set()
+    """Return the records that `predicate` accepts, partition by partition, oldest first, without erased ones."""
+    records: list[FactRecord] = []
+    erased_keys: set[str] = set()
     for partition in partitions:
         async for page in pages(log, partition, on_progress=on_progress):
-            found += [record for record in page if wanted(record)]
-            gone.update(record.key for record in page if record.value is None)
-    return [record for record in found if record.key not in gone]
+            records += [record for record in page if predicate(record)]
+            erased_keys.update(record.key for record in page if record.value is None)
+    # A null record follows the fact that it erases, so this filter has to wait until all is read.
+    return [record for record in records if record.key not in erased_keys]
 
 
-_KEPT = 100
+_MAX_DESCRIPTIONS = 100
 
 
 @dataclass(slots=True)
@@ -201,10 +202,10 @@ class Differences:
     def wrong(self, text: str) -> None:
         """Add a difference."""
         self.count += 1
-        if len(self.said) < _KEPT:
+        if len(self.said) < _MAX_DESCRIPTIONS:
             self.said.append(text)
 
     def add(self, other: Differences) -> None:
         """Add the differences that another part of the audit found."""
         self.count += other.count
-        self.said += other.said[: _KEPT - len(self.said)]
+        self.said += other.said[: _MAX_DESCRIPTIONS - len(self.said)]

@@ -2,8 +2,9 @@
 
 1. Only facts of the asking tenant are used (guarantee 8).
 2. A search embeds the memories of the scope as they were: there is no second index. Vectors are cached under the
-   commitment of the fact that set the text, at most `_KEPT` of them and for `_KEEP_SECONDS`, so that erased data
-   soon leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MAX_MEMORIES` memories are refused.
+   commitment of the fact that set the text, at most `_MAX_CACHED_VECTORS` of them and for `_KEEP_SECONDS`, so that
+   erased data soon leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MAX_MEMORIES` memories
+   are refused.
 3. A question reads only the facts of its stream, its owner's slot or its tenant (`fact_index`).
 4. Questions run on two threads of their own, one at a time for each tenant. If a client disconnects, its question still
    runs to its end, and the tenant's next one waits for it.
@@ -40,7 +41,7 @@ from mnemolog.domain.values.streams import stream
 
 _THREADS = 2
 _MAX_MEMORIES = 5_000
-_KEPT = 20_000
+_MAX_CACHED_VECTORS = 20_000
 _KEEP_SECONDS = 600
 _BATCH_TEXTS = 64
 _DAY = re.compile(r"\d{4}-\d{2}-\d{2}")
@@ -56,7 +57,7 @@ class LogAudits:
 
     def __init__(self, opened: OpenFacts, index: FactIndex, project: Project, embedder: Embedder) -> None:
         """`opened` opens the log, `project` makes the rows of the views, `embedder` makes the vectors for searches."""
-        self._opened = opened
+        self._open_log = opened
         self._index = index
         self._partitions = index.partitions
         self._project = project
@@ -71,17 +72,19 @@ class LogAudits:
             message = "name a stream, an id, a command, or an agent with an invoker"
             raise InvalidQuestion(message)
         selection = await self._select(question)
-        return await self._ask(question.tenant, selection, lambda log: self._format_history(log, question, on_progress))
+        return await self._run_in_thread(
+            question.tenant, selection, lambda log: self._format_history(log, question, on_progress)
+        )
 
     async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
         """Return the rows at a moment, and what has been erased since. Raises InvalidQuestion."""
         replay = partial(self._replay_state, question=question, moment=_resolve_moment(as_of), on_progress=on_progress)
-        then = await self._ask(question.tenant, await self._select(question), replay)
+        past_state = await self._run_in_thread(question.tenant, await self._select(question), replay)
         slot = self._make_subject(question).slot
-        if question.stream is not None and slot is not None and not all(lost.sure for lost in then.lost):
+        if question.stream is not None and slot is not None and not all(lost.sure for lost in past_state.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
-            then = await self._ask(question.tenant, await self._index.slots([slot]), replay)
-        return {"rows": [row.to_json() for row in then.rows], "erased": _list_erased(then)}
+            past_state = await self._run_in_thread(question.tenant, await self._index.slots([slot]), replay)
+        return {"rows": [row.to_json() for row in past_state.rows], "erased": _list_erased(past_state)}
 
     async def search(
         self,
@@ -96,14 +99,14 @@ class LogAudits:
 
         Raises InvalidQuestion if it had too many memories.
         """
-        then, rows, vectors = await self._read_memories(scope, as_of, on_progress, embed=True)
+        past_state, rows, vectors = await self._read_memories(scope, as_of, on_progress, embed=True)
         time_then = _resolve_moment(as_of).time or 0
         rows = [row for row in rows if is_current(row.fields, time_then)]
         hits = await asyncio.get_running_loop().run_in_executor(self._threads, self._rank, query, rows, vectors)
-        found = [
+        matches = [
             row.to_json() | {"similarity": cosine} for cosine, row in hits[:top] if meets_threshold(cosine, threshold)
         ]
-        return {"model": self._embedder.model, "value": found, "erased": _list_erased(then)}
+        return {"model": self._embedder.model, "value": matches, "erased": _list_erased(past_state)}
 
     def open_past(self, scope: Scope, as_of: str) -> PastMoment:
         """Return a reader of a scope's memories at a moment. Both raise InvalidQuestion."""
@@ -111,8 +114,8 @@ class LogAudits:
         async def read(ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
             selection = None if ids is None else await self._index.streams(scope.tenant, ids)
             _, rows, vectors = await self._read_memories(scope, as_of, ignore_progress, selection, embed=embed)
-            found = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
-            return [one for one in found if ids is None or one.memory["id"] in ids]
+            memories = [PastMemory(cast("MemoryRow", row.fields), vectors.get(row.key)) for row in rows]
+            return [past_memory for past_memory in memories if ids is None or past_memory.memory["id"] in ids]
 
         return PastMoment(_resolve_moment(as_of).time, read)
 
@@ -121,20 +124,22 @@ class LogAudits:
     ) -> Sequence[str]:
         """Return the subjects of an actor's writes to memories and messages in a period (µs), in some slots or all."""
         selection = await (self._index.writer(tenant, actor) if slots is None else self._index.slots(slots))
-        where = list(selection.partitions)
-        return await self._ask(tenant, selection, lambda log: writes.find_written(log, where, tenant, actor, period))
+        partitions = list(selection.partitions)
+        return await self._run_in_thread(
+            tenant, selection, lambda log: writes.find_written(log, partitions, tenant, actor, period)
+        )
 
     async def read_memories(self, tenant: str, ids: Collection[str]) -> Mapping[str, Sequence[Fact]]:
         """Return all facts of these memories by id, without the memories that are deleted by now."""
         streams = {stream(tenant, "memory", identifier) for identifier in ids}
         selection = await self._index.streams(tenant, streams)
-        where = list(selection.partitions)
-        return await self._ask(tenant, selection, lambda log: writes.read_memories(log, where, streams))
+        partitions = list(selection.partitions)
+        return await self._run_in_thread(tenant, selection, lambda log: writes.read_memories(log, partitions, streams))
 
     async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
         """Return what memories, spaces, sessions and their events said before they were changed."""
         selection = await self._index.streams(tenant, ids)
-        return await self._ask(
+        return await self._run_in_thread(
             tenant, selection, lambda log: read_earlier_values(log, list(selection.partitions), tenant, ids)
         )
 
@@ -147,36 +152,38 @@ class LogAudits:
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
         async def read(log: Facts) -> tuple[PastState, list[PastRow], _VectorsByKey]:
-            then = await self._replay_state(log, question, moment, on_progress)
-            memories = [row for row in then.rows if row.kind == "memory"]
+            past_state = await self._replay_state(log, question, moment, on_progress)
+            memories = [row for row in past_state.rows if row.kind == "memory"]
             if len(memories) > _MAX_MEMORIES:
                 message = (
                     f"this scope had {len(memories)} memories then;"
                     f" a search of the past takes {_MAX_MEMORIES} at the most"
                 )
                 raise InvalidQuestion(message)
-            return then, memories, self._embed(memories, then.texts, on_progress) if embed else {}
+            return past_state, memories, self._embed(memories, past_state.texts, on_progress) if embed else {}
 
-        found = await self._ask(scope.tenant, selection or await self._select(question), read)
-        asyncio.get_running_loop().call_later(_KEEP_SECONDS, self._let_go)
-        return found
+        answer = await self._run_in_thread(scope.tenant, selection or await self._select(question), read)
+        # Without this timer, vectors of erased texts would stay cached until the next search.
+        asyncio.get_running_loop().call_later(_KEEP_SECONDS, self._evict_vectors)
+        return answer
 
-    async def _ask(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
+    async def _run_in_thread(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
         async def run_query() -> _T:
-            async with self._opened() as log:
+            async with self._open_log() as log:
                 return await work(selection.reader(log))
 
         turn = self._turns.get(tenant) or self._turns.setdefault(tenant, asyncio.Semaphore(1))
         await turn.acquire()
-        going = asyncio.get_running_loop().run_in_executor(self._threads, lambda: asyncio.run(run_query()))
+        query_future = asyncio.get_running_loop().run_in_executor(self._threads, lambda: asyncio.run(run_query()))
 
-        def over(done: asyncio.Future[_T]) -> None:
+        def release_turn(future: asyncio.Future[_T]) -> None:
             turn.release()
-            if not done.cancelled():
-                done.exception()  # mark it as retrieved: the caller may have disconnected
+            if not future.cancelled():
+                future.exception()  # mark it as retrieved: the caller may have disconnected
 
-        going.add_done_callback(over)
-        return await asyncio.shield(going)
+        query_future.add_done_callback(release_turn)
+        # A thread cannot be cancelled. The shield keeps the tenant's turn taken until the thread has ended.
+        return await asyncio.shield(query_future)
 
     def _make_subject(self, question: AuditQuestion) -> AuditSubject:
         if (question.agent is None) != (question.invoker is None):
@@ -194,30 +201,32 @@ class LogAudits:
         )
 
     async def _select(self, question: AuditQuestion) -> Selection:
-        about = self._make_subject(question)
-        if about.stream is not None:
-            return await self._index.streams(question.tenant, [about.stream])
-        return await (self._index.tenant(question.tenant) if about.slot is None else self._index.slots([about.slot]))
+        subject = self._make_subject(question)
+        if subject.stream is not None:
+            return await self._index.streams(question.tenant, [subject.stream])
+        return await (
+            self._index.tenant(question.tenant) if subject.slot is None else self._index.slots([subject.slot])
+        )
 
     async def _format_history(self, log: Facts, question: AuditQuestion, on_progress: OnProgress) -> Json:
-        about = self._make_subject(question)
+        subject = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
-            return about.wants(record) and record.headers["tenant"] == question.tenant
+            return subject.wants(record) and record.headers["tenant"] == question.tenant
 
         hiding = HidingReader(log)
-        where = about.partitions(self._partitions)
-        records = await collect_records(hiding, where, is_wanted, on_progress)
-        await hiding.caught_up(where)
-        unknown = 0
-        if about.owner is not None:
-            records, unknown = select_owned_facts(records, *about.owner[1:])
+        partitions = subject.partitions(self._partitions)
+        records = await collect_records(hiding, partitions, is_wanted, on_progress)
+        await hiding.caught_up(partitions)
+        unknown_streams = 0
+        if subject.owner is not None:
+            records, unknown_streams = select_owned_facts(records, *subject.owner[1:])
         entries = [
-            entry for entry in history(records, hiding) if entry.took or about.names(entry.stream, entry.subject)
+            entry for entry in history(records, hiding) if entry.took or subject.names(entry.stream, entry.subject)
         ]
         if question.command is not None:
             entries = [entry for entry in entries if entry.command == question.command]
-        return {"entries": [entry.to_json() for entry in entries], "unknownStreams": unknown}
+        return {"entries": [entry.to_json() for entry in entries], "unknownStreams": unknown_streams}
 
     async def _replay_state(
         self, log: Facts, question: AuditQuestion, moment: Moment, on_progress: OnProgress
@@ -225,40 +234,40 @@ class LogAudits:
         if question.command is not None:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
             raise InvalidQuestion(message)
-        about = self._make_subject(question)
-        only = _TenantReader(log, question.tenant)
-        return await replay_state(only, self._partitions, about, moment, self._project, on_progress)
+        subject = self._make_subject(question)
+        tenant_log = _TenantReader(log, question.tenant)
+        return await replay_state(tenant_log, self._partitions, subject, moment, self._project, on_progress)
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
         """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
-        (wanted,) = self._embedder.embed([QueryText(query)])
-        hits = [(_compute_similarity(wanted, vectors[row.key]), row) for row in memories]
+        (query_vector,) = self._embedder.embed([QueryText(query)])
+        hits = [(_compute_similarity(query_vector, vectors[row.key]), row) for row in memories]
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
 
     def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], on_progress: OnProgress) -> _VectorsByKey:
         vectors: dict[bytes, Sequence[float]] = {}
         missing: dict[str, list[bytes]] = {}
         for row in memories:
-            if (kept := self._vectors.get(texts[row.key])) is not None:
-                vectors[texts[row.key]] = kept[1]
+            if (cached := self._vectors.get(texts[row.key])) is not None:
+                vectors[texts[row.key]] = cached[1]
             else:
                 missing.setdefault(embedded_part(row.fields["content"]), []).append(texts[row.key])
         ordered = sorted(missing, key=len)
-        for at in range(0, len(ordered), _BATCH_TEXTS):
-            some = ordered[at : at + _BATCH_TEXTS]
-            for text, vector in zip(some, self._embedder.embed(some), strict=True):
+        for start in range(0, len(ordered), _BATCH_TEXTS):
+            batch = ordered[start : start + _BATCH_TEXTS]
+            for text, vector in zip(batch, self._embedder.embed(batch), strict=True):
                 vectors |= dict.fromkeys(missing[text], vector)
-            on_progress("embedding", min(at + _BATCH_TEXTS, len(ordered)), len(ordered))
+            on_progress("embedding", min(start + _BATCH_TEXTS, len(ordered)), len(ordered))
         now = time.monotonic()
         self._vectors.update({commitment: (now, vector) for commitment, vector in vectors.items()})
-        self._let_go()
+        self._evict_vectors()
         return {row.key: vectors[texts[row.key]] for row in memories}
 
-    def _let_go(self) -> None:
+    def _evict_vectors(self) -> None:
         """Remove expired vectors from the cache, and the oldest if there are too many."""
-        old = time.monotonic() - _KEEP_SECONDS
-        kept = [(name, one) for name, one in list(self._vectors.items()) if one[0] > old]
-        self._vectors = dict(kept[-_KEPT:])
+        cutoff = time.monotonic() - _KEEP_SECONDS
+        fresh_entries = [(commitment, entry) for commitment, entry in list(self._vectors.items()) if entry[0] > cutoff]
+        self._vectors = dict(fresh_entries[-_MAX_CACHED_VECTORS:])
 
 
 class _TenantReader:
@@ -286,9 +295,9 @@ def _resolve_moment(text: str) -> Moment:
         raise InvalidQuestion(message) from None
 
 
-def _list_erased(then: PastState) -> list[Json]:
-    return [lost.to_json() for lost in then.lost]
+def _list_erased(past_state: PastState) -> list[Json]:
+    return [lost.to_json() for lost in past_state.lost]
 
 
-def _compute_similarity(one: Sequence[float], other: Sequence[float]) -> float:
-    return min(1.0, max(0.0, sum(float(a) * float(b) for a, b in zip(one, other, strict=True))))
+def _compute_similarity(left: Sequence[float], right: Sequence[float]) -> float:
+    return min(1.0, max(0.0, sum(float(a) * float(b) for a, b in zip(left, right, strict=True))))

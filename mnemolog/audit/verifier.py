@@ -72,6 +72,7 @@ def root_of(links: Sequence[bytes]) -> bytes:
         return sha256()
     while len(level) > 1:
         pairs = [sha256(b"\x01", level[n], level[n + 1]) for n in range(0, len(level) - 1, 2)]
+        # An odd last node moves up unpaired, which gives the same tree as the RFC's recursive split.
         level = pairs + level[len(level) - len(level) % 2 :]
     return level[0]
 
@@ -114,23 +115,24 @@ def check_heads(heads: Sequence[Mapping[str, Any]], trusted: str) -> None:
     before: Mapping[str, Any] | None = None
     key = trusted
     for head in heads:
-        where = f"head {head.get('number')}"
-        refuse_if(head.get("format") != HEAD, f"{where} is not of {HEAD}")
+        label = f"head {head.get('number')}"
+        refuse_if(head.get("format") != HEAD, f"{label} is not of {HEAD}")
         if head["key"] != key:
             rotation = head.get("rotation") or {}
-            refuse_if(rotation.get("key") != key, f"{where} is signed by a key that no trusted key has signed")
+            refuse_if(rotation.get("key") != key, f"{label} is signed by a key that no trusted key has signed")
             check_signature(key, rotation["signature"], rotated(head["key"], head["previous"] or ""))
             key = head["key"]
         check_signature(key, head["signature"], signed(head))
         if before is not None:
             refuse_if(
                 (head["number"], head["previous"]) != (before["number"] + 1, sha256(canonical(before)).hex()),
-                f"{where} does not follow head {before['number']}",
+                f"{label} does not follow head {before['number']}",
             )
-            for slot, one in before["slots"].items():
-                now = head["slots"].get(slot, {"facts": 0})
+            for slot, old_slot in before["slots"].items():
+                new_slot = head["slots"].get(slot, {"facts": 0})
                 refuse_if(
-                    now["facts"] < one["facts"] or (now["facts"] == one["facts"] and now["root"] != one["root"]),
+                    new_slot["facts"] < old_slot["facts"]
+                    or (new_slot["facts"] == old_slot["facts"] and new_slot["root"] != old_slot["root"]),
                     f"slot {slot} lost or changed facts between head {before['number']} and head {head['number']}",
                 )
         before = head
@@ -152,8 +154,8 @@ def facts_of(folder: Path, expected: str) -> Iterator[tuple[dict[str, str], byte
     with (folder / "facts.jsonl").open("rb") as file:
         for line in file:
             digest.update(line)
-            said = json.loads(line)
-            yield said["headers"], said["value"].encode()
+            fact = json.loads(line)
+            yield fact["headers"], fact["value"].encode()
     refuse_if(digest.hexdigest() != expected, "facts.jsonl was changed: its SHA-256 is not the one in the manifest")
 
 
@@ -174,8 +176,14 @@ class Streams:
         self._put(stream, slot, int(headers["version"]), int(headers["ordinal"]), link)
         self.chains[stream, int(headers["version"])] = headers["chain"]
         if headers["ce_type"].split(".")[1] == "erased":
-            for gone in json.loads(value)["body"]["took"]:
-                self._put(stream, slot, int(gone["version"]), int(gone["ordinal"]), bytes.fromhex(gone["link"]))
+            for erased_fact in json.loads(value)["body"]["took"]:
+                self._put(
+                    stream,
+                    slot,
+                    int(erased_fact["version"]),
+                    int(erased_fact["ordinal"]),
+                    bytes.fromhex(erased_fact["link"]),
+                )
 
     def _put(self, stream: str, slot: int, version: int, ordinal: int, link: bytes) -> None:
         versions = self.versions.setdefault(stream, {})
@@ -189,8 +197,8 @@ class Streams:
         If the export is not `whole`, a chain continues after missing versions from what the next fact states.
         """
         for stream, links in self.versions.items():
-            there = next(n for n in range(len(links) + 1) if n not in links)
-            refuse_if(there < len(links) and whole, f"version {there} of {stream} is missing")
+            first_gap = next(n for n in range(len(links) + 1) if n not in links)
+            refuse_if(first_gap < len(links) and whole, f"version {first_gap} of {stream} is missing")
             chain: str | None = None
             before = -1
             for version in sorted(links):
@@ -200,9 +208,12 @@ class Streams:
                     chain = sha256(bytes.fromhex(chain), links[version]).hex()
                 else:
                     chain = None
-                said = self.chains.get((stream, version))
-                refuse_if(chain and said and said != chain, f"the chain of {stream} breaks at version {version}")
-                chain = chain or said
+                stated_chain = self.chains.get((stream, version))
+                refuse_if(
+                    chain and stated_chain and stated_chain != chain,
+                    f"the chain of {stream} breaks at version {version}",
+                )
+                chain = chain or stated_chain
                 before = version
 
     def links(self, slot: int) -> list[bytes]:
@@ -219,36 +230,37 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
     """
     manifest = json.loads((folder / "manifest.json").read_bytes())
     refuse_if(manifest.get("format") != EXPORT, f"the manifest is not of {EXPORT}")
-    whole = not manifest["chosen"]
+    is_complete = not manifest["chosen"]
     streams = Streams()
     count = 0
     for headers, value in facts_of(folder, manifest["sha256"]):
         streams.add(headers, value)
         count += 1
     refuse_if(count != manifest["facts"], f"there are {count} facts, but the manifest counts {manifest['facts']}")
-    streams.check_chains(whole=whole)
-    if not whole:
+    streams.check_chains(whole=is_complete)
+    if not is_complete:
         refuse_if(heads, "a filtered export cannot be compared with heads")
         return f"{count} facts, a part of a log, consistent in itself"
-    now = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}
+    computed_heads = {str(s): (len(streams.links(s)), root_of(streams.links(s)).hex()) for s in streams.ordinals}
     refuse_if(
-        now != {slot: (one["facts"], one["root"]) for slot, one in manifest["heads"].items()},
+        computed_heads
+        != {slot: (slot_head["facts"], slot_head["root"]) for slot, slot_head in manifest["heads"].items()},
         "the facts do not match the heads in the manifest",
     )
     for head in heads:
-        for slot, one in head["slots"].items():
-            check_slot(int(slot), streams.links(int(slot)), one, f"head {head['number']} of {head['created']}")
+        for slot, signed_slot in head["slots"].items():
+            check_slot(int(slot), streams.links(int(slot)), signed_slot, f"head {head['number']} of {head['created']}")
     return f"{count} facts, a complete log" + (f", confirmed by {len(heads)} signed heads" if heads else "")
 
 
-def check_slot(slot: int, links: Sequence[bytes], one: Mapping[str, Any], name: str) -> None:
+def check_slot(slot: int, links: Sequence[bytes], slot_head: Mapping[str, Any], name: str) -> None:
     """Raise Refused unless a slot's links agree with what the head `name` says of it."""
     refuse_if(
-        len(links) < one["facts"],
-        f"slot {slot}: {name} counts {one['facts']} facts, only {len(links)} are left: the last are missing",
+        len(links) < slot_head["facts"],
+        f"slot {slot}: {name} counts {slot_head['facts']} facts, only {len(links)} are left: the last are missing",
     )
     refuse_if(
-        root_of(links[: one["facts"]]).hex() != one["root"],
+        root_of(links[: slot_head["facts"]]).hex() != slot_head["root"],
         f"slot {slot}: its facts do not match {name}",
     )
 
@@ -256,27 +268,29 @@ def check_slot(slot: int, links: Sequence[bytes], one: Mapping[str, Any], name: 
 # ---- receipts --------------------------------------------------------------------------------------------------------
 
 
-def describe_remainder(one: Mapping[str, Any]) -> str:
+def describe_remainder(remainder: Mapping[str, Any]) -> str:
     """Return an item of a receipt's `remains` as text."""
-    where = f", partitions {one['partitions']}" if one["partitions"] else ""
-    until = f"; until about {one['until']}" if one["until"] else ""
-    return f"{one['amount']} left in the {one['place']}{where}: {one['why']}{until}"
+    where = f", partitions {remainder['partitions']}" if remainder["partitions"] else ""
+    until = f"; until about {remainder['until']}" if remainder["until"] else ""
+    return f"{remainder['amount']} left in the {remainder['place']}{where}: {remainder['why']}{until}"
 
 
-def _check_search(receipt: Mapping[str, Any], things: int) -> str:
+def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
     """Return where nothing was found, and where nobody looked. Raises Refused if something was found."""
     refuse_if("log" not in receipt["left"], "the log itself was not searched")
-    left = {where: count for where, count in receipt["left"].items() if count}
-    reasons = "".join(f"; {describe_remainder(one)}" for one in receipt.get("remains", ()))
-    refuse_if(left, f"erased data is still there: {left}{reasons}")
-    looked = ", ".join(receipt["left"])
-    said = f"; nothing is left in what was searched ({looked}) on {receipt['created']}"
-    said += "".join(f"; not searched: {place}" for place in receipt.get("unseen", ()))
+    remaining_counts = {place: count for place, count in receipt["left"].items() if count}
+    reasons = "".join(f"; {describe_remainder(remainder)}" for remainder in receipt.get("remains", ()))
+    refuse_if(remaining_counts, f"erased data is still there: {remaining_counts}{reasons}")
+    searched_places = ", ".join(receipt["left"])
+    summary = f"; nothing is left in what was searched ({searched_places}) on {receipt['created']}"
+    summary += "".join(f"; not searched: {place}" for place in receipt.get("unseen", ()))
     if "not_covered" in receipt:
-        said += f"; not covered: {receipt['not_covered']}"
-    elif things:
-        said += "; this receipt is from an earlier version, which could miss a person's data on Kafka: make a new one"
-    return said
+        summary += f"; not covered: {receipt['not_covered']}"
+    elif person_records:
+        summary += (
+            "; this receipt is from an earlier version, which could miss a person's data on Kafka: make a new one"
+        )
+    return summary
 
 
 def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapping[str, Any]]) -> str:
@@ -303,8 +317,8 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
     versions = [bytes.fromhex(link) for link in receipt["links"]]
     ordinals = [bytes.fromhex(link) for link in slot["links"]]
     erased: dict[int, dict[str, Any]] = {}
-    standing = set(range(len(versions)))
-    things = 0
+    intact_versions = set(range(len(versions)))
+    person_records = 0
     for fact in receipt["erasures"]:
         headers = fact["headers"]
         value = fact["value"].encode()
@@ -318,46 +332,50 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
             versions[version] != link or ordinals[ordinal] != link,
             f"the erasure at version {version} does not match the chain",
         )
-        standing.discard(version)
+        intact_versions.discard(version)
         body = json.loads(value)["body"]
-        things += len(body.get("things", ()))  # what went with a person
-        for gone in body["took"]:
-            taken = bytes.fromhex(gone["link"])
+        person_records += len(body.get("things", ()))  # what went with a person
+        for erased_fact in body["took"]:
+            erased_link = bytes.fromhex(erased_fact["link"])
             refuse_if(
-                versions[gone["version"]] != taken or ordinals[gone["ordinal"]] != taken,
-                f"the erased version {gone['version']} does not match the chain",
+                versions[erased_fact["version"]] != erased_link or ordinals[erased_fact["ordinal"]] != erased_link,
+                f"the erased version {erased_fact['version']} does not match the chain",
             )
-            erased[gone["version"]] = {name: gone[name] for name in ("version", "ordinal", "subject", "link")}
+            erased[erased_fact["version"]] = {
+                name: erased_fact[name] for name in ("version", "ordinal", "subject", "link")
+            }
     refuse_if(
         not erased or [erased[version] for version in sorted(erased)] != receipt["erased"],
         "the receipt lists other facts than its erasures have erased",
     )
-    standing -= erased.keys()
-    refuse_if(entry is None and standing, f"{len(standing)} facts of {stream} are not erased")
-    about = [one for one in erased.values() if entry in {None, one["subject"]}]
-    refuse_if(not about, f"nothing of {entry} is erased")
+    intact_versions -= erased.keys()
+    refuse_if(entry is None and intact_versions, f"{len(intact_versions)} facts of {stream} are not erased")
+    covered_facts = [erased_entry for erased_entry in erased.values() if entry in {None, erased_entry["subject"]}]
+    refuse_if(not covered_facts, f"nothing of {entry} is erased")
     refuse_if(chain_of(stream, versions).hex() != receipt["chain"], "the chain does not follow from the links")
     refuse_if(root_of(ordinals).hex() != slot["root"], "the slot's root does not follow from the links")
     agreed = later = 0
     for head in heads:
-        one = head["slots"].get(str(slot["slot"]))
-        if one and head["created"] > receipt["created"] and one["facts"] > len(ordinals):
+        slot_head = head["slots"].get(str(slot["slot"]))
+        if slot_head and head["created"] > receipt["created"] and slot_head["facts"] > len(ordinals):
             later += 1
-        elif one:
-            check_slot(slot["slot"], ordinals, one, f"head {head['number']} of {head['created']}")
+        elif slot_head:
+            check_slot(slot["slot"], ordinals, slot_head, f"head {head['number']} of {head['created']}")
             agreed += 1
     refuse_if(
         later and not agreed,
         "all heads are newer than the receipt, and none can be compared with it: ask for a new receipt",
     )
-    what = stream if entry is None else f"{entry} in {stream}"
-    said = f"{len(about)} facts of {what} are erased" + (f", with {things} records of this person" if things else "")
-    said += _check_search(receipt, things)
+    subject = stream if entry is None else f"{entry} in {stream}"
+    summary = f"{len(covered_facts)} facts of {subject} are erased" + (
+        f", with {person_records} records of this person" if person_records else ""
+    )
+    summary += _check_search(receipt, person_records)
     actors = {fact["headers"]["actor"] for fact in receipt["erasures"]}
     askers = sorted(actor for actor in actors if not actor.startswith("worker/"))
-    said += f"; asked for by {', '.join(askers)}" if askers else ""
-    said += f"; {agreed} signed heads agree" if agreed else ""
-    return said + (f", {later} are too new to compare" if later else "")
+    summary += f"; asked for by {', '.join(askers)}" if askers else ""
+    summary += f"; {agreed} signed heads agree" if agreed else ""
+    return summary + (f", {later} are too new to compare" if later else "")
 
 
 # ---- the command line ------------------------------------------------------------------------------------------------
@@ -367,9 +385,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line; return the exit code."""
     parser = argparse.ArgumentParser(prog="mnemolog-verify", description="Check exports, heads and receipts, offline.")
     verbs = parser.add_subparsers(required=True, dest="verb", metavar="COMMAND")
-    for verb, what in (("export", "an export's folder"), ("heads", "a folder of heads"), ("receipt", "a receipt")):
-        command = verbs.add_parser(verb, help=f"check {what}")
-        command.add_argument("path", type=Path, help=what)
+    for verb, description in (
+        ("export", "an export's folder"),
+        ("heads", "a folder of heads"),
+        ("receipt", "a receipt"),
+    ):
+        command = verbs.add_parser(verb, help=f"check {description}")
+        command.add_argument("path", type=Path, help=description)
         command.add_argument(
             "--trust",
             type=_check_public_key,

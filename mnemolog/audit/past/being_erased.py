@@ -28,9 +28,9 @@ from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, stream, tenant_of
 from mnemolog.domain.values.times import from_text
 
-_OWNED = {"agent", "invoker"}
-_GROUPS = "group"
-_NAMES = {OwnerErased.TYPE, PersonErasing.TYPE}
+_OWNER_FIELDS = {"agent", "invoker"}
+_GROUP_KIND = "group"
+_NAMING_TYPES = {OwnerErased.TYPE, PersonErasing.TYPE}
 """Facts that name the person or owner being erased. They are hidden, too."""
 
 
@@ -49,7 +49,7 @@ class HidingReader:
     def __init__(self, log: Facts) -> None:
         """Wrap a log. Nothing is known until records are read through this object."""
         self._log = log
-        self._at: dict[int, int] = {}
+        self._next_offsets: dict[int, int] = {}
         self._entries: dict[tuple[str, str], Attribution] = {}
         self._owners: dict[tuple[str, str, str], tuple[int, Attribution]] = {}
 
@@ -60,7 +60,7 @@ class HidingReader:
         records = await self._log.facts(partition, start, limit)
         self.learn(records)
         if records:
-            self._at[partition] = max(self._at.get(partition, 0), records[-1].offset + 1)
+            self._next_offsets[partition] = max(self._next_offsets.get(partition, 0), records[-1].offset + 1)
         return records
 
     async def end(self, partition: int) -> int:
@@ -80,7 +80,7 @@ class HidingReader:
     async def caught_up(self, partitions: Iterable[int]) -> None:
         """Read on to the current end of these partitions, to learn what was hidden during the earlier reads."""
         for partition in partitions:
-            async for _ in pages(self, partition, self._at.get(partition, 0)):
+            async for _ in pages(self, partition, self._next_offsets.get(partition, 0)):
                 pass
 
     @property
@@ -93,54 +93,59 @@ class HidingReader:
 
         The first fact of a stream says whose it is, so it must be among `facts` if it still exists.
         """
-        above: dict[str, Mapping[str, Any]] = {}
+        stream_fields: dict[str, Mapping[str, Any]] = {}
         for fact in facts:
             if isinstance(fact.payload, MemoryAdded | SessionCreated):
-                above[fact.stream] = _extract_fields(fact)
-        found = {}
+                stream_fields[fact.stream] = _extract_fields(fact)
+        hidden_facts = {}
         for fact in facts:
             if isinstance(fact.payload, Erased):
                 continue
-            said = above.get(fact.stream) or _extract_fields(fact)
-            if by := self.hides(fact.stream, fact.subject, said):
-                found[fact_key(fact.stream, fact.version)] = by
-        return found
+            fields = stream_fields.get(fact.stream) or _extract_fields(fact)
+            if attribution := self.hides(fact.stream, fact.subject, fields):
+                hidden_facts[fact_key(fact.stream, fact.version)] = attribution
+        return hidden_facts
 
     def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
         """Return who hid an entry of a stream, or None if it is not hidden.
 
         `fields` name its owner and ordinal, or its space. A row of the views has them.
         """
-        if by := self._entries.get((name, own_id(name))) or self._entries.get((name, entry)):
-            return by
+        if attribution := self._entries.get((name, own_id(name))) or self._entries.get((name, entry)):
+            return attribution
         if isinstance(space := fields.get("space"), str):
             return self._entries.get((stream(tenant_of(name), "space", space), space))
-        if fields.keys() >= _OWNED:
-            below, erasing = self._owners.get((tenant_of(name), fields["agent"], fields["invoker"]), (0, None))
-            return erasing if fields.get("ordinal", 0) < below else None
+        if fields.keys() >= _OWNER_FIELDS:
+            ordinal_bound, owner_erasure = self._owners.get(
+                (tenant_of(name), fields["agent"], fields["invoker"]), (0, None)
+            )
+            return owner_erasure if fields.get("ordinal", 0) < ordinal_bound else None
         return None
 
     def learn(self, records: Iterable[FactRecord]) -> None:
         """Learn from these records what is hidden."""
         for record in records:
-            self._take(record)
+            self._learn_record(record)
 
-    def _take(self, record: FactRecord) -> None:
+    def _learn_record(self, record: FactRecord) -> None:
         kind = record.headers.get("ce_type", "")
-        if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMES):
+        if record.value is None or not (kind == MemoryDeleted.TYPE or ".erased." in kind or kind in _NAMING_TYPES):
             return
         headers = record.headers
         name = headers["stream"]
         entry = headers["ce_subject"]
-        by = Attribution(from_text(headers["ce_time"]), headers["actor"], headers["command"])
-        if kind_of(name) != _GROUPS:
-            self._entries.setdefault((name, entry), by)
+        attribution = Attribution(from_text(headers["ce_time"]), headers["actor"], headers["command"])
+        # An erasure in a group hides nothing further: the group's other messages stay readable.
+        if kind_of(name) != _GROUP_KIND:
+            self._entries.setdefault((name, entry), attribution)
         if kind == OwnerErased.TYPE:
             payload = decode_fact(record, linked=False).payload
             if isinstance(payload, OwnerErased):
-                whose = (headers["tenant"], payload.agent, payload.invoker)
-                below = payload.bound(int(headers["ordinal"]))
-                self._owners[whose] = max(self._owners.get(whose, (0, by)), (below, by), key=_get_hidden_bound)
+                owner = (headers["tenant"], payload.agent, payload.invoker)
+                ordinal_bound = payload.bound(int(headers["ordinal"]))
+                self._owners[owner] = max(
+                    self._owners.get(owner, (0, attribution)), (ordinal_bound, attribution), key=_get_hidden_bound
+                )
 
 
 class VisibilityFilter:
@@ -149,20 +154,20 @@ class VisibilityFilter:
     def __init__(self, hiding: HidingReader) -> None:
         """`hiding` must have read the log to its end."""
         self._hiding = hiding
-        self._above: dict[str, Mapping[str, Any]] = {}
+        self._stream_fields: dict[str, Mapping[str, Any]] = {}
 
     def __call__(self, record: FactRecord) -> bool:
         """Return whether readers may still see a fact."""
         kind = record.headers.get("ce_type", "")
-        if not self._hiding.any or (".erased." in kind and kind not in _NAMES):
+        if not self._hiding.any or (".erased." in kind and kind not in _NAMING_TYPES):
             return True
-        if kind in _NAMES:
+        if kind in _NAMING_TYPES:
             return False
         fact = decode_fact(record, linked=False)
         if isinstance(fact.payload, MemoryAdded | SessionCreated):
-            self._above[fact.stream] = _extract_fields(fact)
-        said = self._above.get(fact.stream) or _extract_fields(fact)
-        return self._hiding.hides(fact.stream, fact.subject, said) is None
+            self._stream_fields[fact.stream] = _extract_fields(fact)
+        fields = self._stream_fields.get(fact.stream) or _extract_fields(fact)
+        return self._hiding.hides(fact.stream, fact.subject, fields) is None
 
 
 def _extract_fields(fact: Fact) -> Mapping[str, Any]:

@@ -22,7 +22,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.domain.values.times import to_text
 
-_WRITTEN = (
+_WRITE_PAYLOADS = (
     MemoryAdded,
     MemoryUpdated,
     SpaceCreated,
@@ -32,22 +32,22 @@ _WRITTEN = (
     EventAppended,
     EventUpdated,
 )
-_COUNTED = {"version", "tokens"}
+_COUNTER_FIELDS = {"version", "tokens"}
 
 
 async def read_earlier_values(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
     """Return the replaced values of what has these ids, without what is being erased."""
-    of_tenant, mine, hiding = AuditSubject(tenant=tenant), set(ids), HidingReader(log)
+    tenant_subject, id_set, hiding = AuditSubject(tenant=tenant), set(ids), HidingReader(log)
 
     def is_wanted(record: FactRecord) -> bool:
-        return of_tenant.wants(record) and own_id(record.headers["stream"]) in mine
+        return tenant_subject.wants(record) and own_id(record.headers["stream"]) in id_set
 
     records = await collect_records(hiding, partitions, is_wanted)
     await hiding.caught_up(partitions)
-    found: Earlier = {}
+    earlier_values: Earlier = {}
     for key, replaced in _find_replaced_values(records, hiding):
-        found.setdefault(key, []).append(replaced)
-    return found
+        earlier_values.setdefault(key, []).append(replaced)
+    return earlier_values
 
 
 def _find_replaced_values(
@@ -55,14 +55,18 @@ def _find_replaced_values(
 ) -> Iterator[tuple[tuple[str, str], Json]]:
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = hiding.among(facts)
-    known: dict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
+    latest_fields: dict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     for fact in sorted(facts, key=lambda fact: fact.ordinal):
-        if not isinstance(fact.payload, _WRITTEN) or fact_key(fact.stream, fact.version) in hidden:
+        if not isinstance(fact.payload, _WRITE_PAYLOADS) or fact_key(fact.stream, fact.version) in hidden:
             continue
         key = (own_id(fact.stream), fact.subject)
-        said = dump_payload(fact)
-        before = known[key]
-        changed = {name: before[name] for name in said.keys() & before.keys() - _COUNTED if before[name] != said[name]}
-        before.update(said)
+        fields = dump_payload(fact)
+        before = latest_fields[key]
+        changed = {
+            name: before[name]
+            for name in fields.keys() & before.keys() - _COUNTER_FIELDS
+            if before[name] != fields[name]
+        }
+        before.update(fields)
         if any(value not in (None, [], {}) for value in changed.values()):
             yield key, {"until": to_text(fact.time), **dict(sorted(changed.items()))}

@@ -26,8 +26,8 @@ from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, own_id
 from mnemolog.domain.values.times import from_text, to_text
 
-_OWNED = {"agent", "invoker"}
-_HIDDEN = ("secret_sha256", "token_sha256")
+_OWNER_FIELDS = {"agent", "invoker"}
+_SECRET_FIELDS = ("secret_sha256", "token_sha256")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class HistoryEntry:
 
     def to_json(self) -> dict[str, Any]:
         """Return the entry as JSON values, with times as ISO-8601."""
-        told: dict[str, Any] = {
+        document: dict[str, Any] = {
             "stream": self.stream,
             "version": self.version,
             "slot": self.slot,
@@ -87,11 +87,15 @@ class HistoryEntry:
             "changes": [change.to_json() for change in self.changes],
         }
         if self.erased is not None:
-            by = self.erased
-            told["erased"] = {"time": to_text(by.time), "actor": by.actor, "command": by.command}
+            attribution = self.erased
+            document["erased"] = {
+                "time": to_text(attribution.time),
+                "actor": attribution.actor,
+                "command": attribution.command,
+            }
         if self.took:
-            told["took"] = self.took
-        return told
+            document["took"] = self.took
+        return document
 
 
 def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -> list[HistoryEntry]:
@@ -102,18 +106,22 @@ def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = {} if hiding is None else hiding.among(facts)
     entries: list[HistoryEntry] = []
-    known: dict[tuple[str, str], dict[str, Any]] = {}
-    there = {(fact.stream, fact.version) for fact in facts}
+    latest_fields: dict[tuple[str, str], dict[str, Any]] = {}
+    present_versions = {(fact.stream, fact.version) for fact in facts}
     for fact in sorted(facts, key=lambda fact: (fact.slot, fact.ordinal)):
-        if by := hidden.get(fact_key(fact.stream, fact.version)):
-            at = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, "erased-fact")
-            entries.append(HistoryEntry(*at, str(fact.source), fact.time, None, fact.command, erased=by))
+        if attribution := hidden.get(fact_key(fact.stream, fact.version)):
+            identity = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.subject, "erased-fact")
+            entries.append(HistoryEntry(*identity, str(fact.source), fact.time, None, fact.command, erased=attribution))
             continue
-        entries.append(_make_entry(fact, known))
+        entries.append(_make_entry(fact, latest_fields))
         if isinstance(fact.payload, Erased):
-            by = Attribution(fact.time, fact.actor, fact.command)
-            took = fact.payload.took
-            entries += [_make_erased_entry(fact, one, by) for one in took if (fact.stream, one.version) not in there]
+            attribution = Attribution(fact.time, fact.actor, fact.command)
+            erased_facts = fact.payload.took
+            entries += [
+                _make_erased_entry(fact, erased_fact, attribution)
+                for erased_fact in erased_facts
+                if (fact.stream, erased_fact.version) not in present_versions
+            ]
     return sorted(entries, key=lambda entry: (entry.slot, entry.ordinal))
 
 
@@ -123,26 +131,28 @@ def select_owned_facts(records: Sequence[FactRecord], agent: str, invoker: str) 
     When a stream is erased completely, nothing is kept from which its owner could be guessed.
     """
     owners: dict[str, bool] = {}
-    ended: set[str] = set()
+    erased_streams: set[str] = set()
     for record in records:
         fact = decode_fact(record, linked=False)
-        said = dump_given(fact.payload)
-        if said.keys() >= _OWNED:
-            owners[fact.stream] = (said["agent"], said["invoker"]) == (agent, invoker)
+        fields = dump_given(fact.payload)
+        if fields.keys() >= _OWNER_FIELDS:
+            owners[fact.stream] = (fields["agent"], fields["invoker"]) == (agent, invoker)
         elif isinstance(fact.payload, Erased):
-            ended.add(fact.stream)
-    mine = [record for record in records if owners.get(record.headers["stream"])]
-    return mine, len(ended - owners.keys())
+            erased_streams.add(fact.stream)
+    owned_records = [record for record in records if owners.get(record.headers["stream"])]
+    return owned_records, len(erased_streams - owners.keys())
 
 
-def _make_entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
-    took = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
+def _make_entry(fact: Fact, latest_fields: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
+    erased_count = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
     changes: tuple[Change, ...] = ()
-    if not took:
-        said = _flatten_fields({name: value for name, value in dump_given(fact.payload).items() if name not in _HIDDEN})
-        before = known.setdefault((fact.stream, _name_entity(fact, said)), {})
-        changes = tuple(_list_changes(before, said))
-        _merge(before, said)
+    if not erased_count:
+        fields = _flatten_fields(
+            {name: value for name, value in dump_given(fact.payload).items() if name not in _SECRET_FIELDS}
+        )
+        before = latest_fields.setdefault((fact.stream, _name_entity(fact, fields)), {})
+        changes = tuple(_list_changes(before, fields))
+        _merge_fields(before, fields)
     return HistoryEntry(
         fact.stream,
         fact.version,
@@ -155,25 +165,25 @@ def _make_entry(fact: Fact, known: dict[tuple[str, str], dict[str, Any]]) -> His
         fact.actor,
         fact.command,
         changes,
-        took=took,
+        took=erased_count,
     )
 
 
-def _make_erased_entry(fact: Fact, took: Took, by: Attribution) -> HistoryEntry:
-    time = None if took.time is None else from_text(took.time)
-    at = (fact.stream, took.version, fact.slot, took.ordinal, took.subject, "erased-fact")
-    return HistoryEntry(*at, None, time, None, took.command, erased=by)
+def _make_erased_entry(fact: Fact, erased_fact: Took, attribution: Attribution) -> HistoryEntry:
+    time = None if erased_fact.time is None else from_text(erased_fact.time)
+    identity = (fact.stream, erased_fact.version, fact.slot, erased_fact.ordinal, erased_fact.subject, "erased-fact")
+    return HistoryEntry(*identity, None, time, None, erased_fact.command, erased=attribution)
 
 
-def _name_entity(fact: Fact, said: Mapping[str, Any]) -> str:
+def _name_entity(fact: Fact, fields: Mapping[str, Any]) -> str:
     """Return what a fact changes within its stream: its subject, but for credentials, which all share one subject."""
-    named = next((said[one] for one in ("client", "token", "key") if one in said), None)
-    named = named if fact.subject == "access" else None
-    return fact.subject if named is None else f"{fact.payload.TYPE.split('-')[0]}/{named}"
+    credential = next((fields[name] for name in ("client", "token", "key") if name in fields), None)
+    credential = credential if fact.subject == "access" else None
+    return fact.subject if credential is None else f"{fact.payload.TYPE.split('-')[0]}/{credential}"
 
 
-def _list_changes(before: Mapping[str, Any], said: Mapping[str, Any]) -> Iterator[Change]:
-    for name, value in said.items():
+def _list_changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[Change]:
+    for name, value in after.items():
         if name not in before:
             yield Change(name, None, value, new=True)
         elif before[name] != value:
@@ -181,25 +191,25 @@ def _list_changes(before: Mapping[str, Any], said: Mapping[str, Any]) -> Iterato
     for name, value in before.items():
         # A JSON object is replaced whole: fields that are not in the new one were removed.
         root = name.partition(".")[0]
-        if name not in said and (root in said or any(other.startswith(f"{root}.") for other in said)):
+        if name not in after and (root in after or any(path.startswith(f"{root}.") for path in after)):
             yield Change(name, value, None, new=False, gone=True)
 
 
-def _merge(before: dict[str, Any], said: Mapping[str, Any]) -> None:
-    roots = {name.partition(".")[0] for name in said}
+def _merge_fields(before: dict[str, Any], after: Mapping[str, Any]) -> None:
+    roots = {name.partition(".")[0] for name in after}
     for name in [name for name in before if name.partition(".")[0] in roots]:
         del before[name]
-    before.update(said)
+    before.update(after)
 
 
-def _flatten_fields(fields: Mapping[str, Any], above: str = "") -> dict[str, Any]:
+def _flatten_fields(fields: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Return the fields, with those inside JSON objects named by their path."""
     flat: dict[str, Any] = {}
     for name, value in fields.items():
         if isinstance(value, dict) and value:
-            flat |= _flatten_fields(value, f"{above}{name}.")
+            flat |= _flatten_fields(value, f"{prefix}{name}.")
         else:
-            flat[above + name] = value
+            flat[prefix + name] = value
     return flat
 
 
@@ -212,21 +222,21 @@ def kind_of_entry(entry: HistoryEntry) -> str:
     return entry.subject if entry.subject != own_id(entry.stream) else ""
 
 
-_WIDTH = 100
-_CONTEXT = 20
+_VALUE_CHARACTERS = 100
+_CONTEXT_CHARACTERS = 20
 _LONG_CHARACTERS = 60
 
 
 def lines(entry: HistoryEntry) -> Iterator[str]:
     """Yield an entry as lines of text: position, time, stream, type and actor; then one line for each change."""
-    about = kind_of_entry(entry)
-    what = f"{entry.what} {about}".rstrip()
+    subject = kind_of_entry(entry)
+    label = f"{entry.what} {subject}".rstrip()
     position = entry.position or "-"
     time = "" if entry.time is None else to_text(entry.time)
-    head = f"{position:>10}  {time:27}  {entry.stream}@{entry.version}  {what}"
+    head = f"{position:>10}  {time:27}  {entry.stream}@{entry.version}  {label}"
     if entry.erased is not None:
-        by = entry.erased
-        yield f"{head}  erased {to_text(by.time)} by {by.actor} (command {by.command})"
+        attribution = entry.erased
+        yield f"{head}  erased {to_text(attribution.time)} by {attribution.actor} (command {attribution.command})"
         return
     yield f"{head}  by {entry.actor} (command {entry.command})"
     if entry.took:
@@ -252,16 +262,17 @@ def _trim_common_ends(before: str, after: str) -> tuple[str, str]:
     """Return two texts without their common beginning and end, except for a few characters of context."""
     if max(len(before), len(after)) <= _LONG_CHARACTERS:
         return before, after
-    least = min(len(before), len(after))
-    start = next((n for n in range(least) if before[n] != after[n]), least)
-    end = next((n for n in range(least - start) if before[-1 - n] != after[-1 - n]), least - start)
-    left = max(0, start - _CONTEXT)
-    right = max(0, end - _CONTEXT)
+    shorter_length = min(len(before), len(after))
+    start = next((n for n in range(shorter_length) if before[n] != after[n]), shorter_length)
+    end = next((n for n in range(shorter_length - start) if before[-1 - n] != after[-1 - n]), shorter_length - start)
+    cut_start = max(0, start - _CONTEXT_CHARACTERS)
+    cut_end = max(0, end - _CONTEXT_CHARACTERS)
     return tuple(  # type: ignore[return-value]
-        ("…" if left else "") + text[left : len(text) - right] + ("…" if right else "") for text in (before, after)
+        ("…" if cut_start else "") + text[cut_start : len(text) - cut_end] + ("…" if cut_end else "")
+        for text in (before, after)
     )
 
 
 def _clip_value(value: Any) -> str:
     text = canonical_json.text(value)
-    return text if len(text) <= _WIDTH else text[: _WIDTH - 1] + "…"
+    return text if len(text) <= _VALUE_CHARACTERS else text[: _VALUE_CHARACTERS - 1] + "…"

@@ -30,11 +30,11 @@ from mnemolog.domain.values.schema import dump_given
 from mnemolog.domain.values.streams import fact_key, own_id, tenant_of
 from mnemolog.domain.values.times import from_text, to_text
 
-_OWNED = {"agent", "invoker"}
-_TIMES = {"created", "updated", "expires"}
-_OF_VIEWS = {"text_version", "touched", "moved", "original", "ordinal", "source"}
+_OWNER_FIELDS = {"agent", "invoker"}
+_TIME_FIELDS = {"created", "updated", "expires"}
+_VIEW_ONLY_FIELDS = {"text_version", "touched", "moved", "original", "ordinal", "source"}
 
-_INTERNAL = {"hidden", "owner", "person", "erasure", "group"}
+_INTERNAL_KINDS = {"hidden", "owner", "person", "erasure", "group"}
 """Rows that track erasures or order conversations: they are no part of a state."""
 
 
@@ -76,12 +76,14 @@ class PastRow:
 
     def to_json(self) -> dict[str, Any]:
         """Return the row as JSON values, with times as ISO-8601, without the fields that only views need."""
-        shown = {n: to_text(v) if n in _TIMES and isinstance(v, int) else v for n, v in self.fields.items()}
-        if isinstance(stored := shown.get("metadata"), str):
-            shown["metadata"] = canonical_json.loads(stored)
-        if "text_version" in shown:
-            shown["version"] = get_version(shown)
-        return {"kind": self.kind} | {n: v for n, v in shown.items() if "sha256" not in n and n not in _OF_VIEWS}
+        fields = {n: to_text(v) if n in _TIME_FIELDS and isinstance(v, int) else v for n, v in self.fields.items()}
+        if isinstance(stored := fields.get("metadata"), str):
+            fields["metadata"] = canonical_json.loads(stored)
+        if "text_version" in fields:
+            fields["version"] = get_version(fields)
+        return {"kind": self.kind} | {
+            n: v for n, v in fields.items() if "sha256" not in n and n not in _VIEW_ONLY_FIELDS
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,9 +103,9 @@ class LostEntry:
 
     def to_json(self) -> dict[str, Any]:
         """Return it as JSON values."""
-        by = {"time": to_text(self.erased.time), "actor": self.erased.actor, "command": self.erased.command}
-        said = {"stream": self.stream, "subject": self.subject, "versions": list(self.versions), "sure": self.sure}
-        return {"kind": "erased", **said, "ownerKnown": self.owned, "erased": by}
+        attribution = {"time": to_text(self.erased.time), "actor": self.erased.actor, "command": self.erased.command}
+        fields = {"stream": self.stream, "subject": self.subject, "versions": list(self.versions), "sure": self.sure}
+        return {"kind": "erased", **fields, "ownerKnown": self.owned, "erased": attribution}
 
 
 @dataclass(slots=True)
@@ -142,14 +144,14 @@ class _Slot:
 
     def holds(self, ordinal: int) -> bool:
         """Return whether the log still has the fact with this ordinal."""
-        at = bisect_right(self.holes, (ordinal, self.following)) - 1
-        return ordinal < self.following and not (at >= 0 and ordinal < self.holes[at][1])
+        index = bisect_right(self.holes, (ordinal, self.following)) - 1
+        return ordinal < self.following and not (index >= 0 and ordinal < self.holes[index][1])
 
 
 async def replay_state(
     log: Facts,
     partitions: int,
-    about: AuditSubject,
+    subject: AuditSubject,
     moment: Moment,
     project: Project,
     on_progress: OnProgress = ignore_progress,
@@ -161,34 +163,37 @@ async def replay_state(
     The log may still hold facts that were erased since, which only shows further on. Then the fold starts again without
     them.
     """
-    where = about.partitions(partitions)
-    if moment.position is not None and len(where) > 1:
-        message = f"a position belongs to one partition, and this question concerns {len(where)}: give a time instead"
+    partition_numbers = subject.partitions(partitions)
+    if moment.position is not None and len(partition_numbers) > 1:
+        message = (
+            f"a position belongs to one partition, and this question concerns {len(partition_numbers)}:"
+            " give a time instead"
+        )
         raise InvalidQuestion(message)
     erased: set[str] = set()
     hiding = HidingReader(log)
     while True:
-        replay = _Replay(about, moment, FoldedViews(project, dict), erased)
-        for partition in where:
+        replay = _Replay(subject, moment, FoldedViews(project, dict), erased)
+        for partition in partition_numbers:
             async for page in pages(hiding, partition, on_progress=on_progress):
                 for record in page:
                     replay.take(record)
-        held = replay.held()
-        if held <= erased:
-            await hiding.caught_up(where)
+        uncompacted_keys = replay.held()
+        if uncompacted_keys <= erased:
+            await hiding.caught_up(partition_numbers)
             return replay.then(hiding)
-        erased |= held
+        erased |= uncompacted_keys
 
 
 class _Replay:
-    def __init__(self, about: AuditSubject, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
-        self._about = about
+    def __init__(self, subject: AuditSubject, moment: Moment, folded: FoldedViews, erased: set[str]) -> None:
+        self._subject = subject
         self._moment = moment
         self._folded = folded
         self._erased = erased
         self._slots: dict[int, _Slot] = {}
         self._owners: dict[str, bool] = {}
-        self._since: list[Fact] = []
+        self._later_erasures: list[Fact] = []
         self._facts = 0
         self._texts: dict[str, bytes] = {}
 
@@ -196,88 +201,95 @@ class _Replay:
         if record.key == CONTROL_KEY or record.value is None:
             return
         covered = self._moment.covers(record)
+        # Facts outside the question count here, too: their ordinals place erased facts before or after the moment.
         slot = self._slots.setdefault(int(record.headers["slot"]), _Slot())
         slot.see(int(record.headers["ordinal"]), covered=covered)
         self._facts += 1
-        erasing = record.headers["ce_type"].split(".")[1] == "erased"
-        owned = self._about.owner is not None  # later facts name a stream's owner, too
-        if not (covered or erasing or owned) or record.key in self._erased or not self._about.wants(record):
+        is_erasure = record.headers["ce_type"].split(".")[1] == "erased"
+        is_about_owner = self._subject.owner is not None  # later facts name a stream's owner, too
+        if (
+            not (covered or is_erasure or is_about_owner)
+            or record.key in self._erased
+            or not self._subject.wants(record)
+        ):
             return
         fact = decode_fact(record, linked=False)
-        said = dump_given(fact.payload) if owned else {}
-        if said.keys() >= _OWNED:
-            self._owners[fact.stream] = (said["agent"], said["invoker"]) == (self._about.owner or ())[1:]
+        fields = dump_given(fact.payload) if is_about_owner else {}
+        if fields.keys() >= _OWNER_FIELDS:
+            self._owners[fact.stream] = (fields["agent"], fields["invoker"]) == (self._subject.owner or ())[1:]
         if covered:
             self._folded.take(fact)
-            if "content" in said:
+            if "content" in fields:
                 self._texts[fact.stream] = hash_chain.commitment(record.value)
-        elif erasing:
-            self._since.append(fact)
+        elif is_erasure:
+            self._later_erasures.append(fact)
 
     def held(self) -> set[str]:
         """Return the keys of facts that were erased since the moment, but are still in the log."""
         return {
             fact_key(fact.stream, took.version)
-            for fact in self._since
+            for fact in self._later_erasures
             if isinstance(fact.payload, Erased)
             for took in fact.payload.took
             if self._slots[fact.slot].holds(took.ordinal)
         }
 
     def then(self, hiding: HidingReader) -> PastState:
-        then = PastState(facts=self._facts, texts=self._texts)
+        state = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
-        erasing = erased_below(fields for key, fields in rows.items() if _parse_kind(key) == "owner")
+        erased_bounds = erased_below(fields for key, fields in rows.items() if _parse_kind(key) == "owner")
         for key, fields in sorted(rows.items(), key=lambda item: (item[1].get("created", 0), item[0])):
             row = PastRow(_parse_kind(key), key, {**fields, **_get_parent_fields(key)})
-            if not self._was_readable(row, rows, erasing):
+            if not self._was_readable(row, rows, erased_bounds):
                 continue
             name, _, entry = key.partition("/event/")
-            above = rows.get(name, fields) if entry else fields
-            if by := hiding.hides(name, f"event/{entry}", above):
+            parent_fields = rows.get(name, fields) if entry else fields
+            if attribution := hiding.hides(name, f"event/{entry}", parent_fields):
                 subject = f"event/{entry}" if entry else own_id(name)
-                then.lost.append(LostEntry(name, subject, (), by, sure=True))
+                state.lost.append(LostEntry(name, subject, (), attribution, sure=True))
             else:
-                then.rows.append(row)
-        for fact in self._since:
+                state.rows.append(row)
+        for fact in self._later_erasures:
             if isinstance(fact.payload, Erased) and self._owners.get(fact.stream, True):
-                then.lost += self._list_lost(fact, fact.payload)
-        return then
+                state.lost += self._list_lost(fact, fact.payload)
+        return state
 
-    def _was_readable(self, row: PastRow, rows: Mapping[str, Any], erasing: ErasedBelow) -> bool:
+    def _was_readable(self, row: PastRow, rows: Mapping[str, Any], erased_bounds: ErasedBelow) -> bool:
         """Return whether reads showed a row: its owner is asked about, and neither it nor a parent is hidden."""
-        if "deleted" in row.fields or row.kind in _INTERNAL:
+        if "deleted" in row.fields or row.kind in _INTERNAL_KINDS:
             return False
-        if row.fields.keys() >= _OWNED:
-            whose = (row.fields["agent"], row.fields["invoker"])
-            asked = self._about.owner is None or self._about.owner[1:] == whose
-            return asked and is_visible(row.fields, erasing)
+        if row.fields.keys() >= _OWNER_FIELDS:
+            owner = (row.fields["agent"], row.fields["invoker"])
+            is_selected = self._subject.owner is None or self._subject.owner[1:] == owner
+            return is_selected and is_visible(row.fields, erased_bounds)
         if row.kind in {"session", "event"}:
             session = rows.get(row.key.partition("/event/")[0])
-            alone = self._about.stream is not None  # then the facts of its space were not read
-            return session is not None and (alone or f"{_parse_tenant(row.key)}/space/{session['space']}" in rows)
+            is_single_stream = self._subject.stream is not None  # then the facts of its space were not read
+            return session is not None and (
+                is_single_stream or f"{_parse_tenant(row.key)}/space/{session['space']}" in rows
+            )
         return "id" in row.fields or row.kind == "policy"
 
     def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
         slot = self._slots[fact.slot]
-        by = Attribution(fact.time, fact.actor, fact.command)
-        there: dict[str, list[tuple[int, bool]]] = {}
+        attribution = Attribution(fact.time, fact.actor, fact.command)
+        versions_by_subject: dict[str, list[tuple[int, bool]]] = {}
         for took in erased.took:
-            known = took.time is not None and self._moment.time is not None
-            if known and took.time is not None and self._moment.time is not None:
-                stood = from_text(took.time) <= self._moment.time
+            has_times = took.time is not None and self._moment.time is not None
+            if has_times and took.time is not None and self._moment.time is not None:
+                existed = from_text(took.time) <= self._moment.time
                 sure = True
             else:
-                stood = slot.first is None or took.ordinal < slot.first
+                existed = slot.first is None or took.ordinal < slot.first
                 sure = took.ordinal <= slot.last
-            if stood:
-                there.setdefault(took.subject, []).append((took.version, sure))
-        for subject, found in there.items():
-            if not self._about.names(fact.stream, subject):
+            if existed:
+                versions_by_subject.setdefault(took.subject, []).append((took.version, sure))
+        for subject, versions in versions_by_subject.items():
+            if not self._subject.names(fact.stream, subject):
                 continue
-            sure = any(certain for _, certain in found)
-            owned = self._about.owner is None or fact.stream in self._owners
-            yield LostEntry(fact.stream, subject, tuple(version for version, _ in found), by, sure, owned)
+            sure = any(certain for _, certain in versions)
+            owned = self._subject.owner is None or fact.stream in self._owners
+            yield LostEntry(fact.stream, subject, tuple(version for version, _ in versions), attribution, sure, owned)
 
 
 def _parse_tenant(key: str) -> str:

@@ -41,12 +41,14 @@ async def read_memories(
     log: Facts, partitions: Sequence[int], streams: Collection[str]
 ) -> Mapping[str, Sequence[Fact]]:
     """Return all facts of these memories by id, without the memories that are deleted by now."""
-    found: dict[str, list[Fact]] = defaultdict(list)
+    facts_by_id: dict[str, list[Fact]] = defaultdict(list)
     for record in await collect_records(
-        log, partitions, lambda one: bool(one.value) and one.headers.get("stream") in streams
+        log, partitions, lambda candidate: bool(candidate.value) and candidate.headers.get("stream") in streams
     ):
         fact = decode_fact(record, linked=False)
-        found[fact.subject].append(fact)
+        facts_by_id[fact.subject].append(fact)
     return {
-        one: facts for one, facts in found.items() if not isinstance(facts[-1].payload, MemoryDeleted | MemoryErased)
+        memory_id: facts
+        for memory_id, facts in facts_by_id.items()
+        if not isinstance(facts[-1].payload, MemoryDeleted | MemoryErased)
     }

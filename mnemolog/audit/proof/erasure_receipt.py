@@ -76,7 +76,7 @@ class Scan:
         self.until = ""  # time of the last erasure that the receipt covers
         self._learned: list[tuple[Mapping[str, str], str]] = []  # erasures of memories, each with its piece
         self._sources: set[str] = set()  # positions of the commands that erased what the receipt covers
-        self._there: dict[int, Mapping[str, str]] = {}
+        self._content_headers: dict[int, Mapping[str, str]] = {}
 
     def take(self, record: FactRecord) -> None:
         """Add a record. Records of other slots are ignored."""
@@ -84,53 +84,60 @@ class Scan:
             return
         if int(record.headers["slot"]) != self.slot:
             return
-        mine = record.headers["stream"] == self.stream
+        is_own_stream = record.headers["stream"] == self.stream
         version = int(record.headers["version"])
         link = verifier.link_of(record.headers, record.value)
         self.ordinals[int(record.headers["ordinal"])] = link
-        if mine:
+        if is_own_stream:
             self.versions[version] = link
         if record.headers["ce_type"] in {MemoryErased.TYPE, MemoryDeleted.TYPE} and b'"with_piece"' in record.value:
             self._learned.append((record.headers, canonical_json.reread(record.value)["body"]["with_piece"]))
         if record.headers["ce_type"] in _ERASED:
-            self._note_erasure(record, record.value, mine=mine)
-        elif mine:
-            self._there[version] = record.headers
+            self._note_erasure(record, record.value, is_own_stream=is_own_stream)
+        elif is_own_stream:
+            self._content_headers[version] = record.headers
 
-    def _note_erasure(self, record: FactRecord, value: bytes, *, mine: bool) -> None:
-        for gone in canonical_json.reread(value)["body"]["took"]:
-            link = bytes.fromhex(gone["link"])
-            self.ordinals.setdefault(gone["ordinal"], link)
-            if mine:
-                self.versions.setdefault(gone["version"], link)
-                self.erased[gone["version"]] = {name: gone[name] for name in ("version", "ordinal", "subject", "link")}
-                if self.means(gone["subject"]):
+    def _note_erasure(self, record: FactRecord, value: bytes, *, is_own_stream: bool) -> None:
+        for erased_fact in canonical_json.reread(value)["body"]["took"]:
+            link = bytes.fromhex(erased_fact["link"])
+            # The erasure keeps the link of each fact that it removed, which closes the hole in the chain.
+            self.ordinals.setdefault(erased_fact["ordinal"], link)
+            if is_own_stream:
+                self.versions.setdefault(erased_fact["version"], link)
+                self.erased[erased_fact["version"]] = {
+                    name: erased_fact[name] for name in ("version", "ordinal", "subject", "link")
+                }
+                if self.means(erased_fact["subject"]):
                     self.until = record.headers["ce_time"]
                     self._sources.add(record.headers["source"])
-                    if gone.get("command"):
-                        self.commands.add(gone["command"])
-        if mine:
+                    if erased_fact.get("command"):
+                        self.commands.add(erased_fact["command"])
+        if is_own_stream:
             self.erasures.append(record)
 
     def find_gaps(self) -> set[tuple[int, int]]:
         """Return (slot, ordinal) of the first missing fact, or an empty set if there is no gap."""
-        lacking = set(range(len(self.ordinals))) - self.ordinals.keys()
-        return {(self.slot, min(lacking))} if lacking else set()
+        missing_ordinals = set(range(len(self.ordinals))) - self.ordinals.keys()
+        return {(self.slot, min(missing_ordinals))} if missing_ordinals else set()
 
     def list_learned(self) -> list[str]:
         """Return the streams of the memories that were erased with the covered messages."""
         if kind_of(self.stream) != "group":
             return []
-        covered = {message_of(gone["subject"]) for gone in self.erased.values() if self.means(gone["subject"])}
+        covered = {
+            message_of(erased_fact["subject"])
+            for erased_fact in self.erased.values()
+            if self.means(erased_fact["subject"])
+        }
         return [
-            one["stream"]
-            for one, piece in self._learned
-            if get_first_message(piece) in covered or one["source"] in self._sources
+            headers["stream"]
+            for headers, piece in self._learned
+            if get_first_message(piece) in covered or headers["source"] in self._sources
         ]
 
     def left(self) -> int:
         """Return how many of the covered values are in the log: not erased, or erased but not compacted away."""
-        return sum(self.means(said["ce_subject"]) for said in self._there.values())
+        return sum(self.means(headers["ce_subject"]) for headers in self._content_headers.values())
 
     def means(self, subject: str) -> bool:
         """Return whether the receipt covers facts with this subject."""
@@ -138,9 +145,9 @@ class Scan:
 
     def find_intact_commands(self) -> set[str]:
         """Return the ids of the commands whose facts all still exist."""
-        there = [said for version, said in self._there.items() if version not in self.erased]
-        facts = Counter((said["command"], int(said["count"])) for said in there)
-        return {command for (command, count), found in facts.items() if found == count}
+        intact_facts = [headers for version, headers in self._content_headers.items() if version not in self.erased]
+        facts = Counter((headers["command"], int(headers["count"])) for headers in intact_facts)
+        return {command for (command, count), intact_count in facts.items() if intact_count == count}
 
 
 async def scan_partition(log: Facts, partition: int, stream: str, slot: int, entry: str | None = None) -> Scan:
@@ -155,13 +162,13 @@ async def scan_partition(log: Facts, partition: int, stream: str, slot: int, ent
     if scan.find_gaps() or sorted(scan.versions) != list(range(len(scan.versions))):
         message = f"facts of slot {slot} are missing: run mnemolog audit verify"
         raise Corrupt(message)
-    if not any(scan.means(gone["subject"]) for gone in scan.erased.values()):
+    if not any(scan.means(erased_fact["subject"]) for erased_fact in scan.erased.values()):
         message = f"nothing of {entry or stream} has been erased"
         raise NothingErased(message)
     return scan
 
 
-def receipt(scan: Scan, created: str, left: Mapping[str, int], unseen: Sequence[str]) -> dict[str, Any]:
+def receipt(scan: Scan, created: str, remaining_counts: Mapping[str, int], unseen: Sequence[str]) -> dict[str, Any]:
     """Return an unsigned receipt. `created` must be a time from before the scan."""
     ordinals = [scan.ordinals[n] for n in range(len(scan.ordinals))]
     versions = [scan.versions[n] for n in range(len(scan.versions))]
@@ -182,7 +189,7 @@ def receipt(scan: Scan, created: str, left: Mapping[str, int], unseen: Sequence[
             "root": verifier.root_of(ordinals).hex(),
         },
         **nonempty(learned=scan.list_learned()),
-        "left": dict(left),
+        "left": dict(remaining_counts),
         "unseen": list(unseen),
     }
 
@@ -192,57 +199,66 @@ _PAGE_RECORDS = 1_000
 
 async def count_kept_commands(log: Facts, partition: int, scan: Scan) -> int:
     """Return how many kept commands from before the erasure still contain erased data, repeats included."""
-    things = {own_id(scan.stream)}
+    erased_ids = {own_id(scan.stream)}
     if kind_of(scan.stream) == "group":
-        things = {message_of(gone["subject"]) for gone in scan.erased.values() if scan.means(gone["subject"])}
+        erased_ids = {
+            message_of(erased_fact["subject"])
+            for erased_fact in scan.erased.values()
+            if scan.means(erased_fact["subject"])
+        }
     until = from_text(scan.until)
-    standing = scan.find_intact_commands()
-    brought = set(scan.commands)
+    intact_commands = scan.find_intact_commands()
+    source_commands = set(scan.commands)
     count = 0
-    at, following = await log.bounds(partition)
-    while at < following:
-        records = await log.commands(partition, at, _PAGE_RECORDS)
+    offset, end = await log.bounds(partition)
+    while offset < end:
+        records = await log.commands(partition, offset, _PAGE_RECORDS)
         if not records:
             break
         for record in records:
             if record.value is None or record.key != str(scan.slot):
                 continue
-            identifier, (says, about) = record.headers.get("ce_id", ""), _classify_command(record, things, scan)
-            if about and record.time <= until and identifier not in standing:
-                brought.add(identifier)
-            count += says and identifier in brought
-        at = records[-1].offset + 1
+            identifier, (has_content, is_related) = (
+                record.headers.get("ce_id", ""),
+                _classify_command(record, erased_ids, scan),
+            )
+            if is_related and record.time <= until and identifier not in intact_commands:
+                source_commands.add(identifier)
+            count += has_content and identifier in source_commands
+        offset = records[-1].offset + 1
     return count
 
 
-def _classify_command(record: CommandRecord, things: set[str], scan: Scan) -> tuple[bool, bool]:
-    """Return whether a command contains data that somebody wrote, and whether it concerns `things`.
+def _classify_command(record: CommandRecord, erased_ids: set[str], scan: Scan) -> tuple[bool, bool]:
+    """Return whether a command contains data that somebody wrote, and whether it concerns `erased_ids`.
 
     A deletion contains none.
     """
     try:
-        said = decode_command(record)
+        envelope = decode_command(record)
     except Malformed:
         return False, False
-    match said.command:
+    match envelope.command:
         case Learn(target=piece, parts=sentences):
-            learned = any(is_made_by(thing, said.secret, nth) for thing in things for nth in range(len(sentences)))
-            return bool(sentences), learned or not things.isdisjoint([*piece.messages, *piece.context])
+            learned = any(
+                is_made_by(erased_id, envelope.secret, nth) for erased_id in erased_ids for nth in range(len(sentences))
+            )
+            return bool(sentences), learned or not erased_ids.isdisjoint([*piece.messages, *piece.context])
         case Undo(parts=steps):
-            about = any(isinstance(step, SetText) and step.memory in things for step in steps)
-            return about, about
+            is_related = any(isinstance(step, SetText) and step.memory in erased_ids for step in steps)
+            return is_related, is_related
         case ImportRecords(parts=records):
-            about = any(step.id in things for step in records)
-            return about, about
+            is_related = any(step.id in erased_ids for step in records)
+            return is_related, is_related
         case ImportSpace(parts=changes):
-            about = any(step.id in things and _may_concern(step.fact, scan) for step in changes)
-            return about, about
+            is_related = any(step.id in erased_ids and _may_concern(step.fact, scan) for step in changes)
+            return is_related, is_related
         case _:
             pass
-    made = any(is_made_by(thing, said.secret) for thing in things)
-    named = made or not things.isdisjoint(dict(said.command.target).values())
-    says = bool(said.command.parts) and not isinstance(said.command, ClosePerson)  # it has only ids
-    return says, named and any(_may_concern(part, scan) for part in said.command.parts)
+    creates_target = any(is_made_by(erased_id, envelope.secret) for erased_id in erased_ids)
+    names_target = creates_target or not erased_ids.isdisjoint(dict(envelope.command.target).values())
+    has_content = bool(envelope.command.parts) and not isinstance(envelope.command, ClosePerson)  # it has only ids
+    return has_content, names_target and any(_may_concern(part, scan) for part in envelope.command.parts)
 
 
 def _may_concern(part: Part, scan: Scan) -> bool:
@@ -264,30 +280,32 @@ class NotCleaned(NamedTuple):
 async def find_uncleaned(log: Facts, partition: int, on_progress: OnProgress = ignore_progress) -> NotCleaned:
     """Count the erased values still in one partition, up to its current end."""
     end = await log.end(partition)
-    gone: set[str] = set()
+    tombstoned_keys: set[str] = set()
     async for page in pages(log, partition, below=end, on_progress=on_progress):
-        gone.update(record.key for record in page if record.value is None)
-    left: set[str] = set()
-    erased: dict[str, int] = {}
-    if not gone:
+        tombstoned_keys.update(record.key for record in page if record.value is None)
+    uncleaned_keys: set[str] = set()
+    erasure_times: dict[str, int] = {}
+    if not tombstoned_keys:
         return NotCleaned(0, None)
     async for page in pages(log, partition, below=end, on_progress=on_progress):
         for record in page:
-            if record.value is not None and record.key in gone:
-                left.add(record.key)
-            elif _erases(record):
-                erased |= _map_erasure_times(record, gone)
-    return NotCleaned(len(left), min((erased[key] for key in left if key in erased), default=None))
+            if record.value is not None and record.key in tombstoned_keys:
+                uncleaned_keys.add(record.key)
+            elif _is_erasure(record):
+                erasure_times |= _map_erasure_times(record, tombstoned_keys)
+    return NotCleaned(
+        len(uncleaned_keys), min((erasure_times[key] for key in uncleaned_keys if key in erasure_times), default=None)
+    )
 
 
-def _erases(record: FactRecord) -> bool:
+def _is_erasure(record: FactRecord) -> bool:
     return record.value is not None and record.headers.get("ce_type", "").endswith(".erased.v1")
 
 
-def _map_erasure_times(record: FactRecord, gone: set[str]) -> dict[str, int]:
+def _map_erasure_times(record: FactRecord, tombstoned_keys: set[str]) -> dict[str, int]:
     """Return the time of an erasure by key of each fact that it erased, if that key still has a null record."""
     fact = decode_fact(record, linked=False)
     if not isinstance(fact.payload, Erased):
         return {}
     keys = (fact_key(fact.stream, took.version) for took in fact.payload.took)
-    return {key: fact.time for key in keys if key in gone}
+    return {key: fact.time for key in keys if key in tombstoned_keys}

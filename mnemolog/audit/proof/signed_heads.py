@@ -33,8 +33,8 @@ class HeadKey:
 
     def sign_document(self, document: Mapping[str, Any]) -> dict[str, Any]:
         """Return a copy of a document with the public key and the signature."""
-        named = {**document, "key": self.public}
-        return {**named, "signature": self.sign(verifier.signed(named))}
+        unsigned = {**document, "key": self.public}
+        return {**unsigned, "signature": self.sign(verifier.signed(unsigned))}
 
 
 def new_head(
@@ -63,5 +63,6 @@ def claims(head: Mapping[str, Any]) -> list[SlotHead]:
     """Return what a head says of each slot. Check the head first."""
     name = f"head {head['number']} of {head['created']}"
     return [
-        SlotHead(name, int(slot), int(one["facts"]), bytes.fromhex(one["root"])) for slot, one in head["slots"].items()
+        SlotHead(name, int(slot), int(slot_head["facts"]), bytes.fromhex(slot_head["root"]))
+        for slot, slot_head in head["slots"].items()
     ]

@@ -23,7 +23,7 @@ from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.streams import fact_key, kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import SECOND
 
-_SKEW = 5 * SECOND
+_CLOCK_SKEW_MICROS = 5 * SECOND
 """How much the clocks of brokers may differ. More only makes a receipt count more."""
 
 
@@ -57,40 +57,40 @@ def name_thing(stream: str, subject: str) -> str:
     return f"{stream}/{subject}" if subject.startswith("event/") else stream
 
 
-async def scan_slots(log: Facts, partitions: Iterable[int], found: Footprint) -> None:
+async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint) -> None:
     """Complete a footprint that has the erasure's slots, its listed things and the time of its closing fact."""
     values: list[tuple[int, str, str, str]] = []
     erasures: list[tuple[Fact, Erased]] = []
     for partition in partitions:
-        found.values[partition] = 0
+        footprint.values[partition] = 0
         async for page in pages(log, partition):
             for record in page:
                 headers = record.headers
-                if record.value is None or record.key == CONTROL_KEY or headers["tenant"] != found.tenant:
+                if record.value is None or record.key == CONTROL_KEY or headers["tenant"] != footprint.tenant:
                     continue
-                if found.slots is not None and int(headers["slot"]) not in found.slots:
+                if footprint.slots is not None and int(headers["slot"]) not in footprint.slots:
                     continue
                 fact = decode_fact(record, linked=False) if ".erased." in headers["ce_type"] else None
                 if fact is not None and isinstance(fact.payload, Erased):
                     erasures.append((fact, fact.payload))
                 else:
                     values.append((partition, record.key, headers["stream"], headers["ce_subject"]))
-                    found.standing.add(headers["command"])
-    begun = found.time + _SKEW
-    ranged = {fact.stream for fact, _ in erasures if fact.time <= begun and _erases_whole_stream(fact)}
+                    footprint.standing.add(headers["command"])
+    latest_start = footprint.time + _CLOCK_SKEW_MICROS
+    erased_streams = {fact.stream for fact, _ in erasures if fact.time <= latest_start and _erases_whole_stream(fact)}
 
     def covers(stream: str, subject: str) -> bool:
         if kind_of(stream) == "owner":
-            return time_in(own_id(stream)) <= begun
-        return stream in ranged or stream in found.things or name_thing(stream, subject) in found.things
+            return time_in(own_id(stream)) <= latest_start
+        return stream in erased_streams or stream in footprint.things or name_thing(stream, subject) in footprint.things
 
-    ends = [fact.time for fact, erased in erasures if any(covers(fact.stream, one.subject) for one in erased.took)]
-    found.time = max([found.time, *ends])
-    taken = [(fact, one) for fact, erased in erasures if fact.time <= found.time for one in erased.took]
-    keys = {fact_key(fact.stream, one.version) for fact, one in taken}
-    found.values.update(at for at, key, stream, subject in values if key in keys or covers(stream, subject))
-    found.things.update(name_thing(fact.stream, one.subject) for fact, one in taken)
-    found.offset = max([found.offset, *(fact.offset for fact, _ in taken)])
+    ends = [fact.time for fact, erased in erasures if any(covers(fact.stream, took.subject) for took in erased.took)]
+    footprint.time = max([footprint.time, *ends])
+    erased_facts = [(fact, took) for fact, erased in erasures if fact.time <= footprint.time for took in erased.took]
+    keys = {fact_key(fact.stream, took.version) for fact, took in erased_facts}
+    footprint.values.update(number for number, key, stream, subject in values if key in keys or covers(stream, subject))
+    footprint.things.update(name_thing(fact.stream, took.subject) for fact, took in erased_facts)
+    footprint.offset = max([footprint.offset, *(fact.offset for fact, _ in erased_facts)])
 
 
 def _erases_whole_stream(fact: Fact) -> bool:

@@ -55,28 +55,30 @@ async def move(old: PartitionedLog, new: PartitionedLog, on_progress: OnProgress
     """
     for partition in range(old.partitions):
         await old.log.take(partition)  # fences the sequencer that still has it
-    stand = await verify_extent(old.log, old.partitions, on_progress)
-    stand = replace(stand, ends=[await old.log.end(partition) for partition in range(old.partitions)])
-    await _require_quiet_log(old, stand)
-    begun = Position(stand.epoch + 1, 0)
+    extent = await verify_extent(old.log, old.partitions, on_progress)
+    extent = replace(extent, ends=[await old.log.end(partition) for partition in range(old.partitions)])
+    await _require_quiet_log(old, extent)
+    epoch_start = Position(extent.epoch + 1, 0)
     for partition in range(new.partitions):
-        await _fill(old, new, partition, stand, begun, on_progress)
-    await _require_quiet_log(old, stand)
-    arrived = await verify_extent(new.log, new.partitions, on_progress)
-    if arrived.heads != stand.heads:
-        different = sorted(
+        await _fill_partition(old, new, partition, extent, epoch_start, on_progress)
+    await _require_quiet_log(old, extent)
+    new_extent = await verify_extent(new.log, new.partitions, on_progress)
+    if new_extent.heads != extent.heads:
+        differing_slots = sorted(
             slot
-            for slot in arrived.heads.keys() | stand.heads.keys()
-            if arrived.heads.get(slot) != stand.heads.get(slot)
+            for slot in new_extent.heads.keys() | extent.heads.keys()
+            if new_extent.heads.get(slot) != extent.heads.get(slot)
         )
-        message = f"the heads of {len(different)} slots differ from the old log, for example slot {different[0]}"
+        message = (
+            f"the heads of {len(differing_slots)} slots differ from the old log, for example slot {differing_slots[0]}"
+        )
         raise Corrupt(message)
-    return stand.facts
+    return extent.facts
 
 
-async def _require_quiet_log(old: PartitionedLog, stand: LogExtent) -> None:
-    """Raise Unavailable if the old log has undecided commands, or facts that came after `stand`."""
-    for partition, (end, position) in enumerate(zip(stand.ends, stand.positions, strict=True)):
+async def _require_quiet_log(old: PartitionedLog, extent: LogExtent) -> None:
+    """Raise Unavailable if the old log has undecided commands, or facts that came after `extent`."""
+    for partition, (end, position) in enumerate(zip(extent.ends, extent.positions, strict=True)):
         if await old.log.commands(partition, position.offset, 1):
             message = (
                 f"partition {partition} has undecided commands: stop gateways and publishers, let the"
@@ -88,11 +90,16 @@ async def _require_quiet_log(old: PartitionedLog, stand: LogExtent) -> None:
             raise Unavailable(message)
 
 
-async def _fill(
-    old: PartitionedLog, new: PartitionedLog, partition: int, stand: LogExtent, begun: Position, on_progress: OnProgress
+async def _fill_partition(
+    old: PartitionedLog,
+    new: PartitionedLog,
+    partition: int,
+    extent: LogExtent,
+    epoch_start: Position,
+    on_progress: OnProgress,
 ) -> None:
     """Write the facts of a new partition, from where an earlier attempt stopped."""
-    count, complete = await _read_progress(old, new, partition, stand, begun)
+    count, complete = await _read_progress(old, new, partition, extent, epoch_start)
     if complete:
         return
     await new.log.take(partition)
@@ -100,38 +107,39 @@ async def _fill(
     skipped = 0
     batch: list[FactRecord] = []
     size = 0
-    async for record in _select_facts(old, new.partitions, partition, stand):
+    async for record in _select_facts(old, new.partitions, partition, extent):
         if skipped < count:
             skipped += 1
             continue
         batch.append(record)
         size += len(record.value or b"")
         if len(batch) == _BATCH_RECORDS or size > _BATCH_BYTES:
-            await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
+            await new.log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
             written += len(batch)
             batch = []
             size = 0
             on_progress(f"moving into partition {partition}", written, 0)
     if batch:
-        await new.log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
-    await new.log.commit(partition, Transaction(begun, "", control=True))
+        await new.log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
+    # The control record comes last: a later attempt takes it as proof that the partition is complete.
+    await new.log.commit(partition, Transaction(epoch_start, "", control=True))
 
 
 async def _select_facts(
-    old: PartitionedLog, partitions: int, partition: int, stand: LogExtent
+    old: PartitionedLog, partitions: int, partition: int, extent: LogExtent
 ) -> AsyncIterator[FactRecord]:
     """Yield the facts that belong into a partition of the new log."""
     step = min(old.partitions, partitions)
     sources = {
-        p: read_with_order(old.log, p, stand.ends[p]) for p in range(old.partitions) if p % step == partition % step
+        p: read_with_order(old.log, p, extent.ends[p]) for p in range(old.partitions) if p % step == partition % step
     }
     async for record in merge_partitions(sources):
-        if partition_of(int(record.headers["slot"]), partitions) == partition and record.key not in stand.erased:
+        if partition_of(int(record.headers["slot"]), partitions) == partition and record.key not in extent.erased:
             yield record
 
 
 async def _read_progress(
-    old: PartitionedLog, new: PartitionedLog, partition: int, stand: LogExtent, begun: Position
+    old: PartitionedLog, new: PartitionedLog, partition: int, extent: LogExtent, epoch_start: Position
 ) -> tuple[int, bool]:
     """Return how many facts an earlier attempt has copied, and whether the partition is complete.
 
@@ -140,14 +148,14 @@ async def _read_progress(
     count = 0
     complete = False
     foreign = bool(await new.log.commands(partition, 0, 1))
-    wanted = _select_facts(old, new.partitions, partition, stand)
+    expected_records = _select_facts(old, new.partitions, partition, extent)
     async for page in pages(new.log, partition):
         for record in page:
             if record.key == CONTROL_KEY:
-                complete = record.headers["position"] == str(begun)
+                complete = record.headers["position"] == str(epoch_start)
                 foreign = foreign or not complete
                 continue
-            expected = await anext(wanted, None)
+            expected = await anext(expected_records, None)
             foreign = foreign or expected is None or (record.key, record.value) != (expected.key, expected.value)
             count += 1
     if foreign:
@@ -180,65 +188,73 @@ async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnP
     if not manifest.whole:
         message = "only a complete export can be imported, and this one is filtered: export again without filters"
         raise Malformed(message)
-    _check(folder, partitions, {int(slot): (one["facts"], one["root"]) for slot, one in manifest.heads.items()})
-    begun = Position(manifest.epoch + 1, 0)
+    _check_export(
+        folder,
+        partitions,
+        {int(slot): (slot_head["facts"], slot_head["root"]) for slot, slot_head in manifest.heads.items()},
+    )
+    epoch_start = Position(manifest.epoch + 1, 0)
     for partition in range(partitions):
-        done = await _count_imported(
-            log, partition, (r for r in read(folder) if _is_in_partition(r, partition, partitions)), begun
+        imported_count = await _count_imported(
+            log, partition, (r for r in read(folder) if _is_in_partition(r, partition, partitions)), epoch_start
         )
-        if done is None:
+        if imported_count is None:
             continue
         await log.take(partition)
-        mine = islice((r for r in read(folder) if _is_in_partition(r, partition, partitions)), done, None)
-        written = done
-        for batch in _split_batches(mine):
-            await log.commit(partition, Transaction(begun, "", control=False, facts=tuple(batch)))
+        remaining_records = islice(
+            (r for r in read(folder) if _is_in_partition(r, partition, partitions)), imported_count, None
+        )
+        written = imported_count
+        for batch in _split_batches(remaining_records):
+            await log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
             written += len(batch)
             on_progress(f"import partition {partition}", written, 0)
-        await log.commit(partition, Transaction(begun, "", control=True))
+        await log.commit(partition, Transaction(epoch_start, "", control=True))
     return manifest.facts
 
 
-def _check(folder: Path, partitions: int, heads: dict[int, tuple[int, str]]) -> None:
-    found = Differences()
-    walks = [ChainCheck(partition, partitions, found) for partition in range(partitions)]
+def _check_export(folder: Path, partitions: int, heads: dict[int, tuple[int, str]]) -> None:
+    differences = Differences()
+    walks = [ChainCheck(partition, partitions, differences) for partition in range(partitions)]
     for record in read(folder):
         try:
             walk = walks[partition_of(int(record.headers["slot"]), partitions)]
         except (KeyError, ValueError):
-            found.wrong(f"the fact {record.key} has no slot")
+            differences.wrong(f"the fact {record.key} has no slot")
             continue
         walk.take([record])
     for walk in walks:
         walk.finish()
-    now = {slot: (size, root.hex()) for walk in walks for slot, (size, root) in walk.heads().items()}
-    if not found.count and now != heads:
-        found.wrong("its facts do not match the heads in its manifest")
-    if found.count:
-        message = f"the export is inconsistent: {found.said[0]}"
+    computed_heads = {slot: (size, root.hex()) for walk in walks for slot, (size, root) in walk.heads().items()}
+    if not differences.count and computed_heads != heads:
+        differences.wrong("its facts do not match the heads in its manifest")
+    if differences.count:
+        message = f"the export is inconsistent: {differences.said[0]}"
         raise Corrupt(message)
 
 
-async def _count_imported(log: Log, partition: int, wanted: Iterator[FactRecord], begun: Position) -> int | None:
+async def _count_imported(
+    log: Log, partition: int, expected_records: Iterator[FactRecord], epoch_start: Position
+) -> int | None:
     """Return how many of the facts are already there, or None if the import of this partition is complete.
 
     Raises NotEmpty if anything else is there.
     """
-    _, following = await log.bounds(partition)
+    _, commands_end = await log.bounds(partition)
     count = 0
     complete = False
-    foreign = following > 0
+    foreign = commands_end > 0
     async for page in pages(log, partition):
         for record in page:
             if record.key == CONTROL_KEY:
-                complete = record.headers["position"] == str(begun)
+                complete = record.headers["position"] == str(epoch_start)
                 foreign = foreign or not complete
                 continue
-            expected = next(wanted, None)
+            expected = next(expected_records, None)
             if expected is None or (record.key, record.value) != (expected.key, expected.value):
                 foreign = True
             count += 1
-    if complete and next(wanted, None) is not None:
+    if complete and next(expected_records, None) is not None:
         foreign = True
     if foreign:
         message = (

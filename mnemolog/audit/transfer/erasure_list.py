@@ -41,11 +41,11 @@ from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
 
-_HIDES = select_types(OnRestore.HIDE)
+_HIDING_TYPES = select_types(OnRestore.HIDE)
 ACCESS = frozenset(
     kind.TYPE for kind in (ClientCreated, ClientRevoked, TokenCreated, TokenRevoked, KeyCreated, KeyRevoked)
 )
-_OWNED = frozenset(kind.TYPE for kind in (MemoryAdded, MessageAdded))
+_OWNED_TYPES = frozenset(kind.TYPE for kind in (MemoryAdded, MessageAdded))
 
 
 @dataclass(slots=True)
@@ -72,81 +72,85 @@ async def lines(
     3. Read on from where the first pass ended: facts erased since may have been missing in both passes.
     """
     for partition in range(partitions):
-        left = _OpenErasures(survey)
+        pending = _OpenErasures(survey)
         end = await log.end(partition)
-        async for line in _read_lines(pages(log, partition, 0, end, on_progress), left):
+        async for line in _read_lines(pages(log, partition, 0, end, on_progress), pending):
             yield line
-        if left.hidden or left.owners:
-            async for line in _read_second_pass(log, partition, left, on_progress):
+        if pending.hidden or pending.owners:
+            async for line in _read_second_pass(log, partition, pending, on_progress):
                 yield line
-        async for line in _read_lines(pages(log, partition, end, on_progress=on_progress), left):
+        async for line in _read_lines(pages(log, partition, end, on_progress=on_progress), pending):
             yield line
 
 
-async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], left: _OpenErasures) -> AsyncIterator[ListEntry]:
+async def _read_lines(records: AsyncIterator[Sequence[FactRecord]], pending: _OpenErasures) -> AsyncIterator[ListEntry]:
     async for page in records:
         for record in page:
             if record.value is not None and record.key != CONTROL_KEY:
-                left.survey.take(record)
-                for line in _scan_fact(record, left):
+                pending.survey.take(record)
+                for line in _scan_fact(record, pending):
                     yield line
 
 
-def _scan_fact(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
+def _scan_fact(record: FactRecord, pending: _OpenErasures) -> Iterator[ListEntry]:
     kind = record.headers["ce_type"]
     stream = record.headers["stream"]
     subject = record.headers["ce_subject"]
-    if kind in _HIDES:
-        left.hidden.add((stream, subject))
+    if kind in _HIDING_TYPES:
+        pending.hidden.add((stream, subject))
     elif kind == OwnerErased.TYPE:
         fact = decode_fact(record, linked=False)
         assert isinstance(fact.payload, OwnerErased)  # noqa: S101 -- said by its type, for the type checker
-        left.owners[stream] = fact.payload.bound(fact.ordinal), fact.payload
+        pending.owners[stream] = fact.payload.bound(fact.ordinal), fact.payload
     elif kind in ERASED:
-        yield from _list_erased(record, left)
+        yield from _list_erased(record, pending)
     elif kind in ACCESS:
-        yield from _scan_credential(record, left)
+        yield from _scan_credential(record, pending)
 
 
-def _list_erased(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
+def _list_erased(record: FactRecord, pending: _OpenErasures) -> Iterator[ListEntry]:
     stream = record.headers["stream"]
     subject = record.headers["ce_subject"]
     command = record.headers["command"]
     body = canonical_json.reread(record.value or b"")["body"]
     took = body["took"]
     line = ListEntry(
-        "erased", stream, subject, tuple(gone["link"] for gone in took), jointly=bool(body.get("with_piece"))
+        "erased",
+        stream,
+        subject,
+        tuple(erased_fact["link"] for erased_fact in took),
+        jointly=bool(body.get("with_piece")),
     )
     if record.headers["ce_type"] == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
-        left.message = None if subject == own_id(stream) else (command, line)
-        for gone in took:
-            yield ListEntry("erased", stream, gone["subject"], (gone["link"],))
+        pending.message = None if subject == own_id(stream) else (command, line)
+        for erased_fact in took:
+            yield ListEntry("erased", stream, erased_fact["subject"], (erased_fact["link"],))
         return
-    if line.jointly and left.message and left.message[0] == command:
-        yield replace(left.message[1], jointly=True)
-        left.message = None
-    for gone in took:
-        left.hidden.discard((stream, gone["subject"]))
-    left.hidden.discard((stream, subject))
-    left.owners.pop(stream, None)
+    if line.jointly and pending.message and pending.message[0] == command:
+        yield replace(pending.message[1], jointly=True)
+        pending.message = None
+    for erased_fact in took:
+        pending.hidden.discard((stream, erased_fact["subject"]))
+    pending.hidden.discard((stream, subject))
+    pending.owners.pop(stream, None)
     yield line
 
 
-def _scan_credential(record: FactRecord, left: _OpenErasures) -> Iterator[ListEntry]:
+def _scan_credential(record: FactRecord, pending: _OpenErasures) -> Iterator[ListEntry]:
     fact = decode_fact(record)
     match fact.payload:
         case ClientCreated(client=client):
-            left.live[fact.stream, "client", client] = fact.link.hex()
+            pending.live[fact.stream, "client", client] = fact.link.hex()
         case TokenCreated(token=token):
-            left.live[fact.stream, "token", token] = fact.link.hex()
+            pending.live[fact.stream, "token", token] = fact.link.hex()
         case KeyCreated(key=key):
-            left.live[fact.stream, "key", key] = fact.link.hex()
+            pending.live[fact.stream, "key", key] = fact.link.hex()
         case ClientRevoked(client=client):
-            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "client", client), None))
+            yield from _list_revoked(fact.stream, pending.live.pop((fact.stream, "client", client), None))
         case TokenRevoked(token=token):
-            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "token", token), None))
+            yield from _list_revoked(fact.stream, pending.live.pop((fact.stream, "token", token), None))
         case KeyRevoked(key=key):
-            yield from _list_revoked(fact.stream, left.live.pop((fact.stream, "key", key), None))
+            yield from _list_revoked(fact.stream, pending.live.pop((fact.stream, "key", key), None))
         case _:
             return
 
@@ -157,7 +161,7 @@ def _list_revoked(stream: str, link: str | None) -> Iterator[ListEntry]:
 
 
 async def _read_second_pass(
-    log: Facts, partition: int, left: _OpenErasures, on_progress: OnProgress
+    log: Facts, partition: int, pending: _OpenErasures, on_progress: OnProgress
 ) -> AsyncIterator[ListEntry]:
     async for page in pages(log, partition, on_progress=on_progress):
         for record in page:
@@ -166,20 +170,20 @@ async def _read_second_pass(
             kind = record.headers["ce_type"]
             stream = record.headers["stream"]
             subject = record.headers["ce_subject"]
-            if (stream, subject) in left.hidden and kind not in ERASED:
-                memory = kind.startswith("memory.")  # a deleted memory has no grace period
-                yield ListEntry("erased" if memory else "hidden", stream, subject, (link_of(record).hex(),))
-            elif kind in _OWNED and left.owners and _is_withheld(record, left):
+            if (stream, subject) in pending.hidden and kind not in ERASED:
+                is_memory = kind.startswith("memory.")  # a deleted memory has no grace period
+                yield ListEntry("erased" if is_memory else "hidden", stream, subject, (link_of(record).hex(),))
+            elif kind in _OWNED_TYPES and pending.owners and _is_withheld(record, pending):
                 yield ListEntry("erased", stream, subject, (link_of(record).hex(),))
 
 
-def _is_withheld(record: FactRecord, left: _OpenErasures) -> bool:
+def _is_withheld(record: FactRecord, pending: _OpenErasures) -> bool:
     """Return whether an owner's erasure that is under way hides this memory or message."""
     fact = decode_fact(record, linked=False)
-    whose = getattr(fact.payload, "agent", None), getattr(fact.payload, "invoker", None)
+    owner = getattr(fact.payload, "agent", None), getattr(fact.payload, "invoker", None)
     return any(
-        fact.ordinal < below and whose == (hidden.agent, hidden.invoker) and name.startswith(f"{fact.tenant}/owner/")
-        for name, (below, hidden) in left.owners.items()
+        fact.ordinal < below and owner == (hidden.agent, hidden.invoker) and name.startswith(f"{fact.tenant}/owner/")
+        for name, (below, hidden) in pending.owners.items()
     )
 
 
@@ -208,9 +212,10 @@ async def write(
         raise Malformed(message)
     erasures, survey = Erasures(created, settings=settings or {}), Survey()
     erasures.end = sum([await log.end(partition) for partition in range(partitions)])
-    fresh = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    # The new list is renamed into place only when it is complete, so a crash leaves the old one intact.
+    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        with fresh.open("xb") as file:
+        with temporary_path.open("xb") as file:
 
             def add(line: ListEntry | Protection) -> None:
                 erasures.add(line)
@@ -229,9 +234,9 @@ async def write(
             file.write(erasures.format_trailer() + b"\n")
             file.flush()
             os.fsync(file.fileno())
-        fresh.replace(path)
+        temporary_path.replace(path)
     finally:
-        fresh.unlink(missing_ok=True)
+        temporary_path.unlink(missing_ok=True)
     return erasures.lines
 
 
@@ -303,14 +308,14 @@ async def find_returned(
     log: Facts, partitions: int, erasures: Erasures, on_progress: OnProgress = ignore_progress
 ) -> ReturnedData:
     """Search a log for everything on a list, except what already has a null record."""
-    found = ReturnedData()
+    returned_data = ReturnedData()
     for partition in range(partitions):
-        one = _Partition(erasures)
+        search = _Partition(erasures)
         async for page in pages(log, partition, on_progress=on_progress):
             for record in page:
-                one.take(record)
-        one.add_to(found)
-    return found
+                search.take(record)
+        search.add_to(returned_data)
+    return returned_data
 
 
 class _Partition:
@@ -325,7 +330,7 @@ class _Partition:
         }
         self._has_identity = erasures.origins is not None
         self._until = from_text(erasures.created)
-        self._found: dict[str, ErasureRecord] = {}
+        self._returned: dict[str, ErasureRecord] = {}
         self._hidden: set[tuple[str, str]] = set()
         self._live: dict[tuple[str, str], bytes] = {}
         self._unknown = 0
@@ -333,7 +338,7 @@ class _Partition:
 
     def take(self, record: FactRecord) -> None:
         if record.value is None:
-            self._found.pop(record.key, None)
+            self._returned.pop(record.key, None)
             return
         if record.key == CONTROL_KEY:
             return
@@ -342,7 +347,7 @@ class _Partition:
         kind = record.headers["ce_type"]
         if kind in ERASED and self._must_be_listed(record):
             took = canonical_json.reread(record.value)["body"]["took"]
-            self._unknown += sum(bytes.fromhex(gone["link"]) not in self._links for gone in took)
+            self._unknown += sum(bytes.fromhex(erased_fact["link"]) not in self._links for erased_fact in took)
         if kind in ACCESS:
             self._track_credential(record)
         elif kind not in ERASED:
@@ -352,10 +357,13 @@ class _Partition:
                 (record.headers["stream"], record.headers["ce_subject"])
             )
             if line is not None:
-                self._found[record.key] = ErasureRecord(line.how, line.stream, line.subject, line.jointly)
+                self._returned[record.key] = ErasureRecord(line.how, line.stream, line.subject, line.jointly)
 
     def _must_be_listed(self, erasure: FactRecord) -> bool:
-        """What workers erase during a restore may look older than the list, after the clock was set back."""
+        """Return whether an erasure is older than the list, which should therefore name it.
+
+        What workers erase during a restore may only look older, after the clock was set back.
+        """
         if self._has_identity and erasure.headers["actor"].startswith(WORKERS):
             return False
         return from_text(erasure.headers["ce_time"]) <= self._until
@@ -378,14 +386,16 @@ class _Partition:
             case _:
                 return
 
-    def add_to(self, found: ReturnedData) -> None:
-        things = {
-            thing
-            for thing in self._found.values()
-            if thing.how == "erased" or (thing.stream, thing.subject) not in self._hidden
+    def add_to(self, returned_data: ReturnedData) -> None:
+        erasure_records = {
+            record
+            for record in self._returned.values()
+            if record.how == "erased" or (record.stream, record.subject) not in self._hidden
         }
-        things |= {ErasureRecord("revoked", *where) for where, link in self._live.items() if link in self._links}
-        found.things |= things
-        found.facts += len(self._found)
-        found.origins |= self._origins
-        found.unknown += self._unknown
+        erasure_records |= {
+            ErasureRecord("revoked", *credential) for credential, link in self._live.items() if link in self._links
+        }
+        returned_data.things |= erasure_records
+        returned_data.facts += len(self._returned)
+        returned_data.origins |= self._origins
+        returned_data.unknown += self._unknown

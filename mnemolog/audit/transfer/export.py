@@ -39,13 +39,13 @@ def manifest_text(form: str, manifest: Any) -> bytes:
     return canonical_json.canonical({"format": form, **{name: getattr(manifest, name) for name in manifest.__slots__}})
 
 
-def parsed_manifest(form: str, made: Callable[..., AnyManifest], raw: bytes) -> AnyManifest:
-    """Parse a manifest of this format, and build it with `made`. Raises Malformed for any other format."""
+def parsed_manifest(form: str, build: Callable[..., AnyManifest], raw: bytes) -> AnyManifest:
+    """Parse a manifest of this format, and build it with `build`. Raises Malformed for any other format."""
     try:
-        said = canonical_json.loads(text_of(raw))
-        kind = said.pop("format")
+        fields = canonical_json.loads(text_of(raw))
+        kind = fields.pop("format")
         if kind == form:
-            return made(**said)
+            return build(**fields)
     except (ValueError, TypeError, KeyError, AttributeError, Malformed):
         kind = "unknown"
     message = f"the manifest has the format {kind}; this version reads {form}"
@@ -90,7 +90,7 @@ async def export(
     partitions: int,
     folder: Path,
     manifest: ExportManifest,
-    wanted: Chosen = lambda _: True,
+    predicate: Chosen = lambda _: True,
     on_progress: OnProgress = ignore_progress,
 ) -> ExportManifest:
     """Write an export into an empty folder, and return its completed manifest.
@@ -104,42 +104,44 @@ async def export(
 
     async def attempt() -> ExportManifest | None:
         hiding = HidingReader(log)
-        stand = await verify_extent(hiding, partitions, on_progress)
-        chosen = wanted
+        extent = await verify_extent(hiding, partitions, on_progress)
+        is_exported = predicate
         if not manifest.whole:
             await hiding.caught_up(range(partitions))
-            shown = VisibilityFilter(hiding)
-            chosen = lambda record: shown(record) and wanted(record)  # noqa: E731 -- `shown` is asked about each record
-        return manifest if await _write_facts(log, stand, folder / FACTS, manifest, chosen) else None
+            is_visible = VisibilityFilter(hiding)
+            # `is_visible` comes first, because it has to see every record to learn whose each stream is.
+            is_exported = lambda record: is_visible(record) and predicate(record)  # noqa: E731 -- it replaces the default
+        return manifest if await _write_facts(log, extent, folder / FACTS, manifest, is_exported) else None
 
     await retry_if_disturbed(attempt)
     (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
     return manifest
 
 
-async def _write_facts(log: Facts, stand: LogExtent, file: Path, manifest: ExportManifest, wanted: Chosen) -> bool:
-    """Write the wanted facts and fill in the manifest; return False if facts were erased since `stand` was computed."""
-    there = 0
+async def _write_facts(log: Facts, extent: LogExtent, file: Path, manifest: ExportManifest, predicate: Chosen) -> bool:
+    """Write the wanted facts and fill in the manifest; return False if any was erased since `extent` was computed."""
+    fact_count = 0
     digest = hashlib.sha256()
     types = Counter[str]()
     with file.open("wb") as lines:
         async for record in merge_partitions(
-            {partition: read_with_order(log, partition, end) for partition, end in enumerate(stand.ends)}
+            {partition: read_with_order(log, partition, end) for partition, end in enumerate(extent.ends)}
         ):
-            if record.key in stand.erased:
+            if record.key in extent.erased:
                 continue
-            there += 1
-            if wanted(record):
+            fact_count += 1
+            if predicate(record):
                 text = line(record)
                 lines.write(text)
                 digest.update(text)
                 types[record.headers["ce_type"]] += 1
-    manifest.epoch, manifest.facts = stand.epoch, types.total()
+    manifest.epoch, manifest.facts = extent.epoch, types.total()
     manifest.sha256, manifest.types = digest.hexdigest(), dict(sorted(types.items()))
     if manifest.whole:
-        heads = sorted(stand.heads.items())
+        heads = sorted(extent.heads.items())
         manifest.heads = {str(slot): {"facts": size, "root": root.hex()} for slot, (size, root) in heads}
-    return there == stand.facts
+    # A fact that was erased since the check is missing here, and the heads would not match the file.
+    return fact_count == extent.facts
 
 
 def line(record: FactRecord) -> bytes:
@@ -153,10 +155,10 @@ def read(folder: Path) -> Iterator[FactRecord]:
     with (folder / FACTS).open("rb") as file:
         for number, text in enumerate(file, 1):
             try:
-                said = canonical_json.reread(text)
-                headers = {str(name): str(value) for name, value in said["headers"].items()}
+                document = canonical_json.reread(text)
+                headers = {str(name): str(value) for name, value in document["headers"].items()}
                 key = fact_key(headers["stream"], int(headers["version"]))
-                yield FactRecord(key, headers, said["value"].encode())
+                yield FactRecord(key, headers, document["value"].encode())
             except (ValueError, TypeError, KeyError, AttributeError) as error:
                 message = f"line {number} of {FACTS} is not a fact"
                 raise Malformed(message) from error
@@ -179,14 +181,14 @@ def open_export(folder: Path) -> ExportManifest:
     return manifest
 
 
-def until(moment: Moment, wanted: Chosen) -> Chosen:
+def until(moment: Moment, predicate: Chosen) -> Chosen:
     """Return a filter that also requires that a fact happened at this moment or earlier."""
-    return lambda record: moment.covers(record) and wanted(record)
+    return lambda record: moment.covers(record) and predicate(record)
 
 
-def since(moment: Moment, wanted: Chosen) -> Chosen:
+def since(moment: Moment, predicate: Chosen) -> Chosen:
     """Return a filter that also requires that a fact happened at this moment or later."""
-    return lambda record: moment.precedes(record) and wanted(record)
+    return lambda record: moment.precedes(record) and predicate(record)
 
 
 PlacedFact = tuple[Position, int, int, int, FactRecord]
@@ -199,8 +201,8 @@ async def read_with_order(log: Facts, partition: int, below: int) -> AsyncIterat
         async for page in pages(log, partition, 0, below):
             for record in page:
                 if record.value is not None and record.key != CONTROL_KEY:
-                    at = int(record.headers["slot"]), int(record.headers["ordinal"])
-                    yield Position.parse(record.headers["source"]), *at, partition, record
+                    slot_and_ordinal = int(record.headers["slot"]), int(record.headers["ordinal"])
+                    yield Position.parse(record.headers["source"]), *slot_and_ordinal, partition, record
 
 
 async def merge_partitions(

@@ -29,7 +29,11 @@ def list_origins(record: FactRecord) -> Iterator[str]:
         yield _name_origin(stream, record.headers["ce_subject"], link_of(record).hex())
     elif record.headers["ce_type"] in ERASED:
         took = canonical_json.reread(record.value or b"")["body"]["took"]
-        yield from (_name_origin(stream, gone["subject"], gone["link"]) for gone in took if gone["ordinal"] == 0)
+        yield from (
+            _name_origin(stream, erased_fact["subject"], erased_fact["link"])
+            for erased_fact in took
+            if erased_fact["ordinal"] == 0
+        )
 
 
 def has_lasting_id(stream: str, subject: str) -> bool:

@@ -119,10 +119,10 @@ class Erasures:
         self.lines += 1
         match line:
             case ListEntry():
-                thing = replace(line, links=())
+                entry = replace(line, links=())
                 for link in map(bytes.fromhex, line.links):
                     if line.how == "erased" or link not in self.links:  # listed twice if it was hidden, then erased
-                        self.links[link] = thing
+                        self.links[link] = entry
             case RevisedLine():
                 self.revised[line.link] = line
             case PersonLine():
@@ -132,14 +132,14 @@ class Erasures:
 
     def list_missing_from(self, newer: Erasures) -> Iterator[ListEntry | Protection]:
         """Yield the lines that a newer list lacks, because its log was restored from a backup."""
-        gone: dict[ListEntry, list[str]] = {}
-        for link, thing in self.links.items():
-            known = newer.links.get(link)
-            if known is None or (thing.how, known.how) == ("erased", "hidden"):
-                gone.setdefault(thing, []).append(link.hex())
-        yield from (replace(thing, links=tuple(links)) for thing, links in gone.items())
-        for first, line in self.revised.items():
-            if first not in newer.revised and bytes.fromhex(first) not in newer.links:
+        missing_links: dict[ListEntry, list[str]] = {}
+        for link, entry in self.links.items():
+            newer_entry = newer.links.get(link)
+            if newer_entry is None or (entry.how, newer_entry.how) == ("erased", "hidden"):
+                missing_links.setdefault(entry, []).append(link.hex())
+        yield from (replace(entry, links=tuple(links)) for entry, links in missing_links.items())
+        for first_link, line in self.revised.items():
+            if first_link not in newer.revised and bytes.fromhex(first_link) not in newer.links:
                 yield line
         yield from (policy for stream, policy in self.policies.items() if stream not in newer.policies)
 
@@ -168,8 +168,8 @@ def is_other_file(path: Path) -> bool:
 def read(path: Path) -> Erasures:
     """Read a list. Raises Malformed if the file is not a complete list."""
     try:
-        with path.open("rb") as opened:
-            file = (line for line in text_lines(opened) if line.strip())
+        with path.open("rb") as binary_file:
+            file = (line for line in text_lines(binary_file) if line.strip())
             header = canonical_json.loads(next(file, "{}"))
             if header.get("format") not in _READABLE:
                 message = f"{path} is not a list of erasures ({FORMAT})"

@@ -109,20 +109,20 @@ def _select_facts(page: Sequence[FactRecord]) -> Iterator[FactRecord]:
 class _Histories:
     """Collects all facts of some memories and messages. One that is erased, or partly so, is left out."""
 
-    def __init__(self, wanted: set[_Subject]) -> None:
+    def __init__(self, subjects: set[_Subject]) -> None:
         self.facts: dict[_Subject, list[Fact]] = {}
-        self._wanted = wanted
-        self._streams = {stream for stream, _ in wanted}
+        self._subjects = subjects
+        self._streams = {stream for stream, _ in subjects}
 
     def take(self, record: FactRecord) -> None:
         stream = record.headers["stream"]
         subject = stream, record.headers["ce_subject"]
-        if subject not in self._wanted and not (stream in self._streams and record.headers["ce_type"] in ERASED):
+        if subject not in self._subjects and not (stream in self._streams and record.headers["ce_type"] in ERASED):
             return
         fact = decode_fact(record)
         if isinstance(fact.payload, Erased):
-            for gone in fact.payload.took:
-                self.facts.pop((stream, gone.subject), None)
+            for erased_fact in fact.payload.took:
+                self.facts.pop((stream, erased_fact.subject), None)
         elif isinstance(fact.payload, MemoryAdded | MessageAdded):
             self.facts[subject] = [fact]
         elif subject in self.facts:

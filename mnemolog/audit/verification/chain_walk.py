@@ -32,10 +32,10 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position
 from mnemolog.domain.values.streams import fact_key
 
-_sealed = itemgetter(*SEALED)
-_transport = itemgetter("ce_id", "ce_source", "ce_specversion", "content-type", "chain", "source")
+_get_sealed_headers = itemgetter(*SEALED)
+_get_transport_headers = itemgetter("ce_id", "ce_source", "ce_specversion", "content-type", "chain", "source")
 _CONSTANTS = ("mnemolog", "1.0", "application/json")
-_HEADERS = len(SEALED) + 6
+_HEADER_COUNT = len(SEALED) + 6
 _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 
@@ -71,12 +71,16 @@ class ChainCheck:
     """
 
     def __init__(
-        self, partition: int, partitions: int, found: Differences, heads: Mapping[int, Iterable[int]] | None = None
+        self,
+        partition: int,
+        partitions: int,
+        differences: Differences,
+        heads: Mapping[int, Iterable[int]] | None = None,
     ) -> None:
-        """Check `partition` out of `partitions`, and report differences to `found`."""
+        """Check `partition` out of `partitions`, and report what is wrong to `differences`."""
         self.partition = partition
         self._partitions = partitions
-        self._found = found
+        self._differences = differences
         self._heads = {slot: set(sizes) for slot, sizes in (heads or {}).items() if slot % partitions == partition}
         self._streams = SpillingDict[_Stream]()
         self._slots: dict[int, _Slot] = {}
@@ -103,15 +107,19 @@ class ChainCheck:
                 try:
                     self._check_fact(record, record.value)
                 except (KeyError, ValueError, TypeError):
-                    self._found.wrong(f"the record {record.key} at offset {record.offset} is not a fact of mnemolog")
+                    self._differences.wrong(
+                        f"the record {record.key} at offset {record.offset} is not a fact of mnemolog"
+                    )
 
     def holes(self) -> dict[int, list[tuple[int, int]]]:
         """Return, by slot, the ordinal of each erased fact with the ordinal of the `Erased` that erased it."""
-        return {slot: sorted(walked.holes) for slot, walked in self._slots.items() if walked.holes}
+        return {slot: sorted(slot_state.holes) for slot, slot_state in self._slots.items() if slot_state.holes}
 
     def heads(self) -> dict[int, tuple[int, bytes]]:
         """Return, by slot, the number of facts and the root, up to the first missing fact."""
-        return {slot: (found.tree.size, found.tree.root()) for slot, found in sorted(self._slots.items())}
+        return {
+            slot: (slot_state.tree.size, slot_state.tree.root()) for slot, slot_state in sorted(self._slots.items())
+        }
 
     def root(self, slot: int, size: int) -> bytes | None:
         """Return the root that a slot had with `size` facts.
@@ -124,32 +132,34 @@ class ChainCheck:
 
     def chain(self, stream: str) -> tuple[int, bytes]:
         """Return the next version of a stream, and its chain."""
-        found = self._streams[stream]
-        return found.next, found.chain
+        stream_state = self._streams[stream]
+        return stream_state.next, stream_state.chain
 
     def find_gaps(self) -> set[tuple[int, int]]:
         """Return (slot, ordinal) of each slot's first missing fact: later ones exist, or a signed head counts more."""
-        sizes = {slot: walked.tree.size for slot, walked in self._slots.items()}
-        lacking = {slot for slot, walked in self._slots.items() if walked.waiting}
-        lacking |= {slot for slot, wanted in self._heads.items() if sizes.get(slot, 0) < max(wanted)}
-        return {(slot, sizes.get(slot, 0)) for slot in lacking}
+        sizes = {slot: slot_state.tree.size for slot, slot_state in self._slots.items()}
+        incomplete_slots = {slot for slot, slot_state in self._slots.items() if slot_state.waiting}
+        incomplete_slots |= {slot for slot, head_sizes in self._heads.items() if sizes.get(slot, 0) < max(head_sizes)}
+        return {(slot, sizes.get(slot, 0)) for slot in incomplete_slots}
 
     def finish(self) -> None:
         """Report what is missing, at the end of the log."""
         self.finish_streams()
-        for slot, walked in sorted(self._slots.items()):
-            if walked.waiting:
-                gaps = _find_gaps(walked.tree.size, sorted(walked.waiting))
-                self._found.wrong(f"slot {slot}: {_describe_missing('ordinal', gaps)}")
+        for slot, slot_state in sorted(self._slots.items()):
+            if slot_state.waiting:
+                gaps = _find_gaps(slot_state.tree.size, sorted(slot_state.waiting))
+                self._differences.wrong(f"slot {slot}: {_describe_missing('ordinal', gaps)}")
         for key in sorted(self._nulls - self.erased):
-            self._found.wrong(f"{key} has a null record, but no erasure names it")
+            self._differences.wrong(f"{key} has a null record, but no erasure names it")
 
     def finish_streams(self) -> None:
-        """Say what the streams are missing; this holds also where not all of a slot's were walked."""
+        """Report the versions that streams lack. This is valid even if only some streams of a slot were checked."""
         for name, stream in self._streams.items():
             if stream.waiting:
-                there = sorted(stream.waiting)
-                self._found.wrong(f"stream {name}: {_describe_missing('version', _find_gaps(stream.next, there))}")
+                waiting_versions = sorted(stream.waiting)
+                self._differences.wrong(
+                    f"stream {name}: {_describe_missing('version', _find_gaps(stream.next, waiting_versions))}"
+                )
 
     # ---- one record --------------------------------------------------------------------------------------------------
 
@@ -160,18 +170,18 @@ class ChainCheck:
 
     def _check_fact(self, record: FactRecord, value: bytes) -> None:
         headers = record.headers
-        sealed = _sealed(headers)
+        sealed = _get_sealed_headers(headers)
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed
         version = int(version_text)
         slot = int(slot_text)
         ordinal = int(ordinal_text)
-        identifier, *constants, said, source_text = _transport(headers)
+        identifier, *constants, stated_chain, source_text = _get_transport_headers(headers)
         if (
             kind not in FACTS
             or record.key != f"{name}@{version_text}"
             or identifier != record.key
             or tuple(constants) != _CONSTANTS
-            or len(headers) != _HEADERS + ("traceparent" in headers)
+            or len(headers) != _HEADER_COUNT + ("traceparent" in headers)
             or not name.startswith(tenant + "/")
             or slot % self._partitions != self.partition
         ):
@@ -181,43 +191,46 @@ class ChainCheck:
         epoch, offset = source_text.split(":")
         source = (int(epoch), int(offset))
         if source < self._source:
-            self._found.wrong(f"fact {record.key} at offset {record.offset} comes after facts of later commands")
+            self._differences.wrong(f"fact {record.key} at offset {record.offset} comes after facts of later commands")
         elif source > self._source:
             self._source = source
             if (position := Position(source[0], source[1] + 1)) > self.position:
                 self.position = position
                 self.last = command
+        # A `SpillingDict` may return a copy, so the stream is assigned again before it is changed.
         stream = self._streams[name] = self._streams.get(name) or _Stream(hash_chain.start(name))
-        walked = self._slots.get(slot)
-        if walked is None:
-            walked = self._slots[slot] = _Slot()
+        slot_state = self._slots.get(slot)
+        if slot_state is None:
+            slot_state = self._slots[slot] = _Slot()
         if kind in _ERASED:
             self._add_erased_links(name, slot, ordinal, value)
-        if ordinal <= walked.last:
-            self._found.wrong(f"fact {record.key} at offset {record.offset} comes after later facts of its slot")
-        walked.last = ordinal
-        self._extend_slot(slot, walked, ordinal, link, record.key)
+        if ordinal <= slot_state.last:
+            self._differences.wrong(f"fact {record.key} at offset {record.offset} comes after later facts of its slot")
+        slot_state.last = ordinal
+        self._extend_slot(slot, slot_state, ordinal, link, record.key)
         if time <= stream.last:
-            self._found.wrong(f"fact {record.key} is not later than the one before it in its stream")
+            self._differences.wrong(f"fact {record.key} is not later than the one before it in its stream")
         stream.last = time
-        self._extend_chain(name, stream, version, link, said)
+        self._extend_chain(name, stream, version, link, stated_chain)
 
     def _check_placement(self, record: FactRecord, slot: int) -> None:
         if partition_of(slot, self._partitions) != self.partition:
-            self._found.wrong(f"fact {record.key} has slot {slot}, which does not belong to partition {self.partition}")
+            self._differences.wrong(
+                f"fact {record.key} has slot {slot}, which does not belong to partition {self.partition}"
+            )
         elif record.headers["ce_type"] not in FACTS:
-            self._found.wrong(f"fact {record.key} has a type that this version does not know")
+            self._differences.wrong(f"fact {record.key} has a type that this version does not know")
         else:
-            self._found.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
+            self._differences.wrong(f"the headers of fact {record.key} at offset {record.offset} contradict each other")
 
-    def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, said: str) -> None:
+    def _extend_chain(self, name: str, stream: _Stream, version: int, link: bytes, stated_chain: str) -> None:
         if version < stream.next or version in stream.waiting or version in stream.took:
-            self._found.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
+            self._differences.wrong(f"fact {name}@{version} exists twice, or was written again after its erasure")
         elif version > stream.next:
-            stream.waiting[version] = (link, said)
+            stream.waiting[version] = (link, stated_chain)
             self._catch_up(name, stream)
         else:
-            self._add_link(name, stream, link, said)
+            self._add_link(name, stream, link, stated_chain)
             if stream.waiting:
                 self._catch_up(name, stream)
 
@@ -232,42 +245,43 @@ class ChainCheck:
             else:
                 return
 
-    def _add_link(self, name: str, stream: _Stream, link: bytes, said: str) -> None:
+    def _add_link(self, name: str, stream: _Stream, link: bytes, stated_chain: str) -> None:
         computed = hash_chain.extend(stream.chain, link)
-        if computed.hex() != said:
-            self._found.wrong(f"the chain of stream {name} breaks at version {stream.next}")
-            computed = bytes.fromhex(said)
+        if computed.hex() != stated_chain:
+            self._differences.wrong(f"the chain of stream {name} breaks at version {stream.next}")
+            # Go on from the stated chain, so that one altered fact is not reported for every later version.
+            computed = bytes.fromhex(stated_chain)
         stream.chain = computed
         stream.next += 1
 
-    def _extend_slot(self, slot: int, walked: _Slot, ordinal: int, link: bytes, key: str) -> None:
-        if ordinal < walked.tree.size or ordinal in walked.waiting:
-            self._found.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
+    def _extend_slot(self, slot: int, slot_state: _Slot, ordinal: int, link: bytes, key: str) -> None:
+        if ordinal < slot_state.tree.size or ordinal in slot_state.waiting:
+            self._differences.wrong(f"fact {key}: ordinal {ordinal} of slot {slot} exists twice")
             return
-        if ordinal != walked.tree.size:
-            walked.waiting[ordinal] = link
+        if ordinal != slot_state.tree.size:
+            slot_state.waiting[ordinal] = link
             return
-        following: bytes | None = link
-        while following is not None:
-            walked.tree.append(following)
-            if slot in self._heads and walked.tree.size in self._heads[slot]:
-                walked.roots[walked.tree.size] = walked.tree.root()
-            following = walked.waiting.pop(walked.tree.size, None) if walked.waiting else None
+        next_link: bytes | None = link
+        while next_link is not None:
+            slot_state.tree.append(next_link)
+            if slot in self._heads and slot_state.tree.size in self._heads[slot]:
+                slot_state.roots[slot_state.tree.size] = slot_state.tree.root()
+            next_link = slot_state.waiting.pop(slot_state.tree.size, None) if slot_state.waiting else None
 
     def _add_erased_links(self, name: str, slot: int, ordinal: int, value: bytes) -> None:
         """Add the links that an `Erased` keeps of the facts that it erased."""
         stream = self._streams[name]
-        walked = self._slots[slot]
-        for gone in canonical_json.reread(value)["body"]["took"]:
-            version = int(gone["version"])
-            before = int(gone["ordinal"])
-            link = bytes.fromhex(gone["link"])
+        slot_state = self._slots[slot]
+        for erased_fact in canonical_json.reread(value)["body"]["took"]:
+            version = int(erased_fact["version"])
+            erased_ordinal = int(erased_fact["ordinal"])
+            link = bytes.fromhex(erased_fact["link"])
             self.erased.add(fact_key(name, version))
-            walked.holes.append((before, ordinal))
+            slot_state.holes.append((erased_ordinal, ordinal))
             if version >= stream.next and version not in stream.waiting:
                 stream.took[version] = link
-            if before >= walked.tree.size and before not in walked.waiting:
-                self._extend_slot(slot, walked, before, link, fact_key(name, version))
+            if erased_ordinal >= slot_state.tree.size and erased_ordinal not in slot_state.waiting:
+                self._extend_slot(slot, slot_state, erased_ordinal, link, fact_key(name, version))
         self._catch_up(name, stream)
 
 
@@ -300,36 +314,36 @@ class LogExtent:
 
 async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> LogExtent:
     """Check every partition of a log, and return how far it has come. Raises Corrupt if the log is inconsistent."""
-    found = Differences()
+    differences = Differences()
     heads = dict[int, tuple[int, bytes]]()
     erased = set[str]()
     ends = list[int]()
     positions = list[Position]()
     for partition in range(partitions):
-        walk = ChainCheck(partition, partitions, found)
+        walk = ChainCheck(partition, partitions, differences)
         await continue_check(log, walk, on_progress)
         ends.append(walk.end)
         positions.append(walk.position)
         heads |= walk.heads()
         erased |= walk.erased
-    if found.count:
-        message = f"the log is inconsistent: {found.said[0]} (mnemolog audit verify lists everything)"
+    if differences.count:
+        message = f"the log is inconsistent: {differences.said[0]} (mnemolog audit verify lists everything)"
         raise Corrupt(message)
     return LogExtent(ends, positions, heads, erased)
 
 
-def _find_gaps(first: int, there: list[int]) -> Iterator[tuple[int, int]]:
-    for number in there:
+def _find_gaps(first: int, present_numbers: list[int]) -> Iterator[tuple[int, int]]:
+    for number in present_numbers:
         if number > first:
             yield first, number - 1
         first = number + 1
 
 
-def _describe_missing(number: str, gaps: Iterator[tuple[int, int]]) -> str:
+def _describe_missing(noun: str, gaps: Iterator[tuple[int, int]]) -> str:
     """Return a sentence with the count and the numbers of the missing facts."""
-    found = list(gaps)
-    count = sum(last - first + 1 for first, last in found)
-    which = ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in found)
+    ranges = list(gaps)
+    count = sum(last - first + 1 for first, last in ranges)
+    listing = ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in ranges)
     if count == 1:
-        return f"1 fact is missing and no erasure explains it, {number} {which}"
-    return f"{count} facts are missing and no erasure explains them, {number}s {which}"
+        return f"1 fact is missing and no erasure explains it, {noun} {listing}"
+    return f"{count} facts are missing and no erasure explains them, {noun}s {listing}"

@@ -82,28 +82,28 @@ async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[Partiti
 
     Return the result, and what the other steps need to know.
     """
-    result = PartitionReport(partition)
-    mine = [head for head in check.heads if head.slot % check.partitions == partition]
-    wanted: dict[int, list[int]] = {}
-    for head in mine:
-        wanted.setdefault(head.slot, []).append(head.facts)
-    walk = ChainCheck(partition, check.partitions, result.found, wanted)
+    report = PartitionReport(partition)
+    signed_heads = [head for head in check.heads if head.slot % check.partitions == partition]
+    sizes_by_slot: dict[int, list[int]] = {}
+    for head in signed_heads:
+        sizes_by_slot.setdefault(head.slot, []).append(head.facts)
+    walk = ChainCheck(partition, check.partitions, report.found, sizes_by_slot)
     await continue_check(log, walk, check.on_progress)
-    now: Mapping[int, tuple[int, bytes]] = walk.heads()
-    for head in mine:
-        size, _ = now.get(head.slot, (0, b""))
+    current_heads: Mapping[int, tuple[int, bytes]] = walk.heads()
+    for head in signed_heads:
+        size, _ = current_heads.get(head.slot, (0, b""))
         if size < head.facts:
-            result.found.wrong(
+            report.found.wrong(
                 f"slot {head.slot}: {head.name} counts {head.facts} facts, only {size} are left: the last are missing"
             )
         elif walk.root(head.slot, head.facts) != head.root:
-            result.found.wrong(f"slot {head.slot}: its first {head.facts} facts do not match {head.name}")
-    result.facts = walk.facts
+            report.found.wrong(f"slot {head.slot}: its first {head.facts} facts do not match {head.name}")
+    report.facts = walk.facts
     if isinstance(log, OpenLog):
-        result.strays = log.list_strays(partition)
-    result.heads = {slot: (size, root.hex()) for slot, (size, root) in now.items()}
-    sizes = {slot: size for slot, (size, _) in now.items()}
-    return result, ChainSummary(walk.end, walk.position, walk.last, sizes, walk.holes())
+        report.strays = log.list_strays(partition)
+    report.heads = {slot: (size, root.hex()) for slot, (size, root) in current_heads.items()}
+    sizes = {slot: size for slot, (size, _) in current_heads.items()}
+    return report, ChainSummary(walk.end, walk.position, walk.last, sizes, walk.holes())
 
 
 async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews]:
@@ -121,9 +121,9 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
 
     async def attempt() -> tuple[PartitionReport, FoldedViews] | None:
         start = await log.end(partition)
-        result, folded, sound = await _verify_once(log, partition, check)
-        doubtful = sound and result.found.count and await _was_erased_since(log, partition, start)
-        return None if doubtful else (result, folded)
+        report, folded, sound = await _verify_once(log, partition, check)
+        doubtful = sound and report.found.count and await _was_erased_since(log, partition, start)
+        return None if doubtful else (report, folded)
 
     return await retry_if_disturbed(attempt)
 
@@ -132,47 +132,49 @@ async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[Partit
     """Verify once; return also whether the log itself is sound. If it is not, an erasure cannot be the reason."""
     if check.apart is not None:
         return await _verify_in_parallel(log, partition, check, check.apart)
-    result, to = await walk_chains(log, partition, check)
+    report, summary = await walk_chains(log, partition, check)
     folded = FoldedViews(check.project)
-    if result.found.count:
-        return result, folded, False
-    end = await _find_fold_end(partition, check, to.end)
+    if report.found.count:
+        return report, folded, False
+    end = await _find_fold_end(partition, check, summary.end)
 
     def fold_fact(fact: Fact) -> None:
         if fact.offset < end:
             folded.take(fact)
 
-    _count(result, *await rederive_facts(log, SlotShare(partition, check.partitions), check, to, fold_fact))
+    _add_derivation(
+        report, *await rederive_facts(log, SlotShare(partition, check.partitions), check, summary, fold_fact)
+    )
     folded.offset = end
     if check.views is not None:
-        result.rows = await compare(log, check.views, folded, partition, result.found)
-    return result, folded, True
+        report.rows = await compare(log, check.views, folded, partition, report.found)
+    return report, folded, True
 
 
 async def _find_fold_end(partition: int, check: Check, end: int) -> int:
     """Return the offset up to which the views are folded: that of the stored views, but at most `end`."""
-    at = None if check.views is None else await check.views.checkpoint(partition)
-    return end if at is None else min(at.offset, end)
+    checkpoint = None if check.views is None else await check.views.checkpoint(partition)
+    return end if checkpoint is None else min(checkpoint.offset, end)
 
 
 async def rederive_facts(
-    log: Facts, share: SlotShare, check: Check, to: ChainSummary, on_fact: Callable[[Fact], None] | None = None
+    log: Facts, share: SlotShare, check: Check, summary: ChainSummary, on_fact: Callable[[Fact], None] | None = None
 ) -> tuple[DerivationCounts, Differences]:
     """Decide the commands of a share again; return the counts and the differences."""
-    found = Differences()
-    derive = Derivation(share, check.state(), check.rules, found, on_fact)
-    await derive.run(log, to, on_progress=check.on_progress)
-    return derive.done, found
+    differences = Differences()
+    derivation = Derivation(share, check.state(), check.rules, differences, on_fact)
+    await derivation.run(log, summary, on_progress=check.on_progress)
+    return derivation.done, differences
 
 
-def _count(result: PartitionReport, done: DerivationCounts, found: Differences) -> None:
-    result.derived += done.equal
-    result.folded += done.folded
-    result.found.add(found)
+def _add_derivation(report: PartitionReport, counts: DerivationCounts, differences: Differences) -> None:
+    report.derived += counts.equal
+    report.folded += counts.folded
+    report.found.add(differences)
 
 
 async def _verify_in_parallel(
-    log: Facts, partition: int, check: Check, apart: ParallelVerifier
+    log: Facts, partition: int, check: Check, parallel_verifier: ParallelVerifier
 ) -> tuple[PartitionReport, FoldedViews, bool]:
     """Fold and compare the views here, while other processes check the chains and decide the commands again.
 
@@ -183,31 +185,31 @@ async def _verify_in_parallel(
     comparing = asyncio.ensure_future(_compare_views(log, partition, check, folded, differences))
     tasks: list[asyncio.Future[Any]] = [comparing]
     try:
-        result, to = await apart.walk_chains(partition, check.heads)
-        if result.found.count:
-            return result, FoldedViews(check.project), False
-        deriving = asyncio.ensure_future(apart.rederive_facts(partition, to))
+        report, summary = await parallel_verifier.walk_chains(partition, check.heads)
+        if report.found.count:
+            return report, FoldedViews(check.project), False
+        deriving = asyncio.ensure_future(parallel_verifier.rederive_facts(partition, summary))
         tasks.append(deriving)
-        parts, result.rows = await asyncio.gather(deriving, comparing)
+        parts, report.rows = await asyncio.gather(deriving, comparing)
     finally:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    for done, found in parts:
-        _count(result, done, found)
-    result.found.add(differences)
-    return result, folded, True
+    for counts, share_differences in parts:
+        _add_derivation(report, counts, share_differences)
+    report.found.add(differences)
+    return report, folded, True
 
 
 async def _compare_views(
-    log: Facts, partition: int, check: Check, folded: FoldedViews, found: Differences
+    log: Facts, partition: int, check: Check, folded: FoldedViews, differences: Differences
 ) -> int | None:
     """Fold the views and compare them; return the number of rows compared, None if there are no views to compare."""
     try:
         await fold_to(log, folded, partition, await _find_fold_end(partition, check, await log.end(partition)))
-        return None if check.views is None else await compare(log, check.views, folded, partition, found)
+        return None if check.views is None else await compare(log, check.views, folded, partition, differences)
     except Malformed as error:  # re-derivation reports the same fact, too
-        found.wrong(str(error))
+        differences.wrong(str(error))
         return None
 
 

@@ -103,15 +103,15 @@ class SlotShare:
         return self.whose is None or self.whose.get(slot, 0) == self.number
 
 
-def shares(partition: int, partitions: int, walked: ChainSummary, count: int) -> list[SlotShare]:
+def shares(partition: int, partitions: int, summary: ChainSummary, count: int) -> list[SlotShare]:
     """Divide a partition's slots into `count` shares with about equal numbers of facts."""
-    whose: dict[str, int] = {}
+    share_by_slot: dict[str, int] = {}
     loads = [0] * count
-    for slot, size in sorted(walked.sizes.items(), key=lambda one: -one[1]):
-        least = loads.index(min(loads))
-        whose[str(slot)] = least
-        loads[least] += size
-    return [SlotShare(partition, partitions, number, whose) for number in range(count)]
+    for slot, size in sorted(summary.sizes.items(), key=lambda slot_size: -slot_size[1]):
+        lightest_share = loads.index(min(loads))
+        share_by_slot[str(slot)] = lightest_share
+        loads[lightest_share] += size
+    return [SlotShare(partition, partitions, number, share_by_slot) for number in range(count)]
 
 
 @dataclass(slots=True)
@@ -131,22 +131,22 @@ class _FactPager:
 
     async def below(self, limit: Position | None, most: float = math.inf) -> list[FactRecord]:
         """Return the next facts whose source is before `limit`, if that is given; no further page after `most`."""
-        found: list[FactRecord] = []
+        records: list[FactRecord] = []
         while True:
             page = self.page
             sources = self.sources
-            at = self.at
-            while at < len(page) and (limit is None or sources[at] < limit):
-                at += 1
-            found += page[self.at : at]
-            self.at = at
-            if at < len(page) or len(found) >= most:
-                return found
+            index = self.at
+            while index < len(page) and (limit is None or sources[index] < limit):
+                index += 1
+            records += page[self.at : index]
+            self.at = index
+            if index < len(page) or len(records) >= most:
+                return records
             try:
-                following = await anext(self.pages)
+                next_page = await anext(self.pages)
             except StopAsyncIteration:
-                return found
-            facts = [record for record in following if record.value is not None and record.key != CONTROL_KEY]
+                return records
+            facts = [record for record in next_page if record.value is not None and record.key != CONTROL_KEY]
             self.page = [record for record in facts if self.share.has(record.headers["slot"])]
             self.sources = [_parse_source(record) for record in self.page]
             self.at = 0
@@ -160,16 +160,16 @@ class Derivation:
         share: SlotShare,
         state: FoldedState,
         rules: Sequence[Rules],
-        found: Differences,
+        differences: Differences,
         on_fact: Callable[[Fact], None] | None = None,
     ) -> None:
-        """`state` must be empty. Differences go to `found`, and each fact goes to `on_fact` if it is given."""
+        """`state` must be empty. Faults go to `differences`, and each fact goes to `on_fact` if it is given."""
         self._share = share
         self._state = state
         self._rules = rules
-        self._by_hash = {one.hash: one for one in rules}
+        self._by_hash = {rule_set.hash: rule_set for rule_set in rules}
         self._current_rules = rules[0]
-        self._found = found
+        self._differences = differences
         self._on_fact = on_fact
         self._torn: dict[int, int] = {}
         self._holes: Mapping[int, Sequence[tuple[int, int]]] = {}
@@ -177,50 +177,55 @@ class Derivation:
         self._dead_letters: set[str] = set()
         self.done = DerivationCounts()
 
-    async def run(self, log: Facts, walked: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
+    async def run(self, log: Facts, summary: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
         """Fold the facts whose commands are no longer kept, then derive the others."""
         share = self._share
-        decided = walked.position
-        self._holes = walked.holes
+        decided = summary.position
+        self._holes = summary.holes
         if isinstance(log, OpenLog):
             self._dead_letters = await log.find_dead_letters(share.partition)
-        facts = _FactPager(pages(log, share.partition, 0, walked.end), share)
-        first, following = await log.bounds(share.partition)
-        if decided.offset > following and share.number == 0:
-            self._found.wrong(
-                f"facts come from commands up to offset {decided.offset}, but the command log ends at {following}"
+        facts = _FactPager(pages(log, share.partition, 0, summary.end), share)
+        first, end = await log.bounds(share.partition)
+        if decided.offset > end and share.number == 0:
+            self._differences.wrong(
+                f"facts come from commands up to offset {decided.offset}, but the command log ends at {end}"
             )
-        at = first
+        offset = first
         oldest = Position(decided.epoch, first)
         while oldest > START and (expired := await facts.below(oldest, _PAGE_RECORDS)):
             self._fold_unexplained(expired, oldest)
-        while at < decided.offset:
-            commands = await log.commands(share.partition, at, _PAGE_RECORDS)
-            mine = [command for command in commands if share.has(command.key) and command.offset < decided.offset]
-            self._state.expect(identify_commands(mine))
-            for command in mine:
+        while offset < decided.offset:
+            commands = await log.commands(share.partition, offset, _PAGE_RECORDS)
+            own_commands = [
+                command for command in commands if share.has(command.key) and command.offset < decided.offset
+            ]
+            self._state.expect(identify_commands(own_commands))
+            for command in own_commands:
                 await self._derive_command(command, Position(decided.epoch, command.offset), facts, oldest)
-            self._check_last_command(commands, walked)
-            at = commands[-1].offset + 1 if commands else decided.offset
-            on_progress(f"derive {share}", min(at, decided.offset) - first, decided.offset - first)
+            self._check_last_command(commands, summary)
+            offset = commands[-1].offset + 1 if commands else decided.offset
+            on_progress(f"derive {share}", min(offset, decided.offset) - first, decided.offset - first)
         self._fold_unexplained(await facts.below(None), oldest)
         for stream, version in self._awaited:
-            self._found.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
+            self._differences.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
 
-    def _check_last_command(self, commands: Sequence[CommandRecord], walked: ChainSummary) -> None:
+    def _check_last_command(self, commands: Sequence[CommandRecord], summary: ChainSummary) -> None:
         """Check that the last decided command has the id that the facts name."""
-        at = walked.position.offset - 1
-        if self._share.number == 0 and commands and commands[0].offset <= at <= commands[-1].offset:
-            identifier = next((one.headers.get("ce_id", "") for one in commands if one.offset == at), walked.last)
-            if identifier != walked.last:
-                source = Position(walked.position.epoch, at)
-                self._found.wrong(f"the command at {source} is not the one that the facts name")
+        last_offset = summary.position.offset - 1
+        if self._share.number == 0 and commands and commands[0].offset <= last_offset <= commands[-1].offset:
+            identifier = next(
+                (command.headers.get("ce_id", "") for command in commands if command.offset == last_offset),
+                summary.last,
+            )
+            if identifier != summary.last:
+                source = Position(summary.position.epoch, last_offset)
+                self._differences.wrong(f"the command at {source} is not the one that the facts name")
 
     def _fold_unexplained(self, records: Sequence[FactRecord], first: Position) -> None:
         """Fold facts without a command, and report those that come from commands that should still be kept."""
         for record in records:
             if _parse_source(record) >= first:
-                self._found.wrong(f"fact {record.key} names a command that is missing")
+                self._differences.wrong(f"fact {record.key} names a command that is missing")
             self._fold(record)
 
     async def _derive_command(
@@ -228,29 +233,30 @@ class Derivation:
     ) -> None:
         records = await facts.below(Position(source.epoch, source.offset + 1))
         if records and _parse_source(records[0]) < source:
-            of = next((n for n, record in enumerate(records) if _parse_source(record) >= source), len(records))
-            self._fold_unexplained(records[:of], oldest)
-            records = records[of:]
+            own_start = next((n for n, record in enumerate(records) if _parse_source(record) >= source), len(records))
+            self._fold_unexplained(records[:own_start], oldest)
+            records = records[own_start:]
         identifier = command.headers.get("ce_id", "")
         for record in records:
             if (record.headers["command"], record.headers["slot"]) != (identifier, command.key):
-                self._found.wrong(f"fact {record.key} names another command than the one at {source}")
+                self._differences.wrong(f"fact {record.key} names another command than the one at {source}")
         if not records and self._dead_letters and f"{COMMANDS}@{self._share.partition}@{source}" in self._dead_letters:
             return
+        # Anybody may publish a command, so its key need not be the number of a slot.
         is_number = command.key.isascii() and command.key.isdigit() and len(command.key) <= _KEY_DIGITS
         slot = int(command.key) if is_number else -1
-        at = self._state.slot(slot).ordinal
+        ordinal = self._state.slot(slot).ordinal
         if slot >= 0 and slot not in self._torn:
-            self._torn[slot] = self._find_last_tear(slot, 0, at, at)
+            self._torn[slot] = self._find_last_tear(slot, 0, ordinal, ordinal)
         # If the facts before and after the erased ones name different rules, those of the erased ones are unknown.
         unsure = not records and self._is_next_erased(slot) and facts.rules != self._current_rules.hash
-        if slot >= 0 and at > self._torn[slot] and (command.value is None or unsure):
-            following = max((int(r.headers["ordinal"]) + 1 for r in records), default=0)
-            self._torn[slot] = self._find_last_tear(slot, at, max(at, following), at)
-        foreign = not self._by_hash.keys() >= {record.headers["rules"] for record in records}
-        if records and not foreign:
+        if slot >= 0 and ordinal > self._torn[slot] and (command.value is None or unsure):
+            next_ordinal = max((int(r.headers["ordinal"]) + 1 for r in records), default=0)
+            self._torn[slot] = self._find_last_tear(slot, ordinal, max(ordinal, next_ordinal), ordinal)
+        has_unknown_rules = not self._by_hash.keys() >= {record.headers["rules"] for record in records}
+        if records and not has_unknown_rules:
             self._current_rules = self._by_hash[records[0].headers["rules"]]
-        if slot < 0 or command.value is None or foreign or at <= self._torn[slot]:
+        if slot < 0 or command.value is None or has_unknown_rules or ordinal <= self._torn[slot]:
             for record in records:
                 self._fold(record)
             return
@@ -263,18 +269,18 @@ class Derivation:
         erased until the state is right again.
         """
         holes = self._holes.get(slot, ())
-        at = bisect_left(holes, (below, -1))
-        while at < len(holes) and holes[at][0] == below:
+        index = bisect_left(holes, (below, -1))
+        while index < len(holes) and holes[index][0] == below:
             below = below + 1
-            at = at + 1
-        top = -1
-        for took, erased in holes[bisect_left(holes, (first, -1)) :]:
-            if took >= below:
+            index = index + 1
+        last_tear = -1
+        for erased_ordinal, erasure_ordinal in holes[bisect_left(holes, (first, -1)) :]:
+            if erased_ordinal >= below:
                 break
-            if erased >= now:
-                top = max(top, erased)
-                below = max(below, erased)
-        return top
+            if erasure_ordinal >= now:
+                last_tear = max(last_tear, erasure_ordinal)
+                below = max(below, erasure_ordinal)
+        return last_tear
 
     def _decide_again(self, command: CommandRecord, source: Position, records: Sequence[FactRecord]) -> Sealed:
         """Return the facts that a command gives.
@@ -282,19 +288,19 @@ class Derivation:
         The rules are those that its facts name. If all its facts may have been erased, they are those of the facts
         around them. If it never had any, they are the first rules under which it gives none.
         """
-        left = records or self._is_next_erased(int(command.key))
+        had_facts = records or self._is_next_erased(int(command.key))
         sealed: Sealed = []
-        for rules in [self._current_rules] if left else self._rules:
+        for rules in [self._current_rules] if had_facts else self._rules:
             try:
                 envelope = decode_command(command)
                 if partition_of(envelope.slot, self._share.partitions) != self._share.partition:
                     return []
-                result = decide(self._state, envelope, command.time, source, rules)
+                decision = decide(self._state, envelope, command.time, source, rules)
             except Malformed:
                 return []
             except Exception:  # noqa: BLE001 -- the sequencer made it a dead letter, for the same reason
                 return []
-            sealed = result if isinstance(result, list) else []
+            sealed = decision if isinstance(decision, list) else []
             if not sealed:
                 break
         return sealed
@@ -302,25 +308,25 @@ class Derivation:
     def _is_next_erased(self, slot: int) -> bool:
         """Return whether the next fact of a slot was erased."""
         holes = self._holes.get(slot, ())
-        following = self._state.slot(slot).ordinal
-        at = bisect_left(holes, (following, -1))
-        return at < len(holes) and holes[at][0] == following
+        next_ordinal = self._state.slot(slot).ordinal
+        index = bisect_left(holes, (next_ordinal, -1))
+        return index < len(holes) and holes[index][0] == next_ordinal
 
     def _compare(self, derived: Sealed, records: Sequence[FactRecord], source: Position) -> None:
-        there = {record.key: record for record in records}
+        unmatched_records = {record.key: record for record in records}
         for fact, record in derived:
-            actual = there.pop(record.key, None)
+            actual = unmatched_records.pop(record.key, None)
             if actual is None:
                 self._note_missing(fact)
             elif actual.value != record.value or actual.headers != record.headers:
-                self._found.wrong(f"fact {record.key} is not what the command at {source} gives")
+                self._differences.wrong(f"fact {record.key} is not what the command at {source} gives")
             else:
                 self.done.equal += 1
                 if self._on_fact is not None:
                     self._on_fact(fact.at(actual.offset))
             self._apply(fact)
-        for key in there:
-            self._found.wrong(f"fact {key} does not follow from the command at {source}")
+        for key in unmatched_records:
+            self._differences.wrong(f"fact {key} does not follow from the command at {source}")
 
     def _note_missing(self, fact: Fact) -> None:
         """Note a derived fact that is not in the log: a later `Erased` must have its link."""
@@ -330,7 +336,7 @@ class Derivation:
         try:
             fact = decode_fact(record)
         except Malformed as error:
-            self._found.wrong(str(error))
+            self._differences.wrong(str(error))
             return
         self.done.folded += 1
         if self._on_fact is not None:
@@ -339,10 +345,10 @@ class Derivation:
 
     def _apply(self, fact: Fact) -> None:
         if isinstance(fact.payload, Erased):
-            for gone in fact.payload.took:
-                link = self._awaited.pop((fact.stream, gone.version), None)
-                if link is not None and link.hex() != gone.link:
-                    self._found.wrong(f"{fact.stream}@{gone.version}: its erasure has kept a wrong link")
+            for erased_fact in fact.payload.took:
+                link = self._awaited.pop((fact.stream, erased_fact.version), None)
+                if link is not None and link.hex() != erased_fact.link:
+                    self._differences.wrong(f"{fact.stream}@{erased_fact.version}: its erasure has kept a wrong link")
         self._state.apply(evolve(self._state, fact))
         if self._state.unsaved > _SAVE_AT:
             self._state.save()
@@ -363,8 +369,12 @@ def candidates(given: Rules, former: Sequence[Rules] = ()) -> tuple[Rules, ...]:
     Each is tried with `never_allowed` and `learning` on and off, and with `relearning` and `unique_ids` off; the given
     ones also without any signers.
     """
-    known = (given, *former, replace(given, signers=(), authorities=()))
-    both = [one for rules in known for one in (rules, replace(rules, never_allowed=not rules.never_allowed))]
-    both += [replace(rules, learning=not rules.learning) for rules in both]
-    older = [replace(rules, relearning=False) for rules in both]
-    return tuple(dict.fromkeys([*both, *older, *(replace(rules, unique_ids=False) for rules in (*older, *both))]))
+    base_rules = (given, *former, replace(given, signers=(), authorities=()))
+    variants = [
+        variant for rules in base_rules for variant in (rules, replace(rules, never_allowed=not rules.never_allowed))
+    ]
+    variants += [replace(rules, learning=not rules.learning) for rules in variants]
+    older = [replace(rules, relearning=False) for rules in variants]
+    return tuple(
+        dict.fromkeys([*variants, *older, *(replace(rules, unique_ids=False) for rules in (*older, *variants))])
+    )

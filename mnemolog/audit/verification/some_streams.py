@@ -1,8 +1,8 @@
 """A few streams at a time, compared with their rows: what a running server can do beside its work.
 
-`audit verify` reads all of a log. Here the same walk, fold and comparison are
-made of whole streams. So altered, missing and doubled facts of a stream are found, and every row that is not what its
-facts say. What needs the whole log is not: that a stream is gone altogether, that a command gives other facts, heads.
+`audit verify` reads all of a log. This applies the same chain check, fold and comparison to some complete streams. It
+finds altered, missing and doubled facts of a stream, and every row that differs from its facts. It cannot find what
+needs the whole log: a stream that is gone altogether, a command that gives other facts, or a mismatch with a head.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class StreamSubset:
     """Streams whose facts come in the order of the log, from the first that each still has."""
 
     def __init__(self, project: Project, partition: int = 0, partitions: int = 1) -> None:
-        """Take what a fact changes in the views."""
+        """`project` returns the changes that a fact makes to the views."""
         self.of_log = Differences()
         self.of_views: dict[str, str] = {}
         """What differs in a row, by its key."""
@@ -40,7 +40,7 @@ class StreamSubset:
         return [*self._folded.rows, *self._folded.dropped]
 
     def take(self, records: Sequence[FactRecord]) -> None:
-        """Walk and fold on."""
+        """Check the chains of the next records, and fold them into rows."""
         self._walk.take(records)
         try:
             self._folded.take_records(records)
@@ -52,6 +52,6 @@ class StreamSubset:
         self._walk.finish_streams()
 
     async def compare(self, views: StoredViews, rows: Sequence[str]) -> None:
-        """Compare some rows with the facts, where these hold; the views must be as far as they are."""
+        """Compare some rows with the facts, unless the facts are faulty. The views must have reached these facts."""
         if not self.of_log.count:
             self.of_views |= await row_differences(views, self._folded, self._partition, rows)

@@ -63,7 +63,7 @@ class FoldedViews:
                 case Move(key) if key in places:
                     places[key] = {family: (op.rename(index), score) for family, (index, score) in places[key].items()}
                 case Unrank(key, family) if key in places:
-                    places[key] = {other: place for other, place in places[key].items() if other != family}
+                    places[key] = {name: place for name, place in places[key].items() if name != family}
                 case Drop(key):
                     self.rows.pop(key, None)
                     self.places.pop(key, None)
@@ -80,37 +80,39 @@ class FoldedViews:
 
     def indexes(self) -> MutableMapping[str, tuple[int, int]]:
         """Return every index with the digest and the number of its members."""
-        found = SpillingDict[tuple[int, int]]()
+        digests = SpillingDict[tuple[int, int]]()
         for key, places in self.places.items():
             for index, score in places.values():
-                digest, size = found.get(index, (0, 0))
-                found[index] = digest + digest_members([(score, key)]), size + 1
-        return found
+                digest, size = digests.get(index, (0, 0))
+                digests[index] = digest + digest_members([(score, key)]), size + 1
+        return digests
 
 
-async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition: int, found: Differences) -> int:
+async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition: int, differences: Differences) -> int:
     """Compare the stored views with the fold, and report differences; return the number of rows compared.
 
     1. Fold up to the checkpoint of the store, and compare everything.
     2. What differs may have changed while it was read: compare only that again, until the checkpoint does not move
        during a comparison.
     """
-    at = await views.checkpoint(partition)
-    if at is None:
+    checkpoint = await views.checkpoint(partition)
+    if checkpoint is None:
         if folded.rows or await log.end(partition):
-            found.wrong(f"partition {partition}: there are facts, but no views")
+            differences.wrong(f"partition {partition}: there are facts, but no views")
         return 0
-    if at.offset > await log.end(partition):
-        found.wrong(f"partition {partition}: the views are at offset {at.offset}, after the end of the log")
+    if checkpoint.offset > await log.end(partition):
+        differences.wrong(
+            f"partition {partition}: the views are at offset {checkpoint.offset}, after the end of the log"
+        )
         return 0
-    await fold_to(log, folded, partition, at.offset)
+    await fold_to(log, folded, partition, checkpoint.offset)
     wrong_rows, wrong_indexes = await _describe_differences(views, folded, partition, None, None)
     for _ in range(_ATTEMPTS):
         if not wrong_rows and not wrong_indexes:
             break
         before = await views.checkpoint(partition)
         if before is None or before.offset < folded.offset:
-            found.wrong(f"partition {partition}: the checkpoint of the views has gone back")
+            differences.wrong(f"partition {partition}: the checkpoint of the views has gone back")
             break
         await fold_to(log, folded, partition, before.offset)
         wrong_rows, wrong_indexes = await _describe_differences(
@@ -119,10 +121,10 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
         if before == await views.checkpoint(partition):
             break
     for text in [*wrong_rows.values(), *wrong_indexes.values()]:
-        found.wrong(text)
-    async for page in pages(log, partition, below=at.offset):
+        differences.wrong(text)
+    async for page in pages(log, partition, below=checkpoint.offset):
         for name in await views.find_unlisted(partition, locate(page)):
-            found.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
+            differences.wrong(f"partition {partition}: the list {name} lacks facts below offset {page[-1].offset + 1}")
     return len(folded.rows)
 
 
@@ -140,17 +142,17 @@ async def row_differences(
 ) -> dict[str, str]:
     """Return the differences of these rows, or of all, as sentences by key of the row."""
     wrong: dict[str, str] = {}
-    seen = SpillingDict[None]()
+    stored_keys = SpillingDict[None]()
     if rows is None or rows:
         compared = 0
         async for row in views.rows(partition, rows):
             compared += 1
             if compared % _ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
-            seen[row.key] = None
+            stored_keys[row.key] = None
             if text := _compare_row(row, folded):
                 wrong[row.key] = text
-    missing = (key for key in (folded.rows if rows is None else rows) if key not in seen and key in folded.rows)
+    missing = (key for key in (folded.rows if rows is None else rows) if key not in stored_keys and key in folded.rows)
     return wrong | {key: f"row {key} is missing" for key in missing}
 
 
@@ -160,35 +162,43 @@ async def _describe_differences(
     """Return the differences as sentences: by key of the row, and by name of the index."""
     wrong_rows = await row_differences(views, folded, partition, rows)
     wrong_indexes: dict[str, str] = {}
-    wanted = folded.indexes()
-    seen = SpillingDict[None]()
+    expected_indexes = folded.indexes()
+    stored_names = SpillingDict[None]()
     if indexes is None or indexes:
         async for index in views.indexes(partition, indexes):
-            seen[index.name] = None
-            if text := _compare_index(index, *wanted.get(index.name, (0, 0))):
+            stored_names[index.name] = None
+            if text := _compare_index(index, *expected_indexes.get(index.name, (0, 0))):
                 wrong_indexes[index.name] = text
-    left = (name for name in (wanted if indexes is None else indexes) if name not in seen and name in wanted)
-    wrong_indexes |= {name: f"index {name} is missing" for name in left}
+    missing_names = (
+        name
+        for name in (expected_indexes if indexes is None else indexes)
+        if name not in stored_names and name in expected_indexes
+    )
+    wrong_indexes |= {name: f"index {name} is missing" for name in missing_names}
     return wrong_rows, wrong_indexes
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
-    wanted = folded.rows.get(row.key)
-    if wanted is None:
+    expected_fields = folded.rows.get(row.key)
+    if expected_fields is None:
         return f"row {row.key} exists, but not according to the log"
-    if row.said != canonical_json.text(wanted):  # the order of fields may differ, so compare the values
-        there = row.fields
-        if canonical_json.canonical(wanted) != canonical_json.canonical(there):
-            fields = sorted(name for name in wanted.keys() | there.keys() if not _has_same_field(wanted, there, name))
+    if row.said != canonical_json.text(expected_fields):  # the order of fields may differ, so compare the values
+        stored_fields = row.fields
+        if canonical_json.canonical(expected_fields) != canonical_json.canonical(stored_fields):
+            fields = sorted(
+                name
+                for name in expected_fields.keys() | stored_fields.keys()
+                if not _has_same_field(expected_fields, stored_fields, name)
+            )
             return f"row {row.key} differs from the log in {', '.join(fields)}"
     if row.places != folded.places.get(row.key, {}):
         return f"row {row.key} has another place in an index than the log gives it"
     return ""
 
 
-def _has_same_field(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> bool:
+def _has_same_field(left: Mapping[str, Any], right: Mapping[str, Any], name: str) -> bool:
     return (
-        name in one and name in other and canonical_json.canonical(one[name]) == canonical_json.canonical(other[name])
+        name in left and name in right and canonical_json.canonical(left[name]) == canonical_json.canonical(right[name])
     )
 
 
@@ -232,8 +242,8 @@ class Memories:
 
 def memories(folded: FoldedViews) -> Memories:
     """Return the memories in a fold."""
-    wanted = SpillingDict[ExpectedVector]()
-    gone = SpillingDict[int]()
+    expected_vectors = SpillingDict[ExpectedVector]()
+    removal_offsets = SpillingDict[int]()
     messages = SpillingDict[Scope]()
     for key in folded.rows:
         if kind_of(key) == "message" and "agent" in (row := folded.rows[key]):
@@ -244,58 +254,65 @@ def memories(folded: FoldedViews) -> Memories:
             and "changed" in folded.places.get(key, ())
         ):
             scope = Scope(key.rpartition("/memory/")[0], row["agent"], row["invoker"])
-            wanted[row["id"]] = ExpectedVector(
+            expected_vectors[row["id"]] = ExpectedVector(
                 row["text_version"], scope, row["content"], folded.places[key]["changed"][1]
             )
-    gone.update((own_id(key), offset) for key, offset in folded.dropped.items())
-    return Memories(wanted, gone, folded.offset, messages)
+    removal_offsets.update((own_id(key), offset) for key, offset in folded.dropped.items())
+    return Memories(expected_vectors, removal_offsets, folded.offset, messages)
 
 
 async def compare_vectors(
     log: Facts,
     vectors: StoredVectors,
     memories: Mapping[int, Memories],
-    found: Differences,
+    differences: Differences,
     embed: EmbedTexts | None = None,
 ) -> int:
     """Compare an index with the memories of all partitions; return how many points were compared.
 
     With `embed`, each text is embedded again, and its vector must be equal except for rounding.
     """
-    at = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
-    wanted = SpillingDict[tuple[int, ExpectedVector]]()
-    late = SpillingDict[None]()
-    for partition, known in memories.items():
-        wanted.update((identifier, (partition, one)) for identifier, one in known.wanted.items())
-        late.update((identifier, None) for identifier, offset in known.gone.items() if offset >= at[partition])
+    checkpoints = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
+    expected_vectors = SpillingDict[tuple[int, ExpectedVector]]()
+    recently_removed = SpillingDict[None]()
+    for partition, partition_memories in memories.items():
+        expected_vectors.update(
+            (identifier, (partition, expected)) for identifier, expected in partition_memories.wanted.items()
+        )
+        recently_removed.update(
+            (identifier, None)
+            for identifier, offset in partition_memories.gone.items()
+            if offset >= checkpoints[partition]
+        )
     compared = 0
     wrong = dict[str, str]()
     batch: list[tuple[StoredPoint, str]] = []
     async for point in vectors.points():
         compared += 1
-        partition, memory = wanted.pop(point.id, (-1, None))
+        partition, memory = expected_vectors.pop(point.id, (-1, None))
         if memory is None:
-            if point.id not in late and (text := _compare_message_point(point, memories.values(), vectors)):
+            if point.id not in recently_removed and (text := _compare_message_point(point, memories.values(), vectors)):
                 wrong[point.id] = text
-        elif memory.offset < at[partition] and (text := _compare_point(point, memory, vectors)):
+        elif memory.offset < checkpoints[partition] and (text := _compare_point(point, memory, vectors)):
             wrong[point.id] = text
-        elif memory.offset < at[partition] and embed is not None:
+        elif memory.offset < checkpoints[partition] and embed is not None:
             batch.append((point, memory.content))
         if embed is not None and len(batch) == _BATCH_TEXTS:
             wrong |= _compare_embeddings(batch, embed)
             batch = []
     if embed is not None and batch:
         wrong |= _compare_embeddings(batch, embed)
-    for identifier, (partition, memory) in wanted.items():
-        if memory.offset < at[partition]:
+    for identifier, (partition, memory) in expected_vectors.items():
+        if memory.offset < checkpoints[partition]:
             wrong[identifier] = f"memory {identifier} has no vector"
-    for partition, known in memories.items() if wrong else ():
-        async for page in pages(log, partition, known.offset):
+    # Facts after the fold may have changed these vectors meanwhile, which is no fault.
+    for partition, partition_memories in memories.items() if wrong else ():
+        async for page in pages(log, partition, partition_memories.offset):
             for record in page:
                 for identifier in _list_changed(record):
                     wrong.pop(identifier, None)
     for text in wrong.values():
-        found.wrong(text)
+        differences.wrong(text)
     return compared
 
 
@@ -305,7 +322,7 @@ def _list_changed(record: FactRecord) -> list[str]:
 
 
 def _compare_message_point(point: StoredPoint, partitions: Iterable[Memories], vectors: StoredVectors) -> str:
-    scope = next((known.messages[point.id] for known in partitions if point.id in known.messages), None)
+    scope = next((partition.messages[point.id] for partition in partitions if point.id in partition.messages), None)
     if scope is None:
         return f"vector {point.id} exists, but according to the log there is no such memory or message"
     if (point.tenant, point.owner) != (scope.tenant, vectors.owner(scope, "message")):
@@ -330,7 +347,7 @@ def _compare_embeddings(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTe
     }
 
 
-def _compute_cosine(one: Sequence[float], other: Sequence[float]) -> float:
-    both = math.sqrt(sum(a * a for a in one)) * math.sqrt(sum(b * b for b in other))
-    same = sum(a * b for a, b in zip(one, other, strict=True))
-    return same / both if both else float(not any(one) and not any(other))
+def _compute_cosine(left: Sequence[float], right: Sequence[float]) -> float:
+    norm_product = math.sqrt(sum(a * a for a in left)) * math.sqrt(sum(b * b for b in right))
+    dot_product = sum(a * b for a, b in zip(left, right, strict=True))
+    return dot_product / norm_product if norm_product else float(not any(left) and not any(right))
