@@ -152,25 +152,25 @@ class Assignment:
             await asyncio.wait(ending)
             await asyncio.sleep(0)  # their callbacks remove them
 
-    def _settle(self, wanted: frozenset[int]) -> None:
+    def _settle(self, partitions: frozenset[int]) -> None:
         """Work on exactly these partitions, or on none while stopping."""
-        wanted = frozenset() if self._stopping.is_set() else wanted
-        for partition in self._tasks.keys() - wanted:
+        partitions = frozenset() if self._stopping.is_set() else partitions
+        for partition in self._tasks.keys() - partitions:
             task = self._tasks.pop(partition)
             ending = self._ending.setdefault(partition, set())
             ending.add(task)
             task.add_done_callback(ending.discard)
             task.cancel()
-        for partition in sorted(wanted - self._tasks.keys()):
-            before = frozenset(self._ending.get(partition, ()))
-            task = asyncio.create_task(self._work_after(partition, before), name=f"{self._group} {partition}")
+        for partition in sorted(partitions - self._tasks.keys()):
+            earlier_tasks = frozenset(self._ending.get(partition, ()))
+            task = asyncio.create_task(self._work_after(partition, earlier_tasks), name=f"{self._group} {partition}")
             task.add_done_callback(self._check_result)
             self._tasks[partition] = task
 
-    async def _work_after(self, partition: int, before: frozenset[asyncio.Task[None]]) -> None:
+    async def _work_after(self, partition: int, earlier_tasks: frozenset[asyncio.Task[None]]) -> None:
         """Work on a partition after earlier tasks for it have ended: they save their state at the end."""
-        if before:
-            await asyncio.wait(before)
+        if earlier_tasks:
+            await asyncio.wait(earlier_tasks)
         await self._work(partition)
 
     def _check_result(self, task: asyncio.Task[None]) -> None:

@@ -62,9 +62,10 @@ def _choose_targets(
     """Return who shall have each partition in the end. Of those with room, it is whoever has the least to replay."""
     targets = {p: name for p, name in owners.items() if name in members}
     counts = Counter(targets.values())
-    each, spare = divmod(len(partitions), len(members))
+    base_share, spare = divmod(len(partitions), len(members))
     largest_first = sorted(members, key=lambda name: (-counts[name], name))
-    room = {name: each + (rank < spare) - counts[name] for rank, name in enumerate(largest_first)}
+    room = {name: base_share + (rank < spare) - counts[name] for rank, name in enumerate(largest_first)}
+    # Sorted in reverse, members that have caught up come first, then standbys, then the largest snapshots.
     candidates = [
         (p in member.caught_up, p in member.share.standby, (member.snapshots or {}).get(p, 0), p, name)
         for name, member in members.items()

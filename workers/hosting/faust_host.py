@@ -88,9 +88,9 @@ class _HostedService(Service):
 
     abstract = False
 
-    def __init__(self, hosted: WorkerService, ending: _ExitWatchdog, **options: Any) -> None:
+    def __init__(self, hosted: WorkerService, watchdog: _ExitWatchdog, **options: Any) -> None:
         self._hosted = hosted
-        self._ending = ending
+        self._watchdog = watchdog
         super().__init__(**options)
 
     @Service.task
@@ -101,12 +101,12 @@ class _HostedService(Service):
             raise
         except Exception:
             _log.exception("%s failed; the process ends", type(self._hosted).__name__)
-            self._ending.begin()
+            self._watchdog.begin()
             raise
 
     async def on_stop(self) -> None:
         """Ask the hosted object to stop."""
-        self._ending.begin()
+        self._watchdog.begin()
         await self._hosted.stop()
 
 
@@ -116,7 +116,9 @@ def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float
     After the signal or failure, the process ends within `patience` seconds.
     """
     app = _App(name, broker="kafka://none", datadir=str(data), web_enabled=False, store="memory://", loghandlers=[])
-    ending = _ExitWatchdog(app.loop, patience)
-    worker = _Worker(app, *(_HostedService(one, ending) for one in hosted), redirect_stdouts=False, quiet=True)
+    watchdog = _ExitWatchdog(app.loop, patience)
+    worker = _Worker(
+        app, *(_HostedService(service, watchdog) for service in hosted), redirect_stdouts=False, quiet=True
+    )
     worker.spinner = None  # it would write control characters to the log
     worker.execute_from_commandline()

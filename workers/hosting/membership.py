@@ -78,7 +78,7 @@ class Assignor:
         if assignment.user_data:
             self.share = Share.model_validate_json(assignment.user_data)
         else:
-            self.share = Share(owned=frozenset(at.partition for at in assignment.partitions()))
+            self.share = Share(owned=frozenset(tp.partition for tp in assignment.partitions()))
 
 
 def _decode_member(data: bytes) -> Member:
@@ -113,7 +113,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._assignor = Assignor(self._topic, report)
         self._on_rebalance = on_rebalance
         self._on_share = on_share
-        self._led = 0.0
+        self._coordinator_seen_at = 0.0
         self._committed: dict[TopicPartition, int] = {}
         self.positions: Positions = dict
         self.waiting = _WAITING
@@ -121,11 +121,11 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
 
     async def run(self) -> None:
         """Stay in the group until cancelled, then leave it. Raises the group's errors."""
-        self._home = asyncio.get_running_loop()
+        self._caller_loop = asyncio.get_running_loop()
         self._loop = asyncio.new_event_loop()
         task = self._loop.create_task(self._stay_in_group())
         thread = ThreadPoolExecutor(1, self._group)
-        ended = self._home.run_in_executor(thread, self._run_loop, task)
+        ended = self._caller_loop.run_in_executor(thread, self._run_loop, task)
         thread.shutdown(wait=False)
         try:
             await asyncio.shield(ended)
@@ -140,13 +140,14 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
     def on_partitions_revoked(self, revoked: Iterable[TopicPartition]) -> None:
         """Revoke nothing yet: most partitions will be assigned again, and the next owner fences the others."""
         del revoked
-        self._home.call_soon_threadsafe(self._on_rebalance)
+        self._caller_loop.call_soon_threadsafe(self._on_rebalance)
 
     def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
         """Pass the new share on."""
+        # This consumer only holds the membership, and must fetch no records.
         self._consumer.pause(*assigned)
         self._committed = {}
-        self._home.call_soon_threadsafe(self._on_share, self._assignor.share, self._assignor.reported)
+        self._caller_loop.call_soon_threadsafe(self._on_share, self._assignor.share, self._assignor.reported)
 
     def _call(self, callback: Callable[[], object]) -> None:
         with suppress(RuntimeError):  # the loop has ended, and `run` raises the reason
@@ -159,7 +160,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
     async def _stay_in_group(self) -> None:
         self._consumer = self._create_consumer()
         self._consumer.subscribe([self._topic], listener=self)
-        self._led = time.monotonic()
+        self._coordinator_seen_at = time.monotonic()
         polling = asyncio.create_task(self._poll())
         committing = asyncio.create_task(self._commit_positions())
         try:
@@ -177,15 +178,16 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         while True:
             await self._consumer.getmany()  # raises the group's errors
             alive.clear()
-            self._home.call_soon_threadsafe(self._call, alive.set)
+            # The signal passes through the process's loop. If that hangs, polling stops and the member leaves.
+            self._caller_loop.call_soon_threadsafe(self._call, alive.set)
             await asyncio.sleep(_POLL_SECONDS)
             await alive.wait()
 
     async def _commit_positions(self) -> None:
         while True:
             await asyncio.sleep(_COMMIT_SECONDS)
-            known = self.positions()
-            offsets = {at: known[at.partition] for at in self._consumer.assignment() if at.partition in known}
+            positions = self.positions()
+            offsets = {tp: positions[tp.partition] for tp in self._consumer.assignment() if tp.partition in positions}
             if offsets and offsets != self._committed:
                 try:
                     await self._consumer.commit(offsets)
@@ -198,9 +200,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         """Notice that nobody coordinates the group, and say it once."""
         now = time.monotonic()
         if getattr(self._consumer._coordinator, "coordinator_id", None) is not None:  # noqa: SLF001 -- nothing else tells
-            self._led = now
+            self._coordinator_seen_at = now
             self.waiting = _WAITING
-        elif now - self._led > _PATIENCE_SECONDS and self.waiting == _WAITING:
+        elif now - self._coordinator_seen_at > _PATIENCE_SECONDS and self.waiting == _WAITING:
             self.waiting = (
                 f"{_WAITING}: Kafka has named no coordinator of the group {self._group} for"
                 f" {_PATIENCE_SECONDS:.0f} s. Does"

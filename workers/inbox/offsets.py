@@ -54,7 +54,7 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
             return {}
-        waiting = {number: kept for number, kept in enumerate(await fetch_ranges(cluster, INBOX)) if kept}
+        waiting = {number: offsets for number, offsets in enumerate(await fetch_ranges(cluster, INBOX)) if offsets}
         deadline = asyncio.get_running_loop().time() + seconds
         while waiting:
             for number, commit in (await _fetch_commits(cluster, admin)).items():
@@ -87,7 +87,7 @@ async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[i
                 raise
             await asyncio.sleep(_PAUSE_SECONDS)
         else:
-            return {at.partition: commit for at, commit in commits.items() if commit.offset >= 0}
+            return {tp.partition: commit for tp, commit in commits.items() if commit.offset >= 0}
 
 
 @asynccontextmanager

@@ -36,7 +36,7 @@ from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encod
 
 _log = logging.getLogger(__name__)
 _BATCH_RECORDS = 200
-_CLOCK_SKEW = 10_000
+_CLOCK_SKEW_MS = 10_000
 """Milliseconds by which the clocks of routers and brokers may differ."""
 _RECOMMIT_SECONDS = 10.0
 """Seconds after which an idle router commits again: Kafka forgets old offsets, and a frozen router may set one back."""
@@ -74,7 +74,7 @@ class Router:
     ) -> None:
         """`encode` signs where the rules require it; `offsets` only asks for offsets and commits them."""
         self._cluster = cluster
-        self._at = TopicPartition(cluster.topic(INBOX), partition)
+        self._tp = TopicPartition(cluster.topic(INBOX), partition)
         self._rules = rules
         self._encode = encode
         self._offsets = offsets
@@ -88,13 +88,13 @@ class Router:
 
     async def start(self) -> None:
         """Go to the committed offset, and find out what was forwarded after it."""
-        self._offsets.assign([self._at])
-        self._offsets.seek(self._at, 0)
-        self._offsets.pause(self._at)
-        self.position = await self._offsets.committed(self._at) or 0
-        self._end = (await self._offsets.end_offsets([self._at]))[self._at]
+        self._offsets.assign([self._tp])
+        self._offsets.seek(self._tp, 0)
+        self._offsets.pause(self._tp)
+        self.position = await self._offsets.committed(self._tp) or 0
+        self._end = (await self._offsets.end_offsets([self._tp]))[self._tp]
         if self.position > self._end:
-            await self._go_back()
+            await self._rewind_position()
         if self.position < self._end and (pending := await self._reader.read(self.position, 1, self._end)):
             self._since = max(await self._fetch_commit_time(), pending[0].timestamp)
             await self._find_forwarded()
@@ -112,36 +112,37 @@ class Router:
         """Forward the next batch and return its records; wait a little if there are none."""
         fetched = await self._reader.read(self.position, _BATCH_RECORDS, self._end)
         records = [command_of(record) for record in fetched]
-        following = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
+        next_offset = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
         if not records:
             await self._update_end()
-        if (records[0].offset if records else following) > self.position:
+        if (records[0].offset if records else next_offset) > self.position:
             await self._report_loss()
+        # The batch is sent before its offset is committed, so a crash in between loses nothing.
         await self._forward(records)
-        if following > self.position or time.monotonic() - self._committed > _RECOMMIT_SECONDS:
-            await self._commit(following)
+        if next_offset > self.position or time.monotonic() - self._committed > _RECOMMIT_SECONDS:
+            await self._commit(next_offset)
         return records
 
     async def _update_end(self) -> None:
         """Ask where the partition ends. Raises Unavailable if that is before the position, which is then wrong."""
-        self._end = (await self._offsets.end_offsets([self._at]))[self._at]
+        self._end = (await self._offsets.end_offsets([self._tp]))[self._tp]
         if self._end < self.position:
             message = (
-                f"{self._at.topic} partition {self._at.partition} ends at offset {self._end}, although {self.position}"
+                f"{self._tp.topic} partition {self._tp.partition} ends at offset {self._end}, although {self.position}"
                 " were forwarded: it was made again, or has lost records"
             )
             raise Unavailable(message)
 
-    async def _go_back(self) -> None:
+    async def _rewind_position(self) -> None:
         """Go to the first record that may have come after the last commit."""
-        since = max(await self._fetch_commit_time() - _CLOCK_SKEW, 0)
-        first = (await self._offsets.offsets_for_times({self._at: since}))[self._at]
+        since = max(await self._fetch_commit_time() - _CLOCK_SKEW_MS, 0)
+        first = (await self._offsets.offsets_for_times({self._tp: since}))[self._tp]
         self.position = min(first.offset, self._end) if first else self._end
-        await self._offsets.commit({self._at: (self.position, str(since))})
+        await self._offsets.commit({self._tp: (self.position, str(since))})
 
     async def _fetch_commit_time(self) -> int:
         """Return the time (ms) that stands in the last commit, or 0."""
-        commit = (await fetch_commits(self._cluster)).get(self._at.partition)
+        commit = (await fetch_commits(self._cluster)).get(self._tp.partition)
         return int(commit.metadata) if commit and commit.metadata.isdecimal() else 0
 
     async def _forward(self, records: Sequence[CommandRecord]) -> None:
@@ -151,7 +152,7 @@ class Router:
             if isinstance(command, Rejected):
                 outgoing.append(self._refuse(record.offset, command))
             elif (record.offset, command.headers["ce_id"]) not in self._forwarded:
-                headers = headers_of({**command.headers, ORIGIN: f"{self._at.partition}@{record.offset}"})
+                headers = headers_of({**command.headers, ORIGIN: f"{self._tp.partition}@{record.offset}"})
                 partition = partition_of(int(command.key), self._cluster.partitions)
                 outgoing.append((COMMANDS, partition, ProducedRecord(command.key.encode(), command.value, headers)))
         await self._send(outgoing)
@@ -167,44 +168,44 @@ class Router:
         return TOO_LARGE if len(command.value or b"") > COMMAND_LIMIT else command
 
     def _refuse(self, offset: int, refusal: Rejected) -> tuple[str, int, ProducedRecord]:
-        letter = make_dead_letter(self._at.partition, offset, refusal)
+        letter = make_dead_letter(self._tp.partition, offset, refusal)
         self.refused += 1
-        return DEAD_LETTERS, self._at.partition % self._cluster.partitions, encode_dead_letter(letter)
+        return DEAD_LETTERS, self._tp.partition % self._cluster.partitions, encode_dead_letter(letter)
 
     async def _report_loss(self) -> None:
         """Write a dead letter if the offsets that a read has passed were deleted, and not just markers."""
-        first = (await self._offsets.beginning_offsets([self._at]))[self._at]
+        first = (await self._offsets.beginning_offsets([self._tp]))[self._tp]
         if first > self.position:
             detail = f"Kafka has deleted the offsets {self.position} to {first - 1}, which no router had committed"
-            _log.error("%s partition %d: %s", *self._at, detail)
+            _log.error("%s partition %d: %s", *self._tp, detail)
             await self._send([self._refuse(self.position, Rejected(Reason.NOT_FOUND, detail))])
 
     async def _send(self, outgoing: Sequence[tuple[str, int, ProducedRecord]]) -> None:
-        sent = [
+        deliveries = [
             await self._producer.send(self._cluster.topic(topic), value, key, partition, headers=headers)
             for topic, partition, (key, value, headers) in outgoing
         ]
-        await asyncio.gather(*sent)
+        await asyncio.gather(*deliveries)
 
-    async def _commit(self, following: int) -> None:
+    async def _commit(self, next_offset: int) -> None:
         """Commit an offset, with the time (ms) before which no later record was forwarded."""
-        self._forwarded = {entry for entry in self._forwarded if entry[0] >= following}
+        self._forwarded = {entry for entry in self._forwarded if entry[0] >= next_offset}
         since = self._since if self._forwarded else round(time.time() * 1_000)
-        await self._offsets.commit({self._at: (following, str(since))})
-        self.position, self._committed = following, time.monotonic()
+        await self._offsets.commit({self._tp: (next_offset, str(since))})
+        self.position, self._committed = next_offset, time.monotonic()
 
     async def _find_forwarded(self) -> None:
         partitions = [TopicPartition(self._cluster.topic(COMMANDS), p) for p in range(self._cluster.partitions)]
-        starts = await self._offsets.offsets_for_times(dict.fromkeys(partitions, max(self._since - _CLOCK_SKEW, 0)))
-        for at, end in (await self._offsets.end_offsets(partitions)).items():
-            offset = starts[at].offset if starts[at] else end
-            reader = PartitionReader(self._cluster, COMMANDS, at.partition)
+        starts = await self._offsets.offsets_for_times(dict.fromkeys(partitions, max(self._since - _CLOCK_SKEW_MS, 0)))
+        for tp, end in (await self._offsets.end_offsets(partitions)).items():
+            offset = starts[tp].offset if starts[tp] else end
+            reader = PartitionReader(self._cluster, COMMANDS, tp.partition)
             try:
                 while offset < end and (page := await reader.read(offset, _BATCH_RECORDS, end)):
                     offset = page[-1].offset + 1
                     for command in map(command_of, page):
                         origin = parse_origin(command)
-                        if origin and origin[0] == self._at.partition and origin[1] >= self.position:
+                        if origin and origin[0] == self._tp.partition and origin[1] >= self.position:
                             self._forwarded.add((origin[1], command.headers.get("ce_id", "")))
             finally:
                 await reader.close()

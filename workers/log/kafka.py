@@ -53,7 +53,7 @@ class KafkaLog:
     def __init__(self, cluster: Cluster) -> None:
         """Remember the cluster; `start` connects."""
         self._cluster = cluster
-        self._asking: AIOKafkaConsumer | None = None
+        self._offset_consumer: AIOKafkaConsumer | None = None
         self._appending: AIOKafkaProducer | None = None
         self._opening = asyncio.Lock()
         self._readers: dict[tuple[str, int], PartitionReader] = {}
@@ -76,17 +76,17 @@ class KafkaLog:
             await self._writers.popitem()[1].close()
         while self._readers:
             await self._readers.popitem()[1].close()
-        for client in (self._asking, self._appending):
+        for client in (self._offset_consumer, self._appending):
             if client is not None:
                 await let_go(client.stop)
-        self._asking = self._appending = None
+        self._offset_consumer = self._appending = None
 
     async def release(self, partition: int) -> None:
         """Close the clients of a partition that another process has taken over."""
         if writer := self._writers.pop(partition, None):
             await writer.close()
-        for at in [at for at in self._readers if at[1] == partition]:
-            await self._readers.pop(at).close()
+        for reader_key in [key for key in self._readers if key[1] == partition]:
+            await self._readers.pop(reader_key).close()
 
     # ---- commands ----------------------------------------------------------------------------------------------------
 
@@ -100,13 +100,17 @@ class KafkaLog:
         producer: AIOKafkaProducer | None = None
         try:
             producer = await self._get_producer()
-            sent = [
+            deliveries = [
                 await producer.send(
-                    topic, c.value, key=c.key.encode(), partition=partition, headers=headers_of(c.headers)
+                    topic,
+                    command.value,
+                    key=command.key.encode(),
+                    partition=partition,
+                    headers=headers_of(command.headers),
                 )
-                for c in commands
+                for command in commands
             ]
-            offsets = [answer.offset for answer in await asyncio.gather(*sent)]
+            offsets = [answer.offset for answer in await asyncio.gather(*deliveries)]
         except MessageSizeTooLargeError as error:
             message = f"a command is larger than {topic} allows: {error}"
             raise Malformed(message) from error
@@ -129,14 +133,14 @@ class KafkaLog:
 
         From now on, reads of commands reach at least the latter.
         """
-        at = TopicPartition(self._cluster.topic(topic), partition)
+        tp = TopicPartition(self._cluster.topic(topic), partition)
         try:
             consumer = await self._get_consumer()
-            first, following = await asyncio.gather(consumer.beginning_offsets([at]), consumer.end_offsets([at]))
+            starts, ends = await asyncio.gather(consumer.beginning_offsets([tp]), consumer.end_offsets([tp]))
         except KafkaError as error:
-            raise _make_no_answer_error(at, error) from error
-        self._ends[topic, partition] = following[at]
-        return first[at], following[at]
+            raise _make_no_answer_error(tp, error) from error
+        self._ends[topic, partition] = ends[tp]
+        return starts[tp], ends[tp]
 
     # ---- facts and outcomes ------------------------------------------------------------------------------------------
 
@@ -151,19 +155,19 @@ class KafkaLog:
         committed but its markers are not written yet, this waits for them. If the end is still lower than before after
         that, Kafka has lost records: Unavailable.
         """
-        at = TopicPartition(self._cluster.topic(FACTS), partition)
+        tp = TopicPartition(self._cluster.topic(FACTS), partition)
         deadline = time.monotonic() + _MARKER_WAIT_SECONDS
         while True:
             try:
-                end = int((await (await self._get_consumer()).end_offsets([at]))[at])
+                end = int((await (await self._get_consumer()).end_offsets([tp]))[tp])
             except KafkaError as error:
-                raise _make_no_answer_error(at, error) from error
-            known = self._ends.get((FACTS, partition), 0) if partition in self._writers else 0
-            if end >= known:
+                raise _make_no_answer_error(tp, error) from error
+            known_end = self._ends.get((FACTS, partition), 0) if partition in self._writers else 0
+            if end >= known_end:
                 self._ends[FACTS, partition] = end
                 return end
             if time.monotonic() > deadline:
-                message = f"{at.topic} partition {partition} ends at offset {end}, but had reached {known}"
+                message = f"{tp.topic} partition {partition} ends at offset {end}, but had reached {known_end}"
                 raise Unavailable(message)
             await asyncio.sleep(_MARKER_PAUSE_SECONDS)
 
@@ -221,10 +225,10 @@ class KafkaLog:
         if partition not in self._writers:
             message = f"this process is not the sequencer of partition {partition}"
             raise Fenced(message)
-        following = await self._writers[partition].commit(records)
-        for topic, end in following.items():
+        ends = await self._writers[partition].commit(records)
+        for topic, end in ends.items():
             self._ends[topic, partition] = max(end, self._ends.get((topic, partition), 0))
-        return following[FACTS]
+        return ends[FACTS]
 
     # ---- clients -----------------------------------------------------------------------------------------------------
 
@@ -238,9 +242,9 @@ class KafkaLog:
     async def _get_consumer(self) -> AIOKafkaConsumer:
         """Return the shared client that asks for offsets; connect it if necessary."""
         async with self._opening:
-            if self._asking is None:
-                self._asking = await self._cluster.start_client(self._cluster.consumer())
-            return self._asking
+            if self._offset_consumer is None:
+                self._offset_consumer = await self._cluster.start_client(self._cluster.consumer())
+            return self._offset_consumer
 
     async def _get_producer(self) -> AIOKafkaProducer:
         """Return the shared client that appends commands; connect it if necessary."""
@@ -259,8 +263,8 @@ class KafkaLog:
             await let_go(producer.stop)
 
 
-def _make_no_answer_error(at: TopicPartition, error: KafkaError) -> Unavailable:
+def _make_no_answer_error(tp: TopicPartition, error: KafkaError) -> Unavailable:
     return Unavailable(
-        f"{at.topic} partition {at.partition} cannot be asked for its offsets: {error!r};"
+        f"{tp.topic} partition {tp.partition} cannot be asked for its offsets: {error!r};"
         " mnemolog topics check tells whether it exists"
     )

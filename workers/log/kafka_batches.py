@@ -59,9 +59,9 @@ class _TolerantBatch:
 class _TolerantBytes(bytearray):
     """The bytes of a batch. The client decodes only the names of headers from them."""
 
-    def __getitem__(self, where: Any) -> Any:
-        part = super().__getitem__(where)
-        return _TolerantBytes(part) if isinstance(where, slice) else part
+    def __getitem__(self, index: Any) -> Any:
+        part = super().__getitem__(index)
+        return _TolerantBytes(part) if isinstance(index, slice) else part
 
     def decode(self, encoding: str = "utf-8", errors: str = "strict") -> str:
         try:

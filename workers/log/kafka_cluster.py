@@ -78,9 +78,11 @@ class Cluster:
 
         Later clients start with these: the servers that are named may be down by then.
         """
-        found = _found[self.servers].brokers() if self.servers in _found else ()
-        named = self.servers.split(",")
-        return list(dict.fromkeys([*named, *(f"{_format_host(broker.host)}:{broker.port}" for broker in found)]))
+        brokers = _found[self.servers].brokers() if self.servers in _found else ()
+        configured_servers = self.servers.split(",")
+        return list(
+            dict.fromkeys([*configured_servers, *(f"{_format_host(broker.host)}:{broker.port}" for broker in brokers)])
+        )
 
     def transactional_id(self, partition: int) -> str:
         """Return the transactional id of a partition's sequencer. Only the newest process that uses it can write."""

@@ -25,14 +25,15 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         partitions = [TopicPartition(cluster.topic(topic), number) for number in range(count)]
         starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
         if until is not None:
+            # Kafka finds the first record at or after a millisecond, so this asks for the one after `until`.
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
-            ends |= {at: first.offset for at, first in later.items() if first is not None}
+            ends |= {tp: first.offset for tp, first in later.items() if first is not None}
     except KafkaError as error:
         message = f"{cluster.topic(topic)} cannot be asked for its offsets: {error!r}"
         raise Unavailable(message) from error
     finally:
         await let_go(consumer.stop)
-    return [range(starts[at], ends[at]) for at in partitions]
+    return [range(starts[tp], ends[tp]) for tp in partitions]
 
 
 async def delete_old(cluster: Cluster, topic: str, until: int, done: Mapping[int, int]) -> None:
@@ -40,18 +41,18 @@ async def delete_old(cluster: Cluster, topic: str, until: int, done: Mapping[int
 
     Raises Unavailable.
     """
-    old = await fetch_ranges(cluster, topic, until)
-    below = [min(offsets.stop, done.get(number, 0)) for number, offsets in enumerate(old)]
-    wanted = {
+    old_ranges = await fetch_ranges(cluster, topic, until)
+    bounds = [min(offsets.stop, done.get(number, 0)) for number, offsets in enumerate(old_ranges)]
+    deletions = {
         TopicPartition(cluster.topic(topic), number): RecordsToDelete(offset)
-        for number, offset in enumerate(below)
-        if offset > old[number].start
+        for number, offset in enumerate(bounds)
+        if offset > old_ranges[number].start
     }
-    if wanted:
+    if deletions:
         admin = cluster.admin()
         try:
             await admin.start()
-            await admin.delete_records(wanted)
+            await admin.delete_records(deletions)
         except KafkaError as error:
             message = f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}"
             raise Unavailable(message) from error

@@ -51,7 +51,7 @@ class PartitionReader:
         """The first read connects. Records that `admit` refuses are passed over, as markers are."""
         self._admit = admit
         self._cluster = cluster
-        self._at = TopicPartition(cluster.topic(topic), partition)
+        self._tp = TopicPartition(cluster.topic(topic), partition)
         self._consumer: AIOKafkaConsumer | None = None
         self._lock = asyncio.Lock()
         self._fetched: list[FetchedRecord] = []
@@ -59,8 +59,9 @@ class PartitionReader:
         self._start = self._next = -1
         """Where the previous read began and ended."""
         self._unmarked = False
+        """Whether the previous read returned records, so that their transaction's marker may still follow."""
         self._known_end = 0
-        """Whether the previous read returned records, and which end its caller knew of."""
+        """The end that the caller of the previous read knew of."""
 
     async def read(self, start: int, limit: int, known_end: int = 0) -> Sequence[FetchedRecord]:
         """Return at most `limit` records from offset `start` on; wait a little if there are none. Raises Unavailable.
@@ -75,9 +76,9 @@ class PartitionReader:
                 try:
                     page = await self._read(start, limit, known_end)
                 except OffsetOutOfRangeError:
-                    page = await self._from_another(start, limit, known_end)
+                    page = await self._read_from_first_offset(start, limit, known_end)
             except KafkaError as error:
-                message = f"{self._at.topic} partition {self._at.partition} cannot be read: {error!r}"
+                message = f"{self._tp.topic} partition {self._tp.partition} cannot be read: {error!r}"
                 raise Unavailable(message) from error
         if sum(len(record.value or b"") for record in page) > _LARGE_PAGE_BYTES:
             async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
@@ -87,7 +88,7 @@ class PartitionReader:
     @property
     def high_watermark(self) -> int:
         """The partition's end in the broker's latest answer, with what lies behind an open transaction."""
-        return (self._consumer.highwater(self._at) or 0) if self._consumer else 0
+        return (self._consumer.highwater(self._tp) or 0) if self._consumer else 0
 
     async def close(self) -> None:
         """Close the consumer."""
@@ -98,65 +99,67 @@ class PartitionReader:
     async def _open(self) -> AIOKafkaConsumer:
         if self._consumer is None:
             consumer = await self._cluster.start_client(self._cluster.consumer())
-            consumer.assign([self._at])
+            consumer.assign([self._tp])
             self._consumer = consumer
         return self._consumer
 
     async def _read(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         consumer = await self._open()
-        begun = time.monotonic()
+        wait_start = time.monotonic()
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
         # Whoever repeats a read wants to know what the broker has now.
         consecutive = start == self._next or (start > self._start and is_full_page(records, limit))
-        if not consecutive or (records and begun - self._fetched_at > _FRESH_SECONDS):
+        if not consecutive or (records and wait_start - self._fetched_at > _FRESH_SECONDS):
             records = []
-            consumer.seek(self._at, start)
+            consumer.seek(self._tp, start)
         self._fetched, self._start, self._next = [], start, -1  # unless this read ends well
         reused = bool(records)  # they may reach the end: then there is nothing to wait for
         size = limit * _RECORD_BYTES
-        before = consumer.last_poll_timestamp(self._at)
-        marker = self._unmarked or known_end > self._known_end
+        previous_poll = consumer.last_poll_timestamp(self._tp)
+        expects_marker = self._unmarked or known_end > self._known_end
         self._known_end = known_end
         while not is_full_page(records, limit):
-            near = marker and time.monotonic() - begun < _MARKER_WAIT_SECONDS
-            wait = round(min(self._cluster.poll, _MARKER_POLL_SECONDS if near else _SILENCE_SECONDS) * 1_000)
+            marker_is_due = expects_marker and time.monotonic() - wait_start < _MARKER_WAIT_SECONDS
+            wait_ms = round(
+                min(self._cluster.poll, _MARKER_POLL_SECONDS if marker_is_due else _SILENCE_SECONDS) * 1_000
+            )
             consumer._fetcher._max_partition_fetch_bytes = min(size, FETCH_BYTES)  # noqa: SLF001 -- it has no setter
-            consumer.resume(self._at)
-            found = await consumer.getmany(self._at, timeout_ms=0 if reused else wait)
+            consumer.resume(self._tp)
+            fetched = await consumer.getmany(self._tp, timeout_ms=0 if reused else wait_ms)
             reused = False
             size = min(2 * size, FETCH_BYTES)
-            if found:
-                records += filter(self._admit, found[self._at]) if self._admit else found[self._at]
+            if fetched:
+                records += filter(self._admit, fetched[self._tp]) if self._admit else fetched[self._tp]
                 self._fetched_at = time.monotonic()
-            waited = time.monotonic() - begun
-            position = await consumer.position(self._at)
-            answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._at) != before
-            if records or found or answered or (near and position > start):
-                end = max(known_end, consumer.last_stable_offset(self._at) or 0)
+            waited = time.monotonic() - wait_start
+            position = await consumer.position(self._tp)
+            answered = waited >= self._cluster.poll and consumer.last_poll_timestamp(self._tp) != previous_poll
+            if records or fetched or answered or (marker_is_due and position > start):
+                end = max(known_end, consumer.last_stable_offset(self._tp) or 0)
                 if position >= end:
-                    consumer.pause(self._at)
+                    consumer.pause(self._tp)
                     break
-            if found:
-                begun = time.monotonic()
+            if fetched:
+                wait_start = time.monotonic()
             elif waited > _SILENCE_SECONDS:
                 message = (
-                    f"{self._at.topic} partition {self._at.partition} has not answered for {_SILENCE_SECONDS:.0f} s"
+                    f"{self._tp.topic} partition {self._tp.partition} has not answered for {_SILENCE_SECONDS:.0f} s"
                 )
                 raise Unavailable(message)
         if not consecutive or limit * _RECORD_BYTES < FETCH_BYTES:
-            consumer.pause(self._at)
+            consumer.pause(self._tp)
         page = page_of(records, limit)
         self._fetched, self._next, self._unmarked = records, page[-1].offset + 1 if page else start, bool(page)
         return page
 
-    async def _from_another(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
+    async def _read_from_first_offset(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         """Read from the first offset that the log still has, if that is after `start`.
 
         Return nothing if `start` is after the end of the log.
         """
         consumer = await self._open()
-        consumer.pause(self._at)
-        first = (await consumer.beginning_offsets([self._at]))[self._at]
+        consumer.pause(self._tp)
+        first = (await consumer.beginning_offsets([self._tp]))[self._tp]
         if first <= start:
             await asyncio.sleep(self._cluster.poll)
             return []

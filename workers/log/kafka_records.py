@@ -58,9 +58,9 @@ def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
 
 
 def _decode_headers(
-    headers: Iterable[tuple[str, bytes | None]], errors: str, most: int | None = None
+    headers: Iterable[tuple[str, bytes | None]], errors: str, max_bytes: int | None = None
 ) -> dict[str, str]:
-    return {name: (raw or b"")[:most].decode("utf-8", errors) for name, raw in headers}
+    return {name: (raw or b"")[:max_bytes].decode("utf-8", errors) for name, raw in headers}
 
 
 def command_of(record: FetchedRecord) -> CommandRecord:

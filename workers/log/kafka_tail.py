@@ -23,14 +23,15 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         stored: list[ConsumerRecord] = []
         reach = 2 * last  # every second offset may be a transaction's marker
         while True:
-            for at, end in ends.items():
-                consumer.seek(at, max(begins[at], end - reach))
+            for tp, end in ends.items():
+                consumer.seek(tp, max(begins[tp], end - reach))
             stored = []
-            while [at for at, end in ends.items() if await consumer.position(at) < end]:
+            while [tp for tp, end in ends.items() if await consumer.position(tp) < end]:
                 for records in (await consumer.getmany(timeout_ms=100)).values():
                     stored += records
-            if len(stored) >= last or all(end - reach <= begins[at] for at, end in ends.items()):
+            if len(stored) >= last or all(end - reach <= begins[tp] for tp, end in ends.items()):
                 break
+            # Markers and aborted records have left too few records, so start again further back.
             reach *= 2
         yield sorted(stored, key=lambda record: record.timestamp)[-last:]
         while True:

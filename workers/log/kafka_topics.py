@@ -21,7 +21,7 @@ from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, TOPICS
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 
 _log = logging.getLogger(__name__)
-_TRUTH = frozenset({COMMANDS, FACTS, INBOX})
+_LOSSLESS_TOPICS = frozenset({COMMANDS, FACTS, INBOX})
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ async def describe_topics(admin: AIOKafkaAdminClient, names: Sequence[str]) -> d
     """Return those of these topics that exist and that we may see, by name."""
     described = [topic for topic in await admin.describe_topics() if topic["topic"] in names]
     for topic in described:
-        _raise(topic["error_code"])
+        _raise_for_code(topic["error_code"])
     if not described:
         return {}
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic["topic"]) for topic in described]
@@ -51,7 +51,7 @@ async def describe_topics(admin: AIOKafkaAdminClient, names: Sequence[str]) -> d
         for code, _, _, name, entries, *_ in response.resources:
             if code == TopicAuthorizationFailedError.errno:
                 continue
-            _raise(code)
+            _raise_for_code(code)
             settings[name] = {entry[0]: entry[1] for entry in entries}
     return {topic["topic"]: _parse_topic(topic, settings.get(topic["topic"], {})) for topic in described}
 
@@ -61,7 +61,7 @@ def _parse_topic(topic: Mapping[str, Any], settings: Mapping[str, str]) -> Exist
     return ExistingTopic(topic["topic"], len(partitions), min(len(p["replicas"]) for p in partitions), settings)
 
 
-def _raise(code: int) -> None:
+def _raise_for_code(code: int) -> None:
     if code:
         raise for_code(code)
 
@@ -71,8 +71,8 @@ async def inspect(cluster: Cluster, needed: frozenset[str]) -> None:
 
     `needed` are the topics that the caller reads or writes; it may have no rights on others.
     """
-    if said := list_topic_problems(cluster, needed, await fetch_topics(cluster, needed)):
-        raise Unavailable("; ".join(said))
+    if problems := list_topic_problems(cluster, needed, await fetch_topics(cluster, needed)):
+        raise Unavailable("; ".join(problems))
 
 
 async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, ExistingTopic]:
@@ -88,38 +88,43 @@ async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, Exi
         await let_go(admin.close)
 
 
-def list_topic_problems(cluster: Cluster, needed: frozenset[str], there: Mapping[str, ExistingTopic]) -> list[str]:
+def list_topic_problems(
+    cluster: Cluster, needed: frozenset[str], existing_topics: Mapping[str, ExistingTopic]
+) -> list[str]:
     """Return the reasons why these topics cannot be used, as sentences that tell the operator what to do."""
-    said = []
+    problems = []
     for topic in TOPICS:
         name = cluster.topic(topic.name)
         if topic.name not in needed:
             continue
-        if name not in there:
-            said.append(
+        if name not in existing_topics:
+            problems.append(
                 f"Kafka at {cluster.servers} has no topic {name}, or this user may not see it:"
                 " mnemolog topics create creates it, and docs/servers.md lists the rights that each role needs"
             )
             continue
-        one = there[name]
-        if one.partitions != cluster.partitions and topic.name != INBOX:
-            said.append(f"{name} has {one.partitions} partitions, not {cluster.partitions}; see mnemolog topics check")
-        if topic.name in _TRUTH:
-            said += explain_lossy_settings(name, topic.kept_by, one)
-    return said
+        existing = existing_topics[name]
+        if existing.partitions != cluster.partitions and topic.name != INBOX:
+            problems.append(
+                f"{name} has {existing.partitions} partitions, not {cluster.partitions}; see mnemolog topics check"
+            )
+        if topic.name in _LOSSLESS_TOPICS:
+            problems += explain_lossy_settings(name, topic.kept_by, existing)
+    return problems
 
 
-def explain_lossy_settings(name: str, kept_by: Mapping[str, str], one: ExistingTopic) -> list[str]:
+def explain_lossy_settings(name: str, kept_by: Mapping[str, str], topic: ExistingTopic) -> list[str]:
     """Return a sentence for each setting of a topic under which records would be lost or misread."""
-    if not one.settings:
+    if not topic.settings:
         _log.warning(
             "%s: no right to read its settings (DescribeConfigs), so it is not checked whether it would lose records",
             name,
         )
         return []
     return [
-        f"{name} would lose or misread what is written to it: its {setting} is {one.settings.get(setting)}, and must be"
-        f" {value}; set that with kafka-configs.sh, or remove the topic if it is empty and run mnemolog topics create"
+        f"{name} would lose or misread what is written to it: its {setting} is {topic.settings.get(setting)},"
+        f" and must be {value}; set that with kafka-configs.sh, or remove the topic if it is empty and run"
+        " mnemolog topics create"
         for setting, value in kept_by.items()
-        if one.settings.get(setting) != value
+        if topic.settings.get(setting) != value
     ]

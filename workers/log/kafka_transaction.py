@@ -98,44 +98,47 @@ class Writer:
         batches = [(topic, batch) for topic, part in records.items() for batch in _pack_batches(producer, part)]
         try:
             await producer.begin_transaction()
-            following = await self._send(producer, batches)
+            ends = await self._send(producer, batches)
             await producer.commit_transaction()
         except BaseException as error:
-            told = _get_broker_error(producer)
+            broker_error = _get_broker_error(producer)
+            # The shield lets the abort and the close finish even if this task is cancelled meanwhile.
             await asyncio.shield(self._give_up(producer))
             if not isinstance(error, Exception):
                 raise
-            if _is_fenced(error) or _is_fenced(told):
+            if _is_fenced(error) or _is_fenced(broker_error):
                 message = f"another process is the sequencer of partition {self._partition} now"
-                raise Fenced(message) from (told or error)
+                raise Fenced(message) from (broker_error or error)
             if isinstance(error, _REFUSALS):
                 message = f"a transaction of partition {self._partition} failed: {error!r}"
-                raise Unavailable(message) from (told or error)
+                raise Unavailable(message) from (broker_error or error)
             raise
-        return following
+        return ends
 
     async def _send(self, producer: AIOKafkaProducer, batches: Sequence[tuple[str, BatchBuilder]]) -> Mapping[str, int]:
         """Send all batches and wait for the acknowledgements; return the offset after each topic's last record."""
-        following: dict[str, int] = {}
-        sent: list[asyncio.Future[RecordMetadata]] = []
+        ends: dict[str, int] = {}
+        deliveries: list[asyncio.Future[RecordMetadata]] = []
         try:
             for topic, batch in batches:
-                sent.append(await producer.send_batch(batch, self._cluster.topic(topic), partition=self._partition))
+                deliveries.append(
+                    await producer.send_batch(batch, self._cluster.topic(topic), partition=self._partition)
+                )
         except _REFUSALS as error:
             # A producer that has failed refuses to send. The reason may be in the answers to earlier batches.
-            answers = [a for a in await asyncio.gather(*sent, return_exceptions=True) if isinstance(a, Exception)]
+            answers = [a for a in await asyncio.gather(*deliveries, return_exceptions=True) if isinstance(a, Exception)]
             if answers:
                 raise answers[0] from error
             raise
-        answers = await asyncio.gather(*sent, return_exceptions=True)
+        answers = await asyncio.gather(*deliveries, return_exceptions=True)
         for (topic, batch), answer in zip(batches, answers, strict=True):
             if isinstance(answer, BaseException):
                 raise answer
             if answer.offset < 0:  # a repeated batch: written, but the broker no longer knows where
                 message = f"partition {self._partition} returned no offset for a batch"
                 raise Unavailable(message)
-            following[topic] = answer.offset + batch.record_count()
-        return following
+            ends[topic] = answer.offset + batch.record_count()
+        return ends
 
     async def _give_up(self, producer: AIOKafkaProducer) -> None:
         self._producer = None

@@ -60,15 +60,15 @@ _FOLD_AT_PAGES = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""
 _PAGE_BYTES = 4_096
 _CHECK_EVERY_ROWS = 500
-"""Rows between two checks of its length."""
+"""Rows between two checks of the write-ahead log's length."""
 _UNNOTICED_SECONDS = 0.1
 """Seconds that writes may be blocked at any time of the day."""
 _UNNOTED_LEAD_MICROS = 100_000
 """How far the log's time may be ahead of the clock only because many commands came within one tick."""
-_PRIMARY = 0xFF
+_PRIMARY_CODE_MASK = 0xFF
 _LOCK_WAIT_MS = 30_000
 _SCRUB_WAIT_MS = 100
-"""Milliseconds to wait for a lock."""
+"""Milliseconds that `cut_off` waits for a lock. It is short, because writes wait meanwhile."""
 
 
 def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connection:
@@ -115,12 +115,12 @@ def corruption_error(path: Path, error: object) -> Corrupt:
 
 
 @contextmanager
-def translate_errors(what: str) -> Iterator[None]:
-    """Turn SQLite's operational errors (locked, read-only, full) into Unavailable; `what` names the file."""
+def translate_errors(label: str) -> Iterator[None]:
+    """Turn SQLite's operational errors (locked, read-only, full) into Unavailable; `label` names the file."""
     try:
         yield
     except sqlite3.OperationalError as error:
-        message = f"{what} cannot be read or written now: {error}"
+        message = f"{label} cannot be read or written now: {error}"
         raise Unavailable(message) from error
 
 
@@ -183,9 +183,9 @@ class SqliteLog:
     async def bounds(self, partition: int) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset that the next command will get."""
         del partition
-        following = next_offset(self._quick, "commands")
+        end = next_offset(self._quick, "commands")
         (first,) = self._quick.execute('SELECT min("offset") - 1 FROM commands').fetchone()
-        return (following if first is None else first), following
+        return (end if first is None else first), end
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
         """Return at most `limit` records from offset `start` on."""
@@ -206,6 +206,7 @@ class SqliteLog:
 
     async def list_owner_erasures(self, tenant: str) -> Sequence[FactRecord]:
         """Return the records about erasures of owners in a tenant."""
+        # "0" is the character after "/", so this range selects a prefix and can use the index.
         sql = 'SELECT "offset" - 1, key, headers, value FROM facts WHERE stream > ? AND stream < ? ORDER BY "offset"'
         return [_make_fact_record(row) for row in self._quick.execute(sql, (f"{tenant}/owner/", f"{tenant}/owner0"))]
 
@@ -226,7 +227,7 @@ class SqliteLog:
         del partition
         sql = 'SELECT "offset" - 1, command, value FROM outcomes WHERE "offset" > ? ORDER BY "offset" LIMIT ?'
         rows = self._quick.execute(sql, (start, limit))
-        return [(at, OutcomeRecord(command, unpack_outcome(value))) for at, command, value in rows]
+        return [(offset, OutcomeRecord(command, unpack_outcome(value))) for offset, command, value in rows]
 
     async def outcomes_end(self, partition: int) -> int:
         """Return the offset after the last outcome."""
@@ -267,12 +268,15 @@ class SqliteLog:
         outcomes are kept longer by as much.
         """
         with all_or_nothing(self._quick) as database:
-            until, ahead = time.monotonic() + seconds, self._clock() + DAY  # later times come from a wrong clock
-            if shorten(database, OLDEST_COMMAND, (commands_before, ahead), until):
+            deadline, latest_plausible = (
+                time.monotonic() + seconds,
+                self._clock() + DAY,
+            )  # later times come from a wrong clock
+            if shorten(database, OLDEST_COMMAND, (commands_before, latest_plausible), deadline):
                 database.execute(sqlite_scrub.ERASED)
-            shorten(database, OLDEST_OUTCOME, (outcomes_before, ahead), until)
+            shorten(database, OLDEST_OUTCOME, (outcomes_before, latest_plausible), deadline)
             database.execute("DELETE FROM dead_letters WHERE time < ?", (commands_before,))
-            return time.monotonic() < until
+            return time.monotonic() < deadline
 
     async def scrub(self, seconds: float = math.inf) -> bool:
         """Remove all copies of erased data from the file and its write-ahead log; writes are blocked meanwhile.
@@ -292,18 +296,18 @@ class SqliteLog:
         for connection in (self._durable, self._quick):
             connection.execute(f"PRAGMA busy_timeout={_SCRUB_WAIT_MS}")  # writes wait meanwhile
         try:
-            done = cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
-            if done and self._rewritten is not None:
+            restarted = cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
+            if restarted and self._rewritten is not None:
                 sqlite_scrub.write_mark(self._quick, sqlite_scrub.DATABASE, self._rewritten)
                 self._rewritten = None
         except sqlite3.OperationalError as error:
-            if error.sqlite_errorcode & _PRIMARY != sqlite3.SQLITE_BUSY:
+            if error.sqlite_errorcode & _PRIMARY_CODE_MASK != sqlite3.SQLITE_BUSY:
                 raise
             return False
         finally:
             for connection in (self._durable, self._quick):
                 connection.execute(f"PRAGMA busy_timeout={_LOCK_WAIT_MS}")
-        return done
+        return restarted
 
     async def checkpoint(self) -> None:
         """Copy the write-ahead log into the database file, waiting for readers that are in the way."""
@@ -366,9 +370,11 @@ class all_or_nothing:  # noqa: N801 -- reads as a statement
 
 def _date_command(command: CommandRecord, offset: int, clock: int, last: int) -> CommandRecord:
     """Give a command its place, and a time after `last`. If the clock is noticeably behind that time, note it."""
-    at = clock if last - clock >= DAY else max(clock, last + 1)
-    headers = {**command.headers, CLOCK_HEADER: str(clock)} if at - clock > _UNNOTED_LEAD_MICROS else command.headers
-    return CommandRecord(command.key, headers, command.value, offset, at)
+    timestamp = clock if last - clock >= DAY else max(clock, last + 1)
+    headers = (
+        {**command.headers, CLOCK_HEADER: str(clock)} if timestamp - clock > _UNNOTED_LEAD_MICROS else command.headers
+    )
+    return CommandRecord(command.key, headers, command.value, offset, timestamp)
 
 
 def _make_command_row(record: CommandRecord) -> tuple[object, ...]:
@@ -413,13 +419,13 @@ def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactReco
     records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
     if transaction.control:
         records.append(_make_control_record(transaction))
-    taken = set(transaction.tombstones)
+    erased_keys = set(transaction.tombstones)
     begin = end - len(records)
     # A fact erased by the same transaction was deleted again; its null record stays.
     return [
         FactRecord(r.key, r.headers, r.value, begin + n, r.meant)
         for n, r in enumerate(records)
-        if r.value is None or r.key not in taken
+        if r.value is None or r.key not in erased_keys
     ]
 
 
@@ -434,10 +440,10 @@ def next_offset(database: sqlite3.Connection, table: str) -> int:
 
 
 def _make_command_record(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
-    at, identifier, key, headers, value, time = row
-    return CommandRecord(key, unpack_headers(headers, identifier), value, at, time)
+    offset, identifier, key, headers, value, time = row
+    return CommandRecord(key, unpack_headers(headers, identifier), value, offset, time)
 
 
 def _make_fact_record(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
-    at, key, headers, value = row
-    return FactRecord(key, unpack_headers(headers, key), value, at)
+    offset, key, headers, value = row
+    return FactRecord(key, unpack_headers(headers, key), value, offset)

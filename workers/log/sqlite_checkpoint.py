@@ -23,7 +23,7 @@ from pathlib import Path
 _log = logging.getLogger(__name__)
 _EVERY = 120
 """Rows between checkpoints: some hundred pages. With more, a commit at the same time would wait for the disk."""
-_ANYWHERE = 10
+_ERASED_ROW_WEIGHT = 10
 """An erased row counts as many new ones: new rows share pages, erased ones are scattered."""
 _DESCRIPTORS = Path("/dev/fd")
 _SALT = slice(16, 24)
@@ -56,8 +56,8 @@ def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connectio
     does not get it soon.
     """
     log = path.with_name(f"{path.name}-wal")
-    before = _read_salt(log)
-    if not before:
+    old_salt = _read_salt(log)
+    if not old_salt:
         return True
     if not fold(database, locking):
         return False
@@ -66,7 +66,7 @@ def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connectio
         database.execute(commit)
     finally:
         database.execute("PRAGMA journal_size_limit=-1")
-    return _read_salt(log) != before
+    return _read_salt(log) != old_salt
 
 
 def _read_salt(log: Path) -> bytes:
@@ -113,7 +113,7 @@ class CheckpointThread:
 
     def record_commit(self, rows: int, erased: int = 0) -> None:
         """Report a commit that has written `rows` rows and erased `erased` others."""
-        self._rows += rows + _ANYWHERE * erased
+        self._rows += rows + _ERASED_ROW_WEIGHT * erased
         if self._rows >= _EVERY:
             self._rows = 0
             self._due.set()
@@ -155,11 +155,11 @@ def open_on(path: Path) -> Iterator[int]:
 
     Do not open the file for this: closing it again would release SQLite's locks on it in this process.
     """
-    wanted = path.stat()
+    file_status = path.stat()
     for entry in _DESCRIPTORS.iterdir() if _DESCRIPTORS.exists() else ():
         try:
-            found = os.fstat(int(entry.name))
+            descriptor_status = os.fstat(int(entry.name))
         except OSError:  # closed since, such as the descriptor of the listing itself
             continue
-        if os.path.samestat(found, wanted):
+        if os.path.samestat(descriptor_status, file_status):
             yield int(entry.name)

@@ -14,11 +14,11 @@ DELETE FROM commands WHERE time NOT BETWEEN ? AND ? AND "offset" = (SELECT min("
 """
 
 
-def shorten(database: sqlite3.Connection, oldest: str, kept: tuple[int, int], until: float) -> int:
-    """Delete the oldest row as long as its time is outside `kept`, until time runs out; return the number deleted."""
-    gone = 0
-    while database.execute(oldest, kept).rowcount:
-        gone += 1
-        if time.monotonic() > until:
+def shorten(database: sqlite3.Connection, oldest: str, kept_period: tuple[int, int], deadline: float) -> int:
+    """Delete the oldest row while its time is outside `kept_period`, up to `deadline`; return the number deleted."""
+    deleted_count = 0
+    while database.execute(oldest, kept_period).rowcount:
+        deleted_count += 1
+        if time.monotonic() > deadline:
             break
-    return gone
+    return deleted_count

@@ -94,7 +94,7 @@ class GuardedConnection(sqlite3.Connection):
 
 
 def _lock(path: Path, database: _OpenDatabase) -> None:
-    """Raises OSError."""
+    """Take both locks, where the system has open file description locks. Raises OSError."""
     database.locked = True
     if sys.platform == "win32":
         return
@@ -118,6 +118,7 @@ def _unlock(database: _OpenDatabase) -> None:
 def _set_lock(descriptor: int, kind: int, start: int, length: int) -> None:
     import fcntl
 
+    # The fields of `struct flock` have another order on macOS than on Linux.
     if sys.platform == "darwin":
         request = struct.pack("qqihh", start, length, 0, kind, os.SEEK_SET)
     else:

@@ -41,6 +41,7 @@ def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelo
     identifier = own_id(name)
     lowest = state.list_facts(name, None, 1)
     owned = state.list_owned(_get_owner_mark(state, name), 1)
+    # The id depends on what is erased next, so a repeat of a round has the same id and progress gives a new one.
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
     command = EraseRange(target=EraseTarget(kind=_classify_stream(name), id=identifier, limit=limit))
     return Envelope(
@@ -65,7 +66,7 @@ def _classify_stream(name: str) -> Literal["memory", "session", "contents", "own
 
 def _get_owner_mark(state: State, name: str) -> bytes:
     """Return the mark under which the things of a space or owner are listed, b"" for other streams."""
-    found = state.stream(name)
-    if found and isinstance(found.body, SpaceState):
+    stream = state.stream(name)
+    if stream and isinstance(stream.body, SpaceState):
         return make_space_mark(state, own_id(name))
-    return found.body.owner if found and isinstance(found.body, OwnerState) else b""
+    return stream.body.owner if stream and isinstance(stream.body, OwnerState) else b""

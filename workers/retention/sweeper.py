@@ -55,7 +55,7 @@ _LOOK_AFTER = 20 * BATCH
 """Proposals after which to wait for all outcomes, and check which things are still in the index."""
 _HELD_RETRY_SECONDS = 3_600.0
 """Seconds until something under a legal hold is proposed again."""
-_RANGE = 20
+_RANGE_FACTS = 20
 """Facts that a proposal erases at once; the eraser removes the rest."""
 _KINDS: dict[Category, Literal["memory", "message"]] = {"memories": "memory", "messages": "message"}
 
@@ -70,14 +70,14 @@ class _Page(NamedTuple, Generic[T]):
     The function returns None for things that another worker handles.
     """
 
-    things: Sequence[T]
+    records: Sequence[T]
     proposal: Callable[[T], Envelope | None]
 
 
 class _PendingBatch(NamedTuple, Generic[T]):
     """A proposed batch whose outcomes are not known yet."""
 
-    things: Sequence[T]
+    records: Sequence[T]
     outcomes: asyncio.Future[Sequence[Outcome]]
 
 
@@ -121,7 +121,7 @@ class Retention:
         self._usage = usage
         self._rate = rate
         self._reported = reported
-        self._resting: dict[object, float] = {}
+        self._held_until: dict[object, float] = {}
 
     async def sweep(self, as_of: int, tenant: str | None = None) -> RetentionReport:
         """Expire what the policies of all tenants, or of one, do not keep at an instant (µs)."""
@@ -154,18 +154,18 @@ class Retention:
             cutoff = cutoff_of(policy, category, as_of) if policy else None
             if policy is None or cutoff is None:
                 return _Page([], lambda _: None)
-            found = await self._due.records(partition, tenant, category, cutoff, skip, limit)
-            return _Page(found, partial(self._propose_expiry, policy, category, cutoff, as_of))
+            records = await self._due.records(partition, tenant, category, cutoff, skip, limit)
+            return _Page(records, partial(self._propose_expiry, policy, category, cutoff, as_of))
 
         await self._propose_pages(page, lambda _: (tenant, category), report)
 
     async def _expire_usage(self, tenant: str, as_of: int, report: RetentionReport) -> None:
         """Delete old usage records. They are not facts, so this needs no decision."""
         policy = await self._due.policy(tenant)
-        old = find_due_usage(policy, as_of) if policy else None
-        if self._usage is None or old is None:
+        due_usage = find_due_usage(policy, as_of) if policy else None
+        if self._usage is None or due_usage is None:
             return
-        if removed := await self._usage.remove(old):
+        if removed := await self._usage.remove(due_usage):
             report.done[tenant, USAGE] = removed
             self._reported(tenant, USAGE, removed)
 
@@ -196,29 +196,29 @@ class Retention:
 
     async def _erase_hidden(self, partition: int, cutoff: int, report: RetentionReport) -> None:
         async def page(skip: int, limit: int) -> _Page[HiddenRecord]:
-            found = await self._due.list_hidden(partition, cutoff, skip, limit)
-            return _Page(found, lambda hidden: self._propose_erasure(hidden, cutoff))
+            records = await self._due.list_hidden(partition, cutoff, skip, limit)
+            return _Page(records, lambda hidden: self._propose_erasure(hidden, cutoff))
 
         await self._propose_pages(page, lambda hidden: (hidden.tenant, f"erased {hidden.kind}"), report)
 
     def _propose_erasure(self, hidden: HiddenRecord, cutoff: int) -> Envelope | None:
         match hidden.kind:
             case "session":
-                target = EraseTarget(kind="session", id=hidden.id, cutoff=cutoff, limit=_RANGE)
+                target = EraseTarget(kind="session", id=hidden.id, cutoff=cutoff, limit=_RANGE_FACTS)
             case "event":
                 entry = f"event/{hidden.entry}"
                 target = EraseTarget(kind="session", id=hidden.id, entry=entry, cutoff=cutoff)
             case "space":
-                target = EraseTarget(kind="contents", id=hidden.id, cutoff=cutoff, limit=_RANGE)
+                target = EraseTarget(kind="contents", id=hidden.id, cutoff=cutoff, limit=_RANGE_FACTS)
             case _:
                 return None  # the eraser handles memories and owners as soon as they are hidden
-        what = f"{hidden.kind} {hidden.id} {hidden.entry}"
-        return self._make_envelope(hidden.tenant, hidden.id, EraseRange(target=target), "erase", what, cutoff)
+        record_name = f"{hidden.kind} {hidden.id} {hidden.entry}"
+        return self._make_envelope(hidden.tenant, hidden.id, EraseRange(target=target), "erase", record_name, cutoff)
 
     async def _propose_pages(
         self,
         page: Callable[[int, int], Awaitable[_Page[T]]],
-        whose: Callable[[T], tuple[str, str]],
+        classify: Callable[[T], tuple[str, str]],
         report: RetentionReport,
     ) -> None:
         """Propose page after page, and skip what stays in the index although it was proposed.
@@ -229,57 +229,57 @@ class Retention:
            An empty page then means that all is done.
         """
         skip = 0
-        before: set[T] = set()
-        flying: deque[_PendingBatch[T]] = deque()
+        proposed: set[T] = set()
+        in_flight: deque[_PendingBatch[T]] = deque()
         earliest = 0.0
         try:
             while True:
-                found, proposal = await page(skip, BATCH + sum(len(flight.things) for flight in flying))
+                due_records, proposal = await page(skip, BATCH + sum(len(flight.records) for flight in in_flight))
                 now = time.monotonic()
-                new = [
-                    (thing, None if self._resting.get(thing, 0.0) > now else proposal(thing))
-                    for thing in [one for one in found if one not in before][:BATCH]
+                candidates = [
+                    (record, None if self._held_until.get(record, 0.0) > now else proposal(record))
+                    for record in [candidate for candidate in due_records if candidate not in proposed][:BATCH]
                 ]
-                fresh = [(thing, envelope) for thing, envelope in new if envelope is not None]
-                if not flying:
-                    if not found:
+                proposals = [(record, envelope) for record, envelope in candidates if envelope is not None]
+                if not in_flight:
+                    if not due_records:
                         return
-                    skip += len(found) - len(fresh)
-                    before = before if not fresh else set()
-                if fresh:
+                    skip += len(due_records) - len(proposals)
+                    proposed = proposed if not proposals else set()
+                if proposals:
                     await asyncio.sleep(max(0.0, earliest - time.monotonic()))
-                    earliest = max(earliest, time.monotonic()) + len(fresh) / self._rate
-                    flying.append(self._start_batch(fresh))
-                    before.update(flying[-1].things)
+                    earliest = max(earliest, time.monotonic()) + len(proposals) / self._rate
+                    in_flight.append(self._start_batch(proposals))
+                    proposed.update(in_flight[-1].records)
                 # If nothing new follows, and now and then, wait for all outcomes to see what stays in the index.
-                keep = _BATCHES_AT_ONCE - 1 if fresh and len(before) < _LOOK_AFTER else 0
-                while len(flying) > keep:
-                    await self._await_outcomes(flying.popleft(), whose, report)
+                keep = _BATCHES_AT_ONCE - 1 if proposals and len(proposed) < _LOOK_AFTER else 0
+                while len(in_flight) > keep:
+                    await self._await_outcomes(in_flight.popleft(), classify, report)
         finally:
-            for flight in flying:
+            for flight in in_flight:
                 flight.outcomes.cancel()
-            await asyncio.gather(*(flight.outcomes for flight in flying), return_exceptions=True)
+            await asyncio.gather(*(flight.outcomes for flight in in_flight), return_exceptions=True)
 
-    def _start_batch(self, fresh: Sequence[tuple[T, Envelope]]) -> _PendingBatch[T]:
+    def _start_batch(self, proposals: Sequence[tuple[T, Envelope]]) -> _PendingBatch[T]:
         """Propose a batch without waiting for its outcomes."""
-        proposed = self._propose([envelope for _, envelope in fresh])
-        return _PendingBatch([thing for thing, _ in fresh], asyncio.ensure_future(proposed))
+        proposed = self._propose([envelope for _, envelope in proposals])
+        return _PendingBatch([record for record, _ in proposals], asyncio.ensure_future(proposed))
 
     async def _await_outcomes(
-        self, flight: _PendingBatch[T], whose: Callable[[T], tuple[str, str]], report: RetentionReport
+        self, flight: _PendingBatch[T], classify: Callable[[T], tuple[str, str]], report: RetentionReport
     ) -> None:
         """Wait for the outcomes of a batch and count them."""
-        for thing, outcome in zip(flight.things, await flight.outcomes, strict=True):
-            report.add(*whose(thing), outcome)
+        for record, outcome in zip(flight.records, await flight.outcomes, strict=True):
+            report.add(*classify(record), outcome)
             if isinstance(outcome.result, Rejected) and outcome.result.reason is Reason.HELD:
-                self._resting[thing] = time.monotonic() + _HELD_RETRY_SECONDS
-        for tenant, category in sorted({whose(thing) for thing in flight.things}):
-            self._reported(tenant, category, sum(whose(thing) == (tenant, category) for thing in flight.things))
+                self._held_until[record] = time.monotonic() + _HELD_RETRY_SECONDS
+        for tenant, category in sorted({classify(record) for record in flight.records}):
+            self._reported(tenant, category, sum(classify(record) == (tenant, category) for record in flight.records))
 
     def _make_envelope(
-        self, tenant: str, identifier: str, command: Command, what: str, record: str, as_of: int
+        self, tenant: str, identifier: str, command: Command, action: str, record: str, as_of: int
     ) -> Envelope:
-        name = proposal_id(what, tenant, record, str(as_of))
+        name = proposal_id(action, tenant, record, str(as_of))
         return Envelope(name, tenant, ACTOR, slot_in(identifier), self._entropy(32), command)
 
 

@@ -64,16 +64,19 @@ class Sequencer:
         """Decide the first of these undecided records, in order; the transaction's position says how many."""
         batch = _Batch()
         state = self.state
-        read = list(_decode_batch(records))
-        _prefetch_state(state, records[: len(read)], [one for one in read if isinstance(one, Envelope)])
-        for record, one in zip(records, read, strict=False):
-            self._sequence_record(record, one, batch)
+        envelopes = list(_decode_batch(records))
+        _prefetch_state(
+            state, records[: len(envelopes)], [envelope for envelope in envelopes if isinstance(envelope, Envelope)]
+        )
+        for record, decoded in zip(records, envelopes, strict=False):
+            self._sequence_record(record, decoded, batch)
             if len(batch.facts) + len(batch.tombstones) >= WORK_LIMIT:
                 break
         last = str(Position(state.position.epoch, state.position.offset - 1))
         return Transaction(
             state.position,
             state.last_command,
+            # A fact names its command, so the control record is needed only if the last command left none.
             control=not batch.facts or batch.facts[-1].headers["source"] != last,
             facts=tuple(batch.facts),
             outcomes=tuple(batch.outcomes),
@@ -87,18 +90,20 @@ class Sequencer:
         """Return a transaction with nothing but the control record, which says up to where commands are decided."""
         return Transaction(self.state.position, self.state.last_command, control=True)
 
-    def _sequence_record(self, record: CommandRecord, read: Envelope | Exception, batch: _Batch) -> None:
+    def _sequence_record(self, record: CommandRecord, envelope: Envelope | Exception, batch: _Batch) -> None:
         state = self.state
         source = Position(state.position.epoch, record.offset)
-        seen = state.position
-        result = self._decide_record(record, read, source, batch)
-        is_kept = isinstance(read, Envelope) and isinstance(result, list) and self._deletes_held_data(read, result)
+        visible_position = state.position
+        result = self._decide_record(record, envelope, source, batch)
+        is_kept = (
+            isinstance(envelope, Envelope) and isinstance(result, list) and self._deletes_held_data(envelope, result)
+        )
         if is_kept:
             result = is_held()
             batch.dead_letters.append(_make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}"))
         state.position = Position(source.epoch, record.offset + 1)
         state.last_command = record.headers.get("ce_id", "")
-        if is_kept or _escapes_erasure(read, refused=isinstance(result, Rejected)):
+        if is_kept or _escapes_erasure(envelope, refused=isinstance(result, Rejected)):
             batch.discard.append(record.offset)
         if result is None:
             return
@@ -109,7 +114,7 @@ class Sequencer:
                 batch.facts.append(fact_record)
             landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f, _ in result)
             result = Accepted(landed)
-            seen = state.position
+            visible_position = state.position
         elif isinstance(result, Accepted) and self._was_erased_since(record):
             batch.forget.append(state.last_command)
         elif isinstance(result, Rejected):
@@ -120,18 +125,18 @@ class Sequencer:
                 batch.dead_letters.append(
                     _make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}")
                 )
-        batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, seen, source)))
+        batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, visible_position, source)))
 
     def _decide_record(
-        self, record: CommandRecord, read: Envelope | Exception, source: Position, batch: _Batch
+        self, record: CommandRecord, envelope: Envelope | Exception, source: Position, batch: _Batch
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected | None:
         """Decide one record. Return None if it names no command id, so that no outcome can be addressed."""
-        told = bool(record.headers.get("ce_id"))
+        has_id = bool(record.headers.get("ce_id"))
         try:
-            return self._decide_command(read, record.time, source)
+            return self._decide_command(envelope, record.time, source)
         except Malformed as error:
             batch.dead_letters.append(_make_dead_letter(self._partition, source, str(error)))
-            return Rejected(Reason.MALFORMED, str(error)) if told else None
+            return Rejected(Reason.MALFORMED, str(error)) if has_id else None
         except (Unavailable, Corrupt):  # the state cannot be read: not the command's fault
             raise
         except Exception as error:  # noqa: BLE001 -- whatever it is, the partition goes on
@@ -141,19 +146,19 @@ class Sequencer:
             batch.dead_letters.append(_make_dead_letter(self._partition, source, type(error).__name__))
             return (
                 Rejected(Reason.MALFORMED, "the command could not be decided because of an internal error")
-                if told
+                if has_id
                 else None
             )
 
     def _decide_command(
-        self, read: Envelope | Exception, at: int, source: Position
+        self, envelope: Envelope | Exception, timestamp: int, source: Position
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected:
-        if isinstance(read, Exception):
-            raise read
-        if (partition := partition_of(read.slot, self._partitions)) != self._partition:
-            detail = f"slot {read.slot} belongs to partition {partition}; name it, or publish to the inbox"
+        if isinstance(envelope, Exception):
+            raise envelope
+        if (partition := partition_of(envelope.slot, self._partitions)) != self._partition:
+            detail = f"slot {envelope.slot} belongs to partition {partition}; name it, or publish to the inbox"
             return Rejected(Reason.MISROUTED, detail)
-        return decide(self.state, read, at, source, self.rules)
+        return decide(self.state, envelope, timestamp, source, self.rules)
 
     def _deletes_held_data(self, envelope: Envelope, sealed: Sequence[tuple[Fact, FactRecord]]) -> bool:
         facts = [fact for fact, _ in sealed]
@@ -167,7 +172,7 @@ class Sequencer:
     def _collect_erased(self, fact: Fact, batch: _Batch) -> None:
         """Collect the keys and commands of erased facts. Call it before the fold, which forgets these commands."""
         if isinstance(fact.payload, Erased):
-            versions = [gone.version for gone in fact.payload.took]
+            versions = [erased_fact.version for erased_fact in fact.payload.took]
             batch.tombstones.extend(fact_key(fact.stream, version) for version in versions)
             batch.forget.extend(w.command for w in self.state.written_versions(fact.stream, versions))
 
@@ -199,11 +204,11 @@ def _decode_batch(records: Iterable[CommandRecord]) -> Iterator[Envelope | Excep
             return
 
 
-def _escapes_erasure(read: Envelope | Exception, *, refused: bool) -> bool:
+def _escapes_erasure(envelope: Envelope | Exception, *, refused: bool) -> bool:
     """Tell whether a command may contain a text or a name, though it has left no fact that can be erased."""
-    if isinstance(read, Exception) or isinstance(read.command, DeleteConversation):
+    if isinstance(envelope, Exception) or isinstance(envelope.command, DeleteConversation):
         return True
-    return refused and bool(read.command.parts or read.command.target.model_fields_set & {"invoker", "user"})
+    return refused and bool(envelope.command.parts or envelope.command.target.model_fields_set & {"invoker", "user"})
 
 
 def _make_dead_letter(partition: int, source: Position, reason: str) -> DeadLetter:
@@ -236,7 +241,7 @@ def _list_erased_memories(state: State, envelope: Envelope) -> Iterator[str]:
         case ExpireRecord(target=target) | Erase(target=target) | EraseRange(target=target) if target.kind == "memory":
             yield stream(envelope.tenant, "memory", target.id)
         case EraseRange(target=target) if target.kind == "owner":
-            found = state.stream(stream(envelope.tenant, "owner", target.id))
-            if found and isinstance(found.body, OwnerState):
-                rows = state.list_owned(found.body.owner, ranges.get_erase_limit(target))
+            owner_stream = state.stream(stream(envelope.tenant, "owner", target.id))
+            if owner_stream and isinstance(owner_stream.body, OwnerState):
+                rows = state.list_owned(owner_stream.body.owner, ranges.get_erase_limit(target))
                 yield from (row.stream for row in rows if kind_of(row.stream) == "memory")

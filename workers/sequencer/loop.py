@@ -22,7 +22,7 @@ from mnemolog.workers.sequencer.replay import fold_to_end, replay
 from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
-_NEAR = 100
+_NEARBY_OFFSETS = 100
 """Offsets to read on either side of a snapshot's end: enough to find a fact among markers."""
 _SAVE_AT = 100
 """Changes after which the state is saved. A user's command may have to wait for that."""
@@ -86,10 +86,10 @@ class SequencerLoop:
         await self._log.take(self._partition)
         state = await self._load_state()
         self._standby = None
-        read = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
+        record_count = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
         self._sequencer = Sequencer(state, self._rules, partition=self._partition, partitions=self._partitions)
         self._intake = CommandIntake()
-        return read
+        return record_count
 
     def change_rules(self, rules: Rules) -> None:
         """Decide later batches under other rules, which must have the same window. Any thread may call this."""
@@ -98,20 +98,20 @@ class SequencerLoop:
     async def catch_up(self) -> int:
         """Bring the snapshot to the end of the facts without taking the partition; return the records read."""
         state = self._standby = self._standby or await self._load_state()
-        read = await fold_to_end(self._log, self._partition, state, self._replayed)
-        if read:
+        record_count = await fold_to_end(self._log, self._partition, state, self._replayed)
+        if record_count:
             state.save()
-        return read
+        return record_count
 
     async def _load_state(self) -> State:
         state = State(self._open())
-        if await self._has(state):
+        if await self._log_has_state(state):
             return state
         # The snapshot is of another log, or the log has lost its end since: it cannot be used.
         self._open().clear()
         return State(self._open())
 
-    async def _has(self, state: State) -> bool:
+    async def _log_has_state(self, state: State) -> bool:
         """Return whether the log still has the facts that a state was made from, up to its last decided command.
 
         The log may have grown since it lost them, if only by a marker. If the facts of that command were erased, null
@@ -119,23 +119,27 @@ class SequencerLoop:
         """
         if state.offset > await self._log.end(self._partition):
             return False
-        near = await self._log.facts(self._partition, max(state.offset - _NEAR, 0), 2 * _NEAR)
-        said = [record.completed for record in near if record.offset < state.offset and record.value is not None]
-        erased = any(record.value is None for record in near if record.offset >= state.offset)
-        return not said or erased or max(said) >= state.position
+        nearby_records = await self._log.facts(
+            self._partition, max(state.offset - _NEARBY_OFFSETS, 0), 2 * _NEARBY_OFFSETS
+        )
+        positions = [
+            record.completed for record in nearby_records if record.offset < state.offset and record.value is not None
+        ]
+        erased = any(record.value is None for record in nearby_records if record.offset >= state.offset)
+        return not positions or erased or max(positions) >= state.position
 
     async def step(self) -> Transaction | None:
         """Decide and commit the next batch; return its transaction, or None if there is nothing to decide now."""
-        following = self.state.position.offset
-        records = await self._log.commands(self._partition, following, self._read_limit)
+        next_offset = self.state.position.offset
+        records = await self._log.commands(self._partition, next_offset, self._read_limit)
         if not records:
             return None
         # Asking the log for its first offset costs a round trip: do it only if the next record is not where expected.
-        first = following if records[0].offset <= following else (await self._log.bounds(self._partition))[0]
-        taken = self._intake.admit(following, first, records)
-        if taken is None:
+        first = next_offset if records[0].offset <= next_offset else (await self._log.bounds(self._partition))[0]
+        admitted = self._intake.admit(next_offset, first, records)
+        if admitted is None:
             return await self.step()
-        return await self._decide(page_of(taken, BATCH)) if taken else None
+        return await self._decide(page_of(admitted, BATCH)) if admitted else None
 
     async def mark(self) -> None:
         """Write only the control record. Kafka never compacts a partition to which nothing is appended."""
@@ -160,22 +164,26 @@ class SequencerLoop:
         self.state.position = Position(position.epoch, end)
         return True
 
-    async def _decide(self, taken: Sequence[CommandRecord]) -> Transaction:
-        return await self._commit(taken, lambda sequencer: sequencer.sequence(taken))
+    async def _decide(self, commands: Sequence[CommandRecord]) -> Transaction:
+        return await self._commit(commands, lambda sequencer: sequencer.sequence(commands))
 
-    async def _commit(self, taken: Sequence[CommandRecord], decided: Callable[[Sequencer], Transaction]) -> Transaction:
+    async def _commit(
+        self, commands: Sequence[CommandRecord], make_transaction: Callable[[Sequencer], Transaction]
+    ) -> Transaction:
         sequencer = self._require_sequencer()
         state = self.state
         sequencer.rules = self._rules
         self._sequencer = None  # restored after the commit: after any error, only `start` helps
-        transaction = decided(sequencer)
-        begun = time.monotonic()
+        transaction = make_transaction(sequencer)
+        commit_start = time.monotonic()
         state.offset = await self._log.commit(self._partition, transaction)
         self._sequencer = sequencer
-        done = [record for record in taken if record.offset < transaction.position.offset]
+        decided_commands = [record for record in commands if record.offset < transaction.position.offset]
         # After large commands, read little more than the next batch can take.
-        self._read_limit = min(BATCH, 2 * (len(done) if len(done) < len(taken) else self._read_limit))
-        self._committed(done, transaction, time.monotonic() - begun)
+        self._read_limit = min(
+            BATCH, 2 * (len(decided_commands) if len(decided_commands) < len(commands) else self._read_limit)
+        )
+        self._committed(decided_commands, transaction, time.monotonic() - commit_start)
         if state.unsaved > _SAVE_AT:
             state.save()
         return transaction

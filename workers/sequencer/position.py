@@ -33,20 +33,20 @@ class CommandIntake:
         """
         if first > following:
             raise lost_commands(first, following)
-        taken: list[CommandRecord] = []
+        admitted: list[CommandRecord] = []
         for record in records:
             if record.offset < following:
                 continue
             if record.offset > following:
-                if taken:
+                if admitted:
                     break
                 if self._sought != record.offset:
                     self._sought = record.offset
                     return None
                 self.holes += record.offset - following
-            taken.append(record)
+            admitted.append(record)
             following = record.offset + 1
-        return taken
+        return admitted
 
 
 def lost_commands(first: int, following: int) -> Corrupt:

@@ -34,15 +34,15 @@ async def replay(
 
     Both facts and the control record say up to where commands are decided; the furthest position counts.
     """
-    read = await fold_to_end(log, partition, state, on_page)
-    await _agree(log, partition, state, accept_loss=accept_loss)
-    return read
+    record_count = await fold_to_end(log, partition, state, on_page)
+    await _check_command_log(log, partition, state, accept_loss=accept_loss)
+    return record_count
 
 
 async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[[int, int], None]) -> int:
     """Fold the facts up to the present end; return their number. Another process may be writing more."""
     end = await log.end(partition)
-    read = 0
+    record_count = 0
     on_page(state.offset, end)
     while state.offset < end:
         records = await log.facts(partition, state.offset, _PAGE_FACTS)
@@ -50,13 +50,13 @@ async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[
             break
         for record in records:
             fold(state, record)
-        read += len(records)
+        record_count += len(records)
         on_page(state.offset, end)
         if state.unsaved > _SAVE_EVERY:
             state.save()
     state.offset = max(state.offset, end)
     on_page(state.offset, state.offset)
-    return read
+    return record_count
 
 
 def fold(state: State, record: FactRecord) -> None:
@@ -75,12 +75,12 @@ def _advance(state: State, position: Position, command: str) -> None:
         state.position, state.last_command = position, command
 
 
-async def _agree(log: Log, partition: int, state: State, *, accept_loss: bool) -> None:
-    first, following = await log.bounds(partition)
+async def _check_command_log(log: Log, partition: int, state: State, *, accept_loss: bool) -> None:
+    first, end = await log.bounds(partition)
     position = state.position.offset
-    if position > following:
+    if position > end:
         message = (
-            f"the facts say that commands up to offset {position} are decided, but the command log ends at {following}:"
+            f"the facts say that commands up to offset {position} are decided, but the command log ends at {end}:"
             " it is not the log that these facts came from"
         )
         raise Corrupt(message)

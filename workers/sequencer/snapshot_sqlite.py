@@ -74,9 +74,9 @@ CREATE TABLE IF NOT EXISTS state_owned (owner BLOB, ordinal INTEGER, stream, sub
     PRIMARY KEY (owner, ordinal)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS state_written_subject ON state_written (stream, subject);
 """
-_AT_ONCE = (1, 8, 64, 400)
+_LOOKUP_SIZES = (1, 8, 64, 400)
 """Sizes of lookups: few, so that the statements stay prepared, and at most 999 values."""
-_ROWS = 2_000
+_MAX_LOADED_ROWS = 2_000
 """How many facts one query about several streams may return: a stream may have any number."""
 _ACCEPTED = (
     "SELECT w.slot, w.command, w.ordinal, w.row FROM (VALUES %s) AS asked"
@@ -92,8 +92,8 @@ _PRUNINGS = 40
 _TABLES = ("meta", "slots", "streams", "keys", "groups", "tokens", "window", "written", "erasing", "owned")
 _SAVE_AGAIN_SECONDS = 5.0
 """Seconds until a failed save is tried again, if it can wait."""
-_Asked = TypeVar("_Asked")
-_telling = partial(translate_errors, "the sequencer's snapshot")
+_Key = TypeVar("_Key")
+_translate_snapshot_errors = partial(translate_errors, "the sequencer's snapshot")
 _STREAM = "(SELECT id FROM state_streams WHERE name = ?)"
 _NUMBER_OR_NAME = "coalesce((SELECT id FROM state_streams WHERE name = ?{0}), ?{0})"
 """A stream in a row for each message: its number is much shorter."""
@@ -127,15 +127,15 @@ class SqliteSnapshot:
         self._unsaved = unsaved
         self._save_from = 0.0
         self._pruned: dict[int, int] = {}
-        with _telling():
+        with _translate_snapshot_errors():
             self._db.executescript(_SCHEMA)
         if self._read_meta("fingerprint") != self._encode_provenance():
             self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return how far the last save had come; see `Snapshot.start`."""
-        stand = self._read_meta("stand")
-        offset, position, last = msgpack.unpackb(stand) if stand else (0, str(START), "")
+        progress = self._read_meta("stand")
+        offset, position, last = msgpack.unpackb(progress) if progress else (0, str(START), "")
         return self._read_meta("key") or b"", offset, Position.parse(position), last
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
@@ -143,7 +143,7 @@ class SqliteSnapshot:
         if time.monotonic() < self._save_from:
             return False
         try:
-            with _telling(), all_or_nothing(self._db):
+            with _translate_snapshot_errors(), all_or_nothing(self._db):
                 self._write(changed)
                 self._put_meta("stand", msgpack.packb((offset, str(position), last)))
         except Unavailable as error:
@@ -154,7 +154,7 @@ class SqliteSnapshot:
 
     def clear(self) -> None:
         """Delete everything and make a new key. The tables are created again, as other code may have had others."""
-        with _telling(), all_or_nothing(self._db):
+        with _translate_snapshot_errors(), all_or_nothing(self._db):
             for table in _TABLES:
                 self._db.execute(f"DROP TABLE state_{table}")
             for statement in _SCHEMA.split(";"):
@@ -167,9 +167,11 @@ class SqliteSnapshot:
         return fingerprint() + bytes.fromhex(self._rules.hash)
 
     def _write(self, changed: Delta) -> None:
-        many = self._db.executemany
-        many("INSERT OR REPLACE INTO state_slots VALUES (?, ?, ?)", ((s, *row) for s, row in changed.slots.items()))
-        many(
+        execute_many = self._db.executemany
+        execute_many(
+            "INSERT OR REPLACE INTO state_slots VALUES (?, ?, ?)", ((s, *row) for s, row in changed.slots.items())
+        )
+        execute_many(
             "INSERT INTO state_streams (name, row) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET row = excluded.row",
             ((name, _pack_stream(row)) for name, row in changed.streams.items()),
         )
@@ -186,7 +188,7 @@ class SqliteSnapshot:
             "state_tokens WHERE stream = ? AND sequence = ?",
             (((numbers.get(name), sequence), row) for (name, sequence), row in changed.tokens.items()),
         )
-        many(
+        execute_many(
             # An ordinal belongs to one command for ever, so an erasure changes only the row, not the index.
             "INSERT OR REPLACE INTO state_window VALUES (?, ?, ?, ?)"
             " ON CONFLICT (slot, ordinal) DO UPDATE SET row = excluded.row",
@@ -203,30 +205,33 @@ class SqliteSnapshot:
         )
         waits = (((name,), () if waiting else None) for name, waiting in changed.erasing.items())
         _replace(self._db, "state_erasing VALUES (?)", "state_erasing WHERE stream = ?", waits)
-        owned = ((at, row and row[1:]) for at, row in changed.owned.items())
+        owned = ((key, row and row[1:]) for key, row in changed.owned.items())
         _replace(
             self._db,
             f"state_owned VALUES (?1, ?2, {_NUMBER_OR_NAME.format(3)}, ?4)",
             "state_owned WHERE owner = ? AND ordinal = ?",
             owned,
         )
-        for slot, newest in dict(sorted((at[0], row.ordinal) for at, row in changed.acceptances.items())).items():
+        for slot, newest in dict(sorted((key[0], row.ordinal) for key, row in changed.acceptances.items())).items():
             self._prune(slot, newest)
 
     def _read_stream_numbers(self, names: Iterable[str]) -> dict[str, int | None]:
         """Return the number that represents each stream's name in other tables, None for unknown streams."""
         numbers: dict[str, int | None] = dict.fromkeys(names)
-        for some in _split_padded(list(numbers)):
-            sql = f"SELECT name, id FROM state_streams WHERE name IN ({_make_placeholders(some)})"  # noqa: S608 -- question marks
-            numbers.update(self._query_rows(sql, *some))
+        for batch in _split_padded(list(numbers)):
+            sql = f"SELECT name, id FROM state_streams WHERE name IN ({_make_placeholders(batch)})"  # noqa: S608 -- question marks
+            numbers.update(self._query_rows(sql, *batch))
         return numbers
 
     def _prune(self, slot: int, newest: int) -> None:
         """Delete what has left a slot's window. As this reads the whole window, it runs only now and then."""
-        some = max(1, self._rules.window_size // _PRUNINGS)
-        if newest < self._rules.window_size or newest - self._pruned.setdefault(slot, newest - newest % some) < some:
+        interval = max(1, self._rules.window_size // _PRUNINGS)
+        if (
+            newest < self._rules.window_size
+            or newest - self._pruned.setdefault(slot, newest - newest % interval) < interval
+        ):
             return
-        self._pruned[slot] = newest - newest % some
+        self._pruned[slot] = newest - newest % interval
         self._db.execute(
             "DELETE FROM state_window WHERE slot = ?1 AND ordinal < (SELECT ordinal FROM state_window WHERE slot = ?1"
             " ORDER BY ordinal DESC LIMIT 1 OFFSET ?2)",
@@ -274,31 +279,32 @@ class SqliteSnapshot:
 
     def acceptances(self, commands: Sequence[tuple[int, str]]) -> dict[tuple[int, str], Acceptance]:
         """Return the existing acceptances of these commands, each given with its slot."""
-        found: dict[tuple[int, str], Acceptance] = {}
-        for some in _split_padded(commands):
-            values = (value for at in some for value in at)
-            for slot, command, ordinal, row in self._query_rows(_ACCEPTED % ",".join(["(?,?)"] * len(some)), *values):
-                found[slot, command] = _make_acceptance(ordinal, row)
-        return found
+        by_command: dict[tuple[int, str], Acceptance] = {}
+        for batch in _split_padded(commands):
+            values = (value for key in batch for value in key)
+            for slot, command, ordinal, row in self._query_rows(_ACCEPTED % ",".join(["(?,?)"] * len(batch)), *values):
+                by_command[slot, command] = _make_acceptance(ordinal, row)
+        return by_command
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
         """Return the existing ones of these streams, with all their facts that are not erased.
 
         Streams with too many facts to read at once are left out.
         """
-        found: dict[str, LoadedStream] = {}
-        for some in _split_padded(names):
+        streams: dict[str, LoadedStream] = {}
+        for batch in _split_padded(names):
             written: dict[str, list[Written]] = {}
-            rows = self._query_rows(_LOADED % _make_placeholders(some), *some, _ROWS)
+            rows = self._query_rows(_LOADED % _make_placeholders(batch), *batch, _MAX_LOADED_ROWS)
             for name, raw, version, *fact in rows:
                 if name not in written:
                     written[name] = []
-                    found[name] = LoadedStream(_unpack_stream(raw), written[name])
+                    streams[name] = LoadedStream(_unpack_stream(raw), written[name])
                 if version is not None:
                     written[name].append(Written(version, *fact))
-            if len(rows) == _ROWS:
-                del found[rows[-1][0]]
-        return found
+            if len(rows) == _MAX_LOADED_ROWS:
+                # The limit may have cut the last stream's facts short.
+                del streams[rows[-1][0]]
+        return streams
 
     def newest(self, slot: int, size: int) -> Sequence[tuple[int, str]]:
         """Return (ordinal, command id) of the newest acceptances of a slot, newest first."""
@@ -369,18 +375,18 @@ def _replace(
     database.executemany(f"DELETE FROM {where}", drops)  # noqa: S608 -- the texts are this module's own
 
 
-def _split_padded(asked: Sequence[_Asked]) -> Iterator[Sequence[_Asked]]:
+def _split_padded(keys: Sequence[_Key]) -> Iterator[Sequence[_Key]]:
     """Yield what is asked for in groups of a few fixed sizes; the last one is padded with repetitions."""
-    left = list(asked)
-    while left:
-        size = next((size for size in _AT_ONCE if size >= len(left)), _AT_ONCE[-1])
-        some = left[:size]
-        left = left[size:]
-        yield some + some[:1] * (size - len(some))
+    remaining = list(keys)
+    while remaining:
+        size = next((size for size in _LOOKUP_SIZES if size >= len(remaining)), _LOOKUP_SIZES[-1])
+        batch = remaining[:size]
+        remaining = remaining[size:]
+        yield batch + batch[:1] * (size - len(batch))
 
 
-def _make_placeholders(some: Sequence[object]) -> str:
-    return ",".join("?" * len(some))
+def _make_placeholders(values: Sequence[object]) -> str:
+    return ",".join("?" * len(values))
 
 
 def _make_acceptance(ordinal: int, row: bytes) -> Acceptance:
@@ -398,6 +404,6 @@ def _unpack_stream(raw: bytes) -> Stream:
     head, body, fields = msgpack.unpackb(raw, use_list=False)
     kind = _BODIES[body]
     if kind is SessionState:
-        at = SessionState._fields.index("strategies")
-        fields = (*fields[:at], tuple(Strategy(*s) for s in fields[at]), *fields[at + 1 :])
+        index = SessionState._fields.index("strategies")
+        fields = (*fields[:index], tuple(Strategy(*s) for s in fields[index]), *fields[index + 1 :])
     return Stream(StreamHead(*head), kind(*fields))

@@ -17,9 +17,9 @@ from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
 _HOT_STREAMS = 20_000
-_NEW = Slot(0, 0)
-_CHUNK = 50
-_NONE: Mapping[str, int] = {}
+_EMPTY_SLOT = Slot(0, 0)
+_MIN_FETCH_ROWS = 50
+_NO_STREAMS: Mapping[str, int] = {}
 _Row = TypeVar("_Row", Written, Owned)
 
 
@@ -120,31 +120,36 @@ class State:
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
-        self._passed: dict[object, int] = {}
+        self._erased_up_to: dict[object, int] = {}
         self._accepted: dict[int, int] = {}
         self._floors: dict[tuple[int, int], tuple[int, int]] = {}
-        self._ahead: dict[tuple[int, str], Acceptance | None] = {}
-        self._whole: dict[str, Sequence[Written]] = {}
+        self._prefetched_acceptances: dict[tuple[int, str], Acceptance | None] = {}
+        self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
 
-    def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NONE) -> None:
+    def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NO_STREAMS) -> None:
         """Load from the snapshot, in one go, what the next commands (each given with its slot) will need.
 
         Hardly any of them was accepted before, and looking each up would take a good part of the time of a decision.
         `erased` are the streams, each with its slot, of which they erase facts: these facts are loaded, and the
         acceptances that they came from. Later changes (`apply`) take precedence over what was loaded.
         """
-        self._ahead = {**dict.fromkeys(commands), **self._snapshot.acceptances(commands)}
-        self._whole = {}
+        self._prefetched_acceptances = {**dict.fromkeys(commands), **self._snapshot.acceptances(commands)}
+        self._prefetched_facts = {}
         if not erased:
             return
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
-        for name, (found, written) in self._snapshot.load_streams(list(erased)).items():
-            self._hot[name] = found
-            self._whole[name] = written
-        brought = [(erased[name], row.command) for name, written in self._whole.items() for row in written]
-        self._ahead |= {**dict.fromkeys(brought), **self._snapshot.acceptances(brought)}
+        for name, (stream, written) in self._snapshot.load_streams(list(erased)).items():
+            self._hot[name] = stream
+            self._prefetched_facts[name] = written
+        source_commands = [
+            (erased[name], row.command) for name, written in self._prefetched_facts.items() for row in written
+        ]
+        self._prefetched_acceptances |= {
+            **dict.fromkeys(source_commands),
+            **self._snapshot.acceptances(source_commands),
+        }
 
     # ---- Seen --------------------------------------------------------------------------------------------------------
 
@@ -154,7 +159,7 @@ class State:
 
     def slot(self, slot: int) -> Slot:
         """Return a slot's counters."""
-        return self._slots.get(slot, _NEW)
+        return self._slots.get(slot, _EMPTY_SLOT)
 
     def stream(self, name: str) -> Stream | None:
         """Return a stream's state, or None; load it if it is not cached."""
@@ -176,16 +181,20 @@ class State:
 
     def token(self, stream: str, sequence: int) -> EventToken | None:
         """Return the time and token count of an event, or None."""
-        at = (stream, sequence)
-        return self._new.tokens[at] if at in self._new.tokens else self._snapshot.token(stream, sequence)
+        key = (stream, sequence)
+        return self._new.tokens[key] if key in self._new.tokens else self._snapshot.token(stream, sequence)
 
     def acceptance(self, slot: int, command: str) -> Acceptance | None:
         """Return the acceptance of a command, or None. One that has left the window may still be found."""
-        at = (slot, command)
-        found = self._new.acceptances.get(at)
-        if found is not None:
-            return found
-        return self._ahead[at] if at in self._ahead else self._snapshot.acceptance(slot, command)
+        key = (slot, command)
+        unsaved = self._new.acceptances.get(key)
+        if unsaved is not None:
+            return unsaved
+        return (
+            self._prefetched_acceptances[key]
+            if key in self._prefetched_acceptances
+            else self._snapshot.acceptance(slot, command)
+        )
 
     def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
@@ -202,7 +211,9 @@ class State:
 
     def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
         """Return the ordinals of the newest acceptances of a slot, newest first."""
-        fresh = {command: a.ordinal for (where, command), a in self._new.acceptances.items() if where == slot}
+        fresh = {
+            command: a.ordinal for (accepted_slot, command), a in self._new.acceptances.items() if accepted_slot == slot
+        }
         saved = self._snapshot.newest(slot, size + len(fresh))
         clean = (ordinal for ordinal, command in saved if command not in fresh)
         return sorted((*fresh.values(), *clean), reverse=True)[:size]
@@ -212,7 +223,7 @@ class State:
         changed = self._new_written.get(stream, {})
         if not changed:
             return self._read_saved(stream, subject, limit, -1)
-        clean = self._clean(
+        clean = self._list_unchanged(
             (stream, subject),
             changed,
             limit,
@@ -225,19 +236,19 @@ class State:
         """Return the facts of a stream that have these versions and are not erased."""
         fresh = [self._new.written[stream, v] for v in versions if (stream, v) in self._new.written]
         clean = [v for v in versions if (stream, v) not in self._new.written]
-        whole = self._whole.get(stream)
-        if whole is None:
+        prefetched = self._prefetched_facts.get(stream)
+        if prefetched is None:
             saved = self._snapshot.written_versions(stream, clean)
         else:
-            saved = [row for row in whole if row.version in clean]
+            saved = [row for row in prefetched if row.version in clean]
         return [*(row for row in fresh if row), *saved]
 
     def _read_saved(self, stream: str, subject: str | None, limit: int, above: int) -> Sequence[Written]:
         """Return facts from what `expect` loaded, or else from the snapshot."""
-        whole = self._whole.get(stream)
-        if whole is None:
+        prefetched = self._prefetched_facts.get(stream)
+        if prefetched is None:
             return self._snapshot.list_facts(stream, subject, limit, above)
-        return [row for row in whole if row.version > above and subject in {None, row.subject}][:limit]
+        return [row for row in prefetched if row.version > above and subject in {None, row.subject}][:limit]
 
     def list_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
         """Return the first things of an owner, by ordinal. An empty result is cached.
@@ -247,7 +258,9 @@ class State:
         changed = self._new_owned.get(owner, {})
         if not changed:
             return self._load_owned(owner, limit)
-        clean = self._clean(owner, changed, limit, lambda count, above: self._snapshot.list_owned(owner, count, above))
+        clean = self._list_unchanged(
+            owner, changed, limit, lambda count, above: self._snapshot.list_owned(owner, count, above)
+        )
         return sorted((*clean, *(row for row in changed.values() if row)), key=lambda row: row.ordinal)[:limit]
 
     def _load_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
@@ -260,9 +273,9 @@ class State:
             self._unowned.add(owner)
         return saved
 
-    def _clean(
+    def _list_unchanged(
         self,
-        of: object,
+        listing_key: object,
         changed: Mapping[int, Written | Owned | None],
         limit: int,
         fetch: Callable[[int, int], Sequence[_Row]],
@@ -272,22 +285,22 @@ class State:
         An erasure in ranges starts with the lowest. Rows that it has removed there are skipped once, not again for each
         range.
         """
-        above = self._passed.get(of, -1)
-        found: list[_Row] = []
+        above = self._erased_up_to.get(listing_key, -1)
+        unchanged_rows: list[_Row] = []
         leading = True
         while True:
-            count = max(limit - len(found), _CHUNK)
+            count = max(limit - len(unchanged_rows), _MIN_FETCH_ROWS)
             rows = fetch(count, above)
             for row in rows:
                 if row[0] not in changed:
                     leading = False
-                    found.append(row)
+                    unchanged_rows.append(row)
                 elif leading and changed[row[0]] is None:
-                    self._passed[of] = row[0]
+                    self._erased_up_to[listing_key] = row[0]
                 else:
                     leading = False
-            if len(rows) < count or len(found) >= limit:
-                return found[:limit]
+            if len(rows) < count or len(unchanged_rows) >= limit:
+                return unchanged_rows[:limit]
             above = rows[-1][0]
 
     # ---- the fold ----------------------------------------------------------------------------------------------------
@@ -327,9 +340,10 @@ class State:
             self._hot.clear()
         self._hot.update(self._new.streams)
         self._new = empty_delta()
+        # These owners may have rows in the snapshot now, so the cached empty answer no longer holds.
         self._unowned.difference_update(self._new_owned)
         self._new_written = {}
         self._new_owned = {}
-        self._passed = {}
-        self._ahead = {}
-        self._whole = {}
+        self._erased_up_to = {}
+        self._prefetched_acceptances = {}
+        self._prefetched_facts = {}

@@ -58,13 +58,13 @@ class KafkaUsage:
 
     async def count_uncompacted(self, wanted: UsageFilter) -> Counter[int]:
         """Count, by partition, the matching records that were removed or redacted but can still be read."""
-        found: dict[bytes, UsageRecord] = {}
+        latest_records: dict[bytes, UsageRecord] = {}
         counts = Counter[int]()
 
         def take(record: ConsumerRecord) -> None:
-            old = found.get(record.key)
-            _take_record([wanted], found, record)
-            new = found.get(record.key)
+            old = latest_records.get(record.key)
+            _take_record([wanted], latest_records, record)
+            new = latest_records.get(record.key)
             if old is not None and (new is None or new.scope != old.scope or (old.queries and not new.queries)):
                 counts[record.partition] += 1
 
@@ -74,9 +74,9 @@ class KafkaUsage:
 
     async def remove(self, *selections: UsageFilter) -> int:
         """Write a null record for each matching record; return their number. Raises Unavailable."""
-        gone = await self._find_records(selections)
-        await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in gone])
-        return len(gone)
+        records = await self._find_records(selections)
+        await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in records])
+        return len(records)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
         """Write the matching records again; compaction removes what they were. Raises Unavailable."""
@@ -92,10 +92,10 @@ class KafkaUsage:
 
     async def uses(self) -> Sequence[LastUse]:
         """Return when each credential was last used. Raises Unavailable."""
-        found: dict[bytes, LastUse] = {}
+        last_uses: dict[bytes, LastUse] = {}
         for partition in range(self._cluster.partitions):
-            await self._read(partition, lambda record: _take_use(record.key, record.value, found))
-        return list(found.values())
+            await self._read(partition, lambda record: _take_use(record.key, record.value, last_uses))
+        return list(last_uses.values())
 
     async def mark(self) -> None:
         """Append an empty record to every partition, so that Kafka compacts the quiet ones, too."""
@@ -109,14 +109,16 @@ class KafkaUsage:
 
     async def _find_records(self, selections: Sequence[UsageFilter]) -> list[UsageRecord]:
         """Read each partition at most once, however many selections concern it."""
-        found: dict[bytes, UsageRecord] = {}
+        latest_records: dict[bytes, UsageRecord] = {}
         partitions = self._cluster.partitions
         for partition in range(partitions):
-            if here := [
-                one for one in selections if one.slot is None or partition_of(one.slot, partitions) == partition
+            if local_selections := [
+                selection
+                for selection in selections
+                if selection.slot is None or partition_of(selection.slot, partitions) == partition
             ]:
-                await self._read(partition, partial(_take_record, here, found))
-        return list(found.values())
+                await self._read(partition, partial(_take_record, local_selections, latest_records))
+        return list(latest_records.values())
 
     def _find_partition(self, key: str) -> int:
         return partition_of(slot_in(key), self._cluster.partitions)
@@ -130,8 +132,11 @@ class KafkaUsage:
         producer: AIOKafkaProducer | None = None
         try:
             producer = await self._open_producer()
-            sent = [await producer.send(self._topic, value, key=key, partition=at) for at, key, value in records]
-            await asyncio.gather(*sent)
+            deliveries = [
+                await producer.send(self._topic, value, key=key, partition=partition)
+                for partition, key, value in records
+            ]
+            await asyncio.gather(*deliveries)
         except KafkaError as error:
             if producer is not None:
                 await self._drop(producer)
@@ -152,18 +157,18 @@ class KafkaUsage:
 
     async def _read(self, partition: int, take: Callable[[ConsumerRecord], None]) -> None:
         """Pass the records of a partition to `take`, up to its current end."""
-        at = TopicPartition(self._topic, partition)
+        tp = TopicPartition(self._topic, partition)
         consumer = self._cluster.consumer()
         try:
             await consumer.start()
-            consumer.assign([at])
-            await consumer.seek_to_beginning(at)
-            end = (await consumer.end_offsets([at]))[at]
-            silent = 0.0
-            while await consumer.position(at) < end:
-                records = (await consumer.getmany(at, timeout_ms=_POLL_MS)).get(at, ())
-                silent = 0.0 if records else silent + _POLL_MS / 1_000
-                if silent > _SILENCE_SECONDS:
+            consumer.assign([tp])
+            await consumer.seek_to_beginning(tp)
+            end = (await consumer.end_offsets([tp]))[tp]
+            silent_seconds = 0.0
+            while await consumer.position(tp) < end:
+                records = (await consumer.getmany(tp, timeout_ms=_POLL_MS)).get(tp, ())
+                silent_seconds = 0.0 if records else silent_seconds + _POLL_MS / 1_000
+                if silent_seconds > _SILENCE_SECONDS:
                     message = f"{self._topic} partition {partition} has not answered for {_SILENCE_SECONDS:.0f} s"
                     raise Unavailable(message)
                 for record in records:
@@ -175,34 +180,37 @@ class KafkaUsage:
             await let_go(consumer.stop)
 
 
-def _take_record(selections: Sequence[UsageFilter], found: dict[bytes, UsageRecord], read: ConsumerRecord) -> None:
-    key = read.key
-    value = read.value
+def _take_record(
+    selections: Sequence[UsageFilter], latest_records: dict[bytes, UsageRecord], fetched: ConsumerRecord
+) -> None:
+    key = fetched.key
+    value = fetched.value
     if key is None or key == _MARK or key.startswith(_USE):
         return
-    found.pop(key, None)
+    # A newer record replaces the older one of its key, even if it is null or no longer matches.
+    latest_records.pop(key, None)
     if value is None:
         return
     try:
         record = decode_usage(key.decode(), value)
     except (Malformed, UnicodeError):  # The error may quote the record.
-        _log.warning("skipped a usage record that cannot be read, at offset %d", read.offset)
+        _log.warning("skipped a usage record that cannot be read, at offset %d", fetched.offset)
         return
-    if any(wanted.fits(record) for wanted in selections):
-        found[key] = record
+    if any(selection.fits(record) for selection in selections):
+        latest_records[key] = record
 
 
 def _make_key(use: LastUse) -> bytes:
     return _USE + f"{use.tenant}/{use.actor}".encode()
 
 
-def _take_use(key: bytes | None, value: bytes | None, found: dict[bytes, LastUse]) -> None:
+def _take_use(key: bytes | None, value: bytes | None, last_uses: dict[bytes, LastUse]) -> None:
     if key is None or value is None or not key.startswith(_USE):
         return
     with suppress(ValueError):
         match canonical_json.reread(value):
-            case {"tenant": str(tenant), "actor": str(actor), "at": int(at)}:
-                found[key] = LastUse(tenant, actor, at)
+            case {"tenant": str(tenant), "actor": str(actor), "at": int(used_at)}:
+                last_uses[key] = LastUse(tenant, actor, used_at)
                 return
             case _:
                 pass

@@ -66,47 +66,47 @@ class SqliteUsage:
 
     async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
-        those, values = _build_selection(wanted)
-        sql = f"SELECT key, value FROM {those} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
+        clause, values = _build_selection(wanted)
+        sql = f"SELECT key, value FROM {clause} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
         with self._translate_errors():
             rows = self._database.execute(sql, (*values, -1 if limit is None else limit)).fetchall()
         return [decode_usage(*row) for row in reversed(rows)]
 
     async def count(self, wanted: UsageFilter) -> int:
         """Return the number of matching records."""
-        those, values = _build_selection(wanted)
+        clause, values = _build_selection(wanted)
         with self._translate_errors():
-            (count,) = self._database.execute(f"SELECT count(*) FROM {those}", values).fetchone()  # noqa: S608
+            (count,) = self._database.execute(f"SELECT count(*) FROM {clause}", values).fetchone()  # noqa: S608
         return int(count)
 
     async def remove(self, *selections: UsageFilter) -> int:
         """Delete the matching records; return their number."""
-        return sum([await self._delete_records(wanted) for wanted in selections])
+        return sum([await self._delete_records(selection) for selection in selections])
 
-    async def _delete_records(self, wanted: UsageFilter) -> int:
+    async def _delete_records(self, selection: UsageFilter) -> int:
         """Delete a few at a time, so that others can write in between."""
-        those, values = _build_selection(wanted)
-        sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {those} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
+        clause, values = _build_selection(selection)
+        sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {clause} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
         total = 0
         while True:
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
-                gone = database.execute(sql, values).rowcount
-                if gone:
+                deleted_count = database.execute(sql, values).rowcount
+                if deleted_count:
                     database.execute(ERASED)
-            total += gone
-            if gone < _ROWS_AT_ONCE:
+            total += deleted_count
+            if deleted_count < _ROWS_AT_ONCE:
                 return total
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
         """Replace the matching records, a few at a time; return how many have changed."""
         total = 0
-        for wanted in selections:
+        for selection in selections:
             with self._translate_errors():
                 self._database.execute(_QUERIES_INDEX)
-                those, values = _build_selection(wanted, indexed=True)
-                keys = [key for (key,) in self._database.execute(f"SELECT key FROM {those}", values)]  # noqa: S608
+                clause, values = _build_selection(selection, indexed=True)
+                keys = [key for (key,) in self._database.execute(f"SELECT key FROM {clause}", values)]  # noqa: S608
             for start in range(0, len(keys), _ROWS_AT_ONCE):
                 if start:
                     await asyncio.sleep(_PAUSE_SECONDS)
@@ -154,32 +154,32 @@ def _make_row(record: UsageRecord) -> tuple[object, ...]:
     return (record.key, *names, record.actor, encode_usage(record))
 
 
-def _build_selection(wanted: UsageFilter, *, indexed: bool = False) -> tuple[str, tuple[object, ...]]:
+def _build_selection(selection: UsageFilter, *, indexed: bool = False) -> tuple[str, tuple[object, ...]]:
     """Return the table and condition that select records, as SQL, and the condition's values.
 
     For a stream or an owner it names the index to use: SQLite would prefer the one by time, and read all of the
     tenant's rows. `indexed` says that the index of queries exists.
     """
-    given: list[tuple[str, object]] = [
-        ("tenant = ?", wanted.tenant),
-        ("agent = ?", wanted.agent),
-        ("invoker = ?", wanted.invoker),
-        ("stream = ?", wanted.stream and _get_own_id(wanted.stream)),
-        (_NOT_SPARED, json.dumps(sorted(wanted.spared)) if wanted.spared else None),
-        ("actor = ?", wanted.actor),
-        ("first >= ?", wanted.since),
-        ("first < ?", wanted.before),
-        (f"{_HAS_QUERIES} AND {_SLOT} = ?", None if wanted.queries_in is None else f"{wanted.queries_in:03x}"),
+    conditions: list[tuple[str, object]] = [
+        ("tenant = ?", selection.tenant),
+        ("agent = ?", selection.agent),
+        ("invoker = ?", selection.invoker),
+        ("stream = ?", selection.stream and _get_own_id(selection.stream)),
+        (_NOT_SPARED, json.dumps(sorted(selection.spared)) if selection.spared else None),
+        ("actor = ?", selection.actor),
+        ("first >= ?", selection.since),
+        ("first < ?", selection.before),
+        (f"{_HAS_QUERIES} AND {_SLOT} = ?", None if selection.queries_in is None else f"{selection.queries_in:03x}"),
     ]
-    used = [(text, value) for text, value in given if value is not None]
+    used = [(text, value) for text, value in conditions if value is not None]
     where = " AND ".join(text for text, _ in used) or "true"
     values = tuple(value for _, value in used)
     index = ""
-    if indexed and wanted.queries_in is not None:
+    if indexed and selection.queries_in is not None:
         index = "INDEXED BY usage_queries"
-    elif wanted.stream is not None:
+    elif selection.stream is not None:
         index = "INDEXED BY usage_stream"
-    elif wanted.tenant is not None and wanted.invoker is not None:
+    elif selection.tenant is not None and selection.invoker is not None:
         index = "INDEXED BY usage_owner"
     return f"usage {index} WHERE {where}", values
 
