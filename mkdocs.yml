@@ -55,6 +55,7 @@ nav:
       - Servers: servers.md
       - Capacity and growth: growing.md
   - Operating:
+      - From a folder to a server: server.md
       - Deploying: deploying.md
       - Operations: operations.md
       - Backup: backup.md

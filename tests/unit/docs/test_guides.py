@@ -31,6 +31,7 @@ RUN_ELSEWHERE = {
     "integrations.md": "unit/docs/test_integrations.py",
     "learning.md": "unit/service/learning/test_learning_rules.py",
     "publishing.md": "system/test_kafka_pages.py",
+    "server.md": "unit/docs/test_server.py",
     "testing.md": "unit/docs/test_first_guides.py",
     "tutorial.md": "unit/docs/test_tutorial.py",
     "web-application.md": "unit/docs/test_first_guides.py",

@@ -1,0 +1,44 @@
+"""`docs/server.md` as typed: the README's folder gets a server, and a program finds its data there."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from deploy.stack.kafka import free_port
+from mnemolog import Memory
+from mnemolog.client import MnemologError
+from tests.support.examples import join_lines, read_programs, run_program
+
+pytestmark = pytest.mark.unit
+
+
+def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
+    for program in read_programs("../README.md"):
+        run_program(program)
+    capsys.readouterr()
+    create, serve = (join_lines(block)[0].removeprefix("$ ") for block in read_programs("server.md", "console"))
+
+    created = subprocess.check_output(["/bin/sh", "-c", create], text=True)
+    assert "tenant  local\n" in created
+    for name, value in re.findall(r"(MNEMOLOG_\w+)=(\S+)", created):
+        monkeypatch.setenv(name, value)
+    with subprocess.Popen(["/bin/sh", "-c", f"exec {serve}"], stdout=subprocess.PIPE, text=True) as server:
+        try:
+            assert server.stdout.readline().startswith(f"mnemolog serves {os.environ['MNEMOLOG_URL']} from ")
+            run_program(*read_programs("server.md"))
+            assert [capsys.readouterr().out] == read_programs("server.md", "text")
+
+            subprocess.run(["/bin/sh", "-ec", *read_programs("server.md", "sh")], check=True)
+            with Memory() as revoked, pytest.raises(MnemologError, match="token"):
+                revoked.list(user="ann")
+        finally:
+            server.terminate()
+            server.communicate()
