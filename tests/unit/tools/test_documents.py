@@ -31,6 +31,8 @@ def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     assert main(tmp_path, check=False, say=len) == 0
     assert main(tmp_path, check=True, say=len) == 0
     assert "memory.facts" in (tmp_path / "docs" / "flow.md").read_text()
+    (tmp_path / "mnemolog/client/synchronous.py").write_text("class Memory: ...\n")
+    assert main(tmp_path, check=True, say=len) == 1
 
 
 @pytest.mark.parametrize(
