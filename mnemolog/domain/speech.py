@@ -9,13 +9,6 @@ from typing import Any
 
 NO_WORDS = "\u2060"
 """What is stored for a reply without a text. A fact's content is never empty, and this character is invisible."""
-MEDIA_PLACEHOLDERS = {
-    **dict.fromkeys(("image", "image_url", "input_image"), "[image]"),
-    **dict.fromkeys(("audio", "input_audio"), "[audio]"),
-    **dict.fromkeys(("file", "input_file", "document"), "[file]"),
-    **dict.fromkeys(("video", "video_url"), "[video]"),
-}
-"""What is stored for a part of a message, by its type in model APIs."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 # A block that was cut off ends at the next empty line: a context has none.
 _RECALLED = re.compile(

@@ -7,12 +7,12 @@ from typing import Annotated, Any, Literal, Self, cast, get_args
 from pydantic import BeforeValidator, Field, model_validator
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
+from mnemolog.domain.model_apis.messages import convert_message
 from mnemolog.domain.ports.queries import ConversationSpan, MessageRow
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Json, StoredInstant
 from mnemolog.domain.values.times import to_text
-from mnemolog.service.conversations.model_messages import convert_message
 from mnemolog.service.models import (
     DEFAULT_AGENT,
     Agent,

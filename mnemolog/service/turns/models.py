@@ -42,7 +42,7 @@ class TurnStart(ContextOptions, ConversationName):
 
 
 class TurnEnd(ConversationName):
-    """The answer to the question with this `id`: a text, content parts, or a model's whole message."""
+    """The answer to the question `id`: a text, parts, a model's message or response, or its chunks."""
 
     id: str
     answer: str | list[Any] | Json | None = None

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.model_apis.messages import convert_reply
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
 from mnemolog.domain.speech import NO_WORDS, extract_speech
 from mnemolog.domain.values.outcomes import Reason
@@ -45,11 +46,11 @@ class Turns(UseCases):
     @use_case()
     async def finish(self, ctx: Context, request: TurnEnd) -> Message:
         """Store the answer to a question. A repeat with the same idempotency key returns the first answer."""
-        reply = request.answer if isinstance(request.answer, dict) else {"content": request.answer}
-        if reply.get("role", "assistant") != "assistant":
-            detail = "must be a message of the assistant"
-            raise invalid_argument(detail, "answer")
-        new = _make_message(request, {**reply, "role": "assistant", "given": request.given})
+        try:
+            reply = convert_reply(request.answer)
+        except ValueError as error:
+            raise invalid_argument(str(error), "answer") from None
+        new = _make_message(request, {**reply, "given": request.given})
         # An answer would bring back a conversation, or a person, that was erased while the model was writing.
         question = await Conversations(self.ports).get_row(replace(ctx, usage="off"), request.id)
         conversation = Filter(request.agent, ctx.principal.require_user(request.user), request.name)
@@ -100,7 +101,9 @@ class Turns(UseCases):
 
 
 def _make_message(request: TurnStart | TurnEnd, fields: dict[str, Any]) -> NewMessage:
-    message_fields = {"name": request.speaker, "metadata": request.metadata, **fields}
+    message_fields = {"name": request.speaker, **fields}
+    if request.metadata is not None:
+        message_fields["metadata"] = {**fields.get("metadata", {}), **request.metadata}
     return parse_request(NewMessage, {name: value for name, value in message_fields.items() if value is not None})
 
 

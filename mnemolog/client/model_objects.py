@@ -1,0 +1,77 @@
+"""Prepare the objects of models' SDKs for sending. Their media are not stored, so the data stays here."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pydantic import BaseModel
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.models import Json
+from mnemolog.domain.model_apis.messages import convert_message, convert_reply
+from mnemolog.domain.model_apis.parts import strip_media
+
+_LANGCHAIN_ROLES = {
+    "human": "user",
+    "ai": "assistant",
+    "AIMessageChunk": "assistant",
+    "system": "system",
+    "tool": "tool",
+}
+_LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "tool_call_id")
+_MAX_DEPTH = 8
+
+
+def prepare_question(question: Any) -> Any:
+    """Return a text as it is, and as many parts as there are, without their media."""
+    return [strip_media(part) for part in _dump_nested(question)] if isinstance(question, list | tuple) else question
+
+
+def prepare_message(message: Any) -> Any:
+    """Return a message with a plain text, or what is no message as it is. Raises Invalid."""
+    message = _dump_object(message)
+    if not isinstance(message, Mapping):
+        return message
+    fields = {
+        name: value if name in {"metadata", "given"} else _dump_nested(value)
+        for name, value in message.items()
+        if value is not None or (name == "content" and "text" not in message)
+    }
+    try:
+        return convert_message(fields)
+    except ValueError as error:
+        detail = f"messages: {error}"
+        raise Invalid(detail) from None
+
+
+def prepare_reply(reply: Any) -> Json:
+    """Return the message in a model's reply, with a plain text. Raises Invalid."""
+    try:
+        return convert_reply(_dump_nested(reply))
+    except ValueError as error:
+        detail = f"answer: {error}"
+        raise Invalid(detail) from None
+
+
+def _dump_nested(value: Any, depth: int = 0) -> Any:
+    """Return a value with the fields of each SDK's object in its place."""
+    value = _dump_object(value)
+    if depth < _MAX_DEPTH and isinstance(value, list | tuple):
+        return [_dump_nested(element, depth + 1) for element in value]
+    if depth < _MAX_DEPTH and isinstance(value, Mapping):
+        return {name: _dump_nested(field, depth + 1) for name, field in value.items()}
+    return value
+
+
+def _dump_object(value: Any) -> Any:
+    if isinstance(value, BaseModel):
+        # SDKs build their objects without validation, so a compatible server's field may have another type.
+        fields = value.model_dump(exclude_none=True, warnings=False)
+        value = {"content": None, **fields} if "role" in fields and hasattr(value, "content") else fields
+    elif hasattr(value, "model_dump"):
+        value = value.model_dump(mode="json", exclude_none=True)
+    is_langchain = isinstance(value, Mapping) and "additional_kwargs" in value
+    if is_langchain and (role := _LANGCHAIN_ROLES.get(str(value.get("type")))):
+        return {"role": role, **{name: value.get(name) for name in _LANGCHAIN_FIELDS}}
+    return value

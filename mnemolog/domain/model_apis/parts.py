@@ -1,0 +1,86 @@
+"""Find the words in a list of content parts.
+
+Only a part that is known to be text is speech. Media leave a placeholder, and all other parts are set aside.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import groupby, pairwise
+from typing import Any
+
+from mnemolog.domain.model_apis.extras import strip_bytes
+
+_TEXT_TYPES = (None, "text", "input_text", "output_text")
+_MEDIA_KINDS = {
+    **dict.fromkeys(("image", "image_url", "input_image", "image_generation_call"), "image"),
+    **dict.fromkeys(("audio", "audio_url", "input_audio", "output_audio"), "audio"),
+    **dict.fromkeys(("video", "video_url", "input_video"), "video"),
+    **dict.fromkeys(("file", "input_file", "document", "document_url", "media"), "file"),
+    **dict.fromkeys(("inline_data", "inlineData", "file_data", "fileData"), "file"),
+}
+_MIME_FIELDS = ("mime_type", "mimeType", "media_type", "mediaType")
+
+
+def join_parts(parts: Sequence[Any], *, by_assistant: bool) -> tuple[str, list[Any]]:
+    """Return the text of parts, with a placeholder for each kind of media, and the parts that are neither."""
+    spoken_parts, other_parts = [], []
+    for part in parts:
+        if get_text(part) is not None or _find_media_kind(part):
+            spoken_parts.append(part)
+        elif isinstance(part, Mapping):
+            other_parts.append(part)
+    lines = []
+    for kind, group in groupby(spoken_parts, _find_media_kind):
+        lines.append(f"[{kind}]" if kind else _join_texts([*group], by_assistant=by_assistant))
+    return "\n".join(filter(None, lines)), other_parts
+
+
+def get_text(part: Any) -> str | None:
+    """Return the words of a part, or None if it is no text. Gemini marks a thought only by a flag."""
+    match part:
+        case str():
+            return part
+        case {"text": str(text)} if part.get("type") in _TEXT_TYPES and not part.get("thought"):
+            return text
+        case {"type": "refusal", "refusal": str(text)}:
+            return text
+        case _:
+            return None
+
+
+def strip_media(part: Any) -> Any:
+    """Return a part without its data, of which `join_parts` makes the same."""
+    if kind := _find_media_kind(part):
+        return {"type": kind}
+    if isinstance(part, Mapping) and part.get("text") and get_text(part):
+        return {name: part[name] for name in ("type", "text") if name in part}
+    return part if isinstance(part, str) else strip_bytes(part)
+
+
+def _find_media_kind(part: Any) -> str | None:
+    """Return "image", "audio", "video" or "file" for a part that has media, also one of an unknown type."""
+    if isinstance(part, bytes | bytearray | memoryview):
+        return "file"
+    if not isinstance(part, Mapping) or part.get("thought") or get_text(part) is not None:
+        return None
+    # Gemini and Bedrock give a part no type, but name its only field after it.
+    names = [part["type"]] if part.get("type") else [name for name, field in part.items() if field]
+    kind = next((_MEDIA_KINDS[name] for name in names if isinstance(name, str) and name in _MEDIA_KINDS), None)
+    if kind and part.get("type") not in (None, "media"):
+        return kind
+    for holder in (part, *(field for field in part.values() if isinstance(field, Mapping))):
+        for name in _MIME_FIELDS:
+            if isinstance(mime_type := holder.get(name), str):
+                return _MEDIA_KINDS.get(mime_type.partition("/")[0], "file")
+    return kind
+
+
+def _join_texts(parts: Sequence[Any], *, by_assistant: bool) -> str:
+    """Give each part its own line, unless a model has cut one text into pieces, for a stream or at its citations."""
+    texts = [text for part in parts if (text := get_text(part))]
+    is_cut = by_assistant and (
+        any(isinstance(part, str) or part.get("citations") for part in parts)
+        or any(left[-1].isspace() or right[0].isspace() for left, right in pairwise(texts))
+    )
+    return ("" if is_cut else "\n").join(texts)
