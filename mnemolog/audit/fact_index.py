@@ -31,6 +31,9 @@ class _OffsetList(NamedTuple):
     end: int
 
 
+_WHOLE_PARTITION = _OffsetList((), 0)
+
+
 class Selection(NamedTuple):
     """Some records of a log."""
 
@@ -44,8 +47,8 @@ class Selection(NamedTuple):
 class FactIndex:
     """Finds the offsets of facts."""
 
-    def __init__(self, store: Store, partitions: int = 1) -> None:
-        """`partitions` is the store's number of partitions."""
+    def __init__(self, store: Store | None, partitions: int = 1) -> None:
+        """`partitions` is the log's number of partitions. Without a store, the partitions concerned are read whole."""
         self._store = store
         self.partitions = partitions
 
@@ -60,7 +63,7 @@ class FactIndex:
                 continue
             partition = partition_of(slot, self.partitions)
             stream_list = fact_lists.of_stream(tenant, own_id(name))
-            if "/" in name or await self._store.offsets(partition, stream_list, limit=1):
+            if "/" in name or self._store is None or await self._store.offsets(partition, stream_list, limit=1):
                 lists[partition] |= {stream_list, fact_lists.of_parents(tenant, slot)}
             else:
                 lists[partition].add(fact_lists.of_slot(slot))
@@ -83,25 +86,32 @@ class FactIndex:
             {partition: [fact_lists.of_writer(tenant, actor)] for partition in range(self.partitions)}
         )
 
+    def everything(self) -> Selection:
+        """Select all records."""
+        return Selection(dict.fromkeys(range(self.partitions), _WHOLE_PARTITION))
+
     async def _select(self, lists: Mapping[int, Iterable[str]]) -> Selection:
+        if self._store is None:
+            return Selection(dict.fromkeys(lists, _WHOLE_PARTITION))
         offset_lists = {}
         for partition, names in lists.items():
             checkpoint = await self._store.read_checkpoint(partition)
             end = checkpoint.offset if checkpoint else 0
-            listed_offsets = [await self._read_list(partition, name, end) for name in names]
+            listed_offsets = [await _read_list(self._store, partition, name, end) for name in names]
             offset_lists[partition] = _OffsetList(
                 listed_offsets[0] if len(listed_offsets) == 1 else sorted(set().union(*listed_offsets)), end
             )
         return Selection(offset_lists)
 
-    async def _read_list(self, partition: int, name: str, end: int) -> Sequence[int]:
-        offsets = array("q")
-        while True:
-            start = offsets[-1] + 1 if offsets else 0
-            page = await self._store.offsets(partition, name, start=start, below=end, limit=_PAGE_ROWS)
-            offsets.extend(page)
-            if len(page) < _PAGE_ROWS:
-                return offsets
+
+async def _read_list(store: Store, partition: int, name: str, end: int) -> Sequence[int]:
+    offsets = array("q")
+    while True:
+        start = offsets[-1] + 1 if offsets else 0
+        page = await store.offsets(partition, name, start=start, below=end, limit=_PAGE_ROWS)
+        offsets.extend(page)
+        if len(page) < _PAGE_ROWS:
+            return offsets
 
 
 class _SelectedFacts:

@@ -1,6 +1,6 @@
 """The port `Audits`: histories, past states and past searches of one tenant, each computed from the log.
 
-1. Only facts of the asking tenant are used (guarantee 8).
+1. Only facts of the asking tenant are used (guarantee 8), unless the question is the operator's about all tenants.
 2. A search embeds the memories of the scope as they were: there is no second index. Vectors are cached under the
    commitment of the fact that set the text, at most `_MAX_CACHED_VECTORS` of them and for `_KEEP_SECONDS`, so that
    erased data soon leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MAX_MEMORIES` memories
@@ -30,6 +30,8 @@ from mnemolog.audit.past.earlier import read_earlier_values
 from mnemolog.audit.past.history import history, select_owned_facts
 from mnemolog.audit.past.state_at import Moment, PastRow, PastState, replay_state
 from mnemolog.audit.verification.stores import Project
+from mnemolog.domain.catalogue import FACTS
+from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.ports.audit import AuditQuestion, Earlier, InvalidQuestion, OnProgress, ignore_progress
 from mnemolog.domain.ports.queries import MemoryRow, is_current
 from mnemolog.domain.ports.search import PastMemory, PastMoment
@@ -45,6 +47,7 @@ _MAX_CACHED_VECTORS = 20_000
 _KEEP_SECONDS = 600
 _BATCH_TEXTS = 64
 _DAY = re.compile(r"\d{4}-\d{2}-\d{2}")
+_ERASURE_TYPES = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 _VectorsByKey = Mapping[str, Sequence[float]]
 _T = TypeVar("_T")
 
@@ -64,7 +67,7 @@ class LogAudits:
         self._embedder = embedder
         self._vectors: dict[bytes, tuple[float, Sequence[float]]] = {}
         self._threads = ThreadPoolExecutor(_THREADS, "mnemolog-audit")
-        self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._turns: WeakValueDictionary[str | None, asyncio.Semaphore] = WeakValueDictionary()
 
     async def history(self, question: AuditQuestion, on_progress: OnProgress = ignore_progress) -> Json:
         """Return the entries, oldest first, and the number of streams of unknown owner. Raises InvalidQuestion."""
@@ -81,10 +84,15 @@ class LogAudits:
         replay = partial(self._replay_state, question=question, moment=_resolve_moment(as_of), on_progress=on_progress)
         past_state = await self._run_in_thread(question.tenant, await self._select(question), replay)
         slot = self._make_subject(question).slot
-        if question.stream is not None and slot is not None and not all(lost.sure for lost in past_state.lost):
+        is_selective = question.tenant is not None and question.stream is not None
+        if is_selective and slot is not None and not all(lost.sure for lost in past_state.lost):
             # The other facts of the slot may tell whether erased ones came before the moment.
             past_state = await self._run_in_thread(question.tenant, await self._index.slots([slot]), replay)
-        return {"rows": [row.to_json() for row in past_state.rows], "erased": _list_erased(past_state)}
+        return {
+            "rows": [row.to_json() for row in past_state.rows],
+            "keys": [row.key for row in past_state.rows],
+            "erased": _list_erased(past_state),
+        }
 
     async def search(
         self,
@@ -167,7 +175,9 @@ class LogAudits:
         asyncio.get_running_loop().call_later(_KEEP_SECONDS, self._evict_vectors)
         return answer
 
-    async def _run_in_thread(self, tenant: str, selection: Selection, work: Callable[[Facts], Awaitable[_T]]) -> _T:
+    async def _run_in_thread(
+        self, tenant: str | None, selection: Selection, work: Callable[[Facts], Awaitable[_T]]
+    ) -> _T:
         async def run_query() -> _T:
             async with self._open_log() as log:
                 return await work(selection.reader(log))
@@ -193,6 +203,9 @@ class LogAudits:
             message = "name only one of these: a stream or an id, a command, or an agent with an invoker"
             raise InvalidQuestion(message)
         if question.agent is not None and question.invoker is not None:
+            if question.tenant is None:
+                message = "name the tenant of this agent and invoker"
+                raise InvalidQuestion(message)
             return AuditSubject(owner=(question.tenant, question.agent, question.invoker))
         return (
             AuditSubject(stream=question.stream)
@@ -202,6 +215,8 @@ class LogAudits:
 
     async def _select(self, question: AuditQuestion) -> Selection:
         subject = self._make_subject(question)
+        if question.tenant is None:
+            return self._index.everything()
         if subject.stream is not None:
             return await self._index.streams(question.tenant, [subject.stream])
         return await (
@@ -212,11 +227,18 @@ class LogAudits:
         subject = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
-            return subject.wants(record) and record.headers["tenant"] == question.tenant
+            return subject.wants(record) and question.tenant in {None, record.headers["tenant"]}
 
         hiding = HidingReader(log)
         partitions = subject.partitions(self._partitions)
-        records = await collect_records(hiding, partitions, is_wanted, on_progress)
+        # A command's streams are read whole, because a change also shows the earlier value.
+        streams = None if question.command is None else await _find_streams(log, partitions, question.command)
+        records = await collect_records(
+            hiding,
+            partitions,
+            lambda record: is_wanted(record) and (streams is None or record.headers["stream"] in streams),
+            on_progress,
+        )
         await hiding.caught_up(partitions)
         unknown_streams = 0
         if subject.owner is not None:
@@ -235,7 +257,7 @@ class LogAudits:
             message = "a past state can be asked for a stream, an owner or the tenant, not for a command"
             raise InvalidQuestion(message)
         subject = self._make_subject(question)
-        tenant_log = _TenantReader(log, question.tenant)
+        tenant_log = log if question.tenant is None else _TenantReader(log, question.tenant)
         return await replay_state(tenant_log, self._partitions, subject, moment, self._project, on_progress)
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
@@ -284,6 +306,18 @@ class _TenantReader:
         """Return records, with those of other tenants emptied: only their offsets are left."""
         records = await self._log.facts(partition, start, limit)
         return [r if r.headers.get("tenant") == self._tenant else FactRecord("", {}, None, r.offset) for r in records]
+
+
+async def _find_streams(log: Facts, partitions: Sequence[int], command: str) -> set[str]:
+    """Return the streams that a command has changed, also if an erasure is all that still names it."""
+
+    def is_touched(record: FactRecord) -> bool:
+        if not record.value or "stream" not in record.headers:
+            return False
+        is_erased = record.headers["ce_type"] in _ERASURE_TYPES and command.encode() in record.value
+        return is_erased or record.headers["command"] == command
+
+    return {record.headers["stream"] for record in await collect_records(log, partitions, is_touched)}
 
 
 def _resolve_moment(text: str) -> Moment:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from mnemolog.cli.connection import add_connection_options, find_server
 from mnemolog.cli.memories import open_existing
+from mnemolog.cli.terminal.output_file import write_file
 from mnemolog.cli.terminal.tables import escape_controls
-from mnemolog.domain.values.errors import Unavailable
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -34,9 +34,5 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         lines = json.dumps(export, ensure_ascii=not is_utf8, indent=2).split("\n")
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
         return 0
-    try:
-        options.out.write_text(json.dumps(export, ensure_ascii=False, indent=2) + "\n", "utf-8")
-    except OSError as error:
-        message = f"{options.out} cannot be written: {error.strerror}"
-        raise Unavailable(message) from None
+    write_file(options.out, json.dumps(export, ensure_ascii=False, indent=2) + "\n")
     return 0

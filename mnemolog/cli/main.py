@@ -69,7 +69,7 @@ _COMMANDS = {
     "erasures": "the list of what was erased, hidden and revoked; a restored log needs it",
 }
 """Each command with its description. The module of the same name has its `add_…` function."""
-_MODULES = {"import": "imports", "audit": "audit.show"}
+_MODULES = {"import": "imports", "audit": "audit.options"}
 _EPILOG = """\
 A first session:
   mnemolog models get                          download the embedding model, once

@@ -21,10 +21,10 @@ from mnemolog.cli.terminal.options import (
     add_subcommand,
     add_verbs,
 )
+from mnemolog.cli.terminal.output_file import require_writable, write_file
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.person_copy import page
-from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.people.models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 from mnemolog.settings.settings import Settings
@@ -75,11 +75,13 @@ async def _list_people(calls: TenantCalls, *, in_json: bool) -> None:
 
 async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof."""
-    from mnemolog.cli.audit.proof import prove
+    from mnemolog.cli.audit.receipt import prove
     from mnemolog.server.retention.auditor_key import load_key
 
     if options.receipt is not None:
-        load_key(settings)  # checks the key now, because afterwards it would be too late
+        # Both are checked now, because afterwards it would be too late.
+        load_key(settings)
+        require_writable(options.receipt)
     async with connect(settings) as connection:
         calls = TenantCalls(connection, options.tenant)
         erasure = await calls.fetch(PersonErased, "people.erase", {"user": options.user}, key=options.idempotency_key)
@@ -104,8 +106,7 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
         return 1
     if options.receipt is None:
         return 0
-    proof_options = argparse.Namespace(stream=f"{options.tenant}/person/{erasure.id}", event=None, out=options.receipt)
-    return await prove(settings, proof_options)
+    return await prove(settings, f"{options.tenant}/person/{erasure.id}", None, options.receipt)
 
 
 def _print_preview(preview: PersonPreview, *, in_json: bool) -> None:
@@ -170,12 +171,8 @@ def _dump_json(document: object) -> str:
 def _write_output(out: Path | None, text: str) -> None:
     if out is None:
         sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.removesuffix("\n").split("\n"))
-        return
-    try:
-        out.write_text(text, "utf-8")
-    except OSError as error:
-        message = f"{out} cannot be written: {error.strerror}"
-        raise Unavailable(message) from None
+    else:
+        write_file(out, text)
 
 
 def add_people(parser: argparse.ArgumentParser) -> None:

@@ -9,6 +9,7 @@ from typing import NoReturn
 
 from mnemolog.audit.fact_index import FactIndex
 from mnemolog.audit.service import LogAudits
+from mnemolog.domain.ports.audit import ProveErasure
 from mnemolog.domain.ports.search import Search
 from mnemolog.domain.ports.storage import Embedder, Store
 from mnemolog.domain.values.errors import Unavailable
@@ -40,6 +41,9 @@ class Backend:
     ready: Readiness
     recorder: Recorder | None
     is_upgrading: Callable[[], Awaitable[bool]] | None = None
+    facts: FactIndex | None = None
+    """How audits find facts, if not by the lists in `store`."""
+    prove_erasure: ProveErasure | None = None
 
 
 def build_services(backend: Backend) -> Services:
@@ -69,7 +73,7 @@ def build_services(backend: Backend) -> Services:
         queries=queries,
         provenance=Provenance(store, partitions),
         search=backend.search,
-        audits=LogAudits(deployment.log, FactIndex(store, partitions), project, backend.embedder),
+        audits=LogAudits(deployment.log, backend.facts or FactIndex(store, partitions), project, backend.embedder),
         ready=backend.ready,
         clock=now,
         entropy=secrets.token_bytes,
@@ -81,6 +85,7 @@ def build_services(backend: Backend) -> Services:
         command_ends=deployment.command_ends,
         # On Kafka, looking for them means reading the whole topic.
         search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
+        prove_erasure=backend.prove_erasure,
         open_usage=deployment.usage,
     )
     return Services(ports, learner)

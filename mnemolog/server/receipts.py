@@ -1,9 +1,10 @@
-"""Inspect erasures and sign their receipts inside a server, which has the vector index open; one at a time."""
+"""Inspect erasures and sign their receipts: inside a server, which has the vector index open, or for an auditor."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import time
 from collections.abc import Callable, Sequence
 
@@ -15,8 +16,9 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.schema import Json
 from mnemolog.process.clock import now
 from mnemolog.server.ports import Deployment
+from mnemolog.server.retention.auditor_key import load_key
 from mnemolog.server.retention.erasure_proof import Inspection, Inspector
-from mnemolog.settings.settings import BadConfiguration
+from mnemolog.settings.settings import BadConfiguration, Settings
 
 _log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
@@ -90,3 +92,19 @@ class ErasureReceipts:
             if is_overdue or not (behind or inspection.unseen):
                 return key.sign_document(inspection.make_receipt(start_time))
             await asyncio.sleep(_PAUSE_SECONDS)
+
+
+async def prove_erasure(
+    settings: Settings, deployment: Deployment, stream: str, event: int | None
+) -> tuple[Json, Sequence[str]]:
+    """Implement `ProveErasure` outside a server, with the auditor's key. Raises BadConfiguration, NothingErased."""
+    key = load_key(settings)
+    start_time = now()
+    async with deployment.views() as views:
+
+        async def count_rows(partition: int, keys: Sequence[str]) -> int:
+            return len([row async for row in views.rows(partition, keys)])
+
+        inspection = await Inspector(deployment, count_rows, deployment.all_vectors).inspect(stream, event)
+    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in inspection.unseen]  # outsiders read it
+    return key.sign_document(inspection._replace(unseen=unseen).make_receipt(start_time)), inspection.unseen

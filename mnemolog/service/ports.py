@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from mnemolog.domain.ports.audit import Audits, Integrity
+from mnemolog.domain.ports.audit import Audits, Integrity, ProveErasure
 from mnemolog.domain.ports.changes import Changes
 from mnemolog.domain.ports.queries import Commands, Queries
 from mnemolog.domain.ports.retention import Sweeps
@@ -71,6 +71,8 @@ class Ports:
     rules: Callable[[], Rules] = Rules
     server: ServerPorts = field(default_factory=ServerPorts)
     command_ends: CommandEnds
+    prove_erasure: ProveErasure | None = None
+    """Only a command has it, with the auditor's key."""
     open_usage: Callable[[], AbstractAsyncContextManager[Usage]]
     search_texts: bool = True
     """Whether to look for a person's search texts in the usage log."""

@@ -97,6 +97,25 @@ class HistoryEntry:
             document["took"] = self.took
         return document
 
+    @classmethod
+    def from_json(cls, document: Mapping[str, Any]) -> HistoryEntry:
+        """Read what `to_json` has written."""
+        fields = dict(document)
+        fields["time"] = None if document["time"] is None else from_text(document["time"])
+        fields["changes"] = tuple(
+            Change(
+                change["field"],
+                change.get("before"),
+                change.get("after"),
+                "before" not in change,
+                "after" not in change,
+            )
+            for change in document["changes"]
+        )
+        if erased := document.get("erased"):
+            fields["erased"] = Attribution(from_text(erased["time"]), erased["actor"], erased["command"])
+        return cls(**fields)
+
 
 def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -> list[HistoryEntry]:
     """Return the entries of these facts, and of the facts that they erased, ordered by slot and ordinal.

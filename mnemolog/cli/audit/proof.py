@@ -1,10 +1,8 @@
-"""`mnemolog audit sign`, `mnemolog worker audit` and `mnemolog audit prove-erasure`: signed proofs for auditors.
+"""`mnemolog audit sign` and `mnemolog worker audit`: signed heads for auditors.
 
 Signing only reads the log. The auditor's own key signs heads (hashes over the log), which are written to a folder. The
 operators of the log should not have write access to it. Each further place in `audit_also` gets all heads, in order,
 even those that it missed while it was unavailable.
-
-`prove-erasure` searches all stores for the data that was erased from a stream, and signs the result.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ import hashlib
 import logging
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,12 +23,11 @@ from mnemolog.audit import verifier
 from mnemolog.audit.log_reader import Differences, Facts
 from mnemolog.audit.proof.signed_heads import HeadKey, claims, new_head
 from mnemolog.audit.verification.chain_walk import ChainCheck, continue_check
-from mnemolog.cli.operator.deployment import deployment, open_audit_log
+from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
 from mnemolog.server.retention.auditor_key import load_key, read_key
-from mnemolog.server.retention.erasure_proof import Inspector
 from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.settings.tls import kafka_options
 
@@ -232,28 +229,3 @@ async def _produce_document(place: str, document: bytes, options: Mapping[str, A
         raise Unavailable(message) from error
     finally:
         await producer.stop()
-
-
-async def prove(settings: Settings, options: argparse.Namespace) -> int:
-    """Write the receipt; return 1 if any data is left, which the receipt then states."""
-    key = load_key(settings)
-    target = deployment(settings)
-    start_time = now()
-    async with target.views() as views:
-
-        async def count_rows(partition: int, keys: Sequence[str]) -> int:
-            return len([row async for row in views.rows(partition, keys)])
-
-        inspection = await Inspector(target, count_rows, target.all_vectors).inspect(options.stream, options.event)
-    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in inspection.unseen]  # outsiders read it
-    text = (
-        verifier.canonical(key.sign_document(inspection._replace(unseen=unseen).make_receipt(start_time))).decode()
-        + "\n"
-    )
-    if options.out is None:
-        sys.stdout.write(text)
-    else:
-        options.out.write_text(text, "utf-8")
-    sys.stderr.writelines(f"{verifier.describe_remainder(remainder)}\n" for remainder in inspection.explain())
-    sys.stderr.writelines(f"not looked at: {place}\n" for place in inspection.unseen)
-    return 1 if inspection.explain() else 0

@@ -9,8 +9,8 @@ import secrets
 import sqlite3
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 
 from mnemolog.cli.operator.connection import open_store
 from mnemolog.cli.operator.deployment import deployment
@@ -23,6 +23,7 @@ from mnemolog.folder.sharing.protocol import RECORD_READS, Call, HolderGone
 from mnemolog.process.clock import now
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.server.data_folder import SequencingLock, require_folder
+from mnemolog.server.tenants import list_tenants
 from mnemolog.service.context import OPERATOR
 from mnemolog.settings.settings import Settings
 
@@ -32,13 +33,13 @@ _PATIENCE_SECONDS = 5.0
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
     """Record how many things of each tenant an operator was shown; None means a copy of everything.
 
-    A copy is recorded for all tenants that have credentials.
+    A copy is recorded for all tenants of a folder, and on Kafka for those that have credentials.
     """
     if settings.usage == "off":
         return
     read_time = now()
     scope = scope or UsageScope()
-    try:
+    with _warn_if_unrecorded():
         counts = dict.fromkeys(await _list_tenants(settings), 0) if counts is None else counts
         records = [
             UsageRecord(
@@ -46,8 +47,20 @@ async def record_reads(settings: Settings, counts: Mapping[str, int] | None, sco
             )
             for tenant, count in counts.items()
         ]
-        if records:
+        await store_reads(settings, records)
+
+
+async def store_reads(settings: Settings, records: Sequence[UsageRecord]) -> None:
+    """Write records to the usage log, also beside the folder's holder."""
+    if records:
+        with _warn_if_unrecorded():
             await (_write if settings.runtime == "kafka" else _write_to_folder)(settings, records)
+
+
+@contextmanager
+def _warn_if_unrecorded() -> Iterator[None]:
+    try:
+        yield
     except (MnemologError, OSError, sqlite3.Error) as error:
         sys.stderr.write(f"this read could not be recorded in the usage log: {error}\n")
 
@@ -79,7 +92,9 @@ async def _list_tenants(settings: Settings) -> Iterable[str]:
     async with open_store(settings) as store:
         queries = StoreQueries(store, deployment(settings).partitions)
         rows = [*await queries.all_clients(), *await queries.all_tokens()]
-    return {row["tenant"] for row in rows}
+    # Programs on a folder need no credentials.
+    folder_tenants = () if settings.runtime == "kafka" else list_tenants(require_folder(settings))
+    return {*folder_tenants, *(row["tenant"] for row in rows)}
 
 
 def _make_key(read_time: int, tenant: str, scope: UsageScope) -> str:

@@ -1,11 +1,11 @@
 """The ports of an audit: reading the stores to compare them with the log, and answering questions about the past.
 
-Answers are JSON and contain only data of the tenant that asks.
+Answers are JSON and contain only data of the tenant that asks. Only the operator may ask about all tenants.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
@@ -133,9 +133,12 @@ class InvalidQuestion(MnemologError):
 
 @dataclass(frozen=True, slots=True)
 class AuditQuestion:
-    """Which data of a tenant: a stream (its name or an id in it), an owner or a command. If none is given, all data."""
+    """Which data of a tenant: a stream (its name or an id in it), an owner or a command. If none is given, all data.
 
-    tenant: str
+    Without a tenant, a stream or a command is looked for in all of them.
+    """
+
+    tenant: str | None
     stream: str | None = None
     agent: str | None = None
     invoker: str | None = None
@@ -154,7 +157,7 @@ class Audits(Protocol):
         ...
 
     async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
-        """Return `rows` as they were at a time or position, and what has been `erased` since then."""
+        """Return `rows` as they were at a time or position, their `keys`, and what has been `erased` since then."""
         ...
 
     async def search(
@@ -198,3 +201,7 @@ class Receipts(Protocol):
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed receipt of what has this id, or None if nothing of it was erased."""
         ...
+
+
+ProveErasure = Callable[[str, int | None], Awaitable[tuple[Json, Sequence[str]]]]
+"""(stream or id, event): returns the signed receipt, and the places that could not be searched, with their paths."""

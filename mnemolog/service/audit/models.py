@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, ConfigDict, Field
+from pydantic.json_schema import SkipJsonSchema
 
 from mnemolog.domain.catalogue import FACTS
 from mnemolog.domain.ports.changes import GONE
@@ -118,6 +119,13 @@ class ErasureId(AuditRequest):
     id: str
 
 
+class ErasedStream(AuditRequest):
+    """What was erased: a stream by its name or an id in it, or only one `event` of a session."""
+
+    stream: str
+    event: int | None = None
+
+
 class History(ResultModel):
     """Changes, oldest first, and the number of streams whose owner is no longer known."""
 
@@ -130,6 +138,8 @@ class PastState(ResultModel):
 
     rows: list[Json]
     erased: list[Json]
+    keys: SkipJsonSchema[list[str]] = Field(default_factory=list, exclude=True)
+    """The key of each row in the views. It is not published."""
 
 
 class PastSearchResults(ResultModel):
@@ -231,3 +241,10 @@ class ErasureReceipt(ResultModel):
     not_covered: str
     key: str
     signature: str
+
+
+class ErasureProof(ResultModel):
+    """A receipt, and the places that could not be searched, with the paths that the receipt leaves out."""
+
+    receipt: Json
+    unseen: list[str]

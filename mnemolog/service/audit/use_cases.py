@@ -2,29 +2,36 @@
 
 The usage log also records these questions. Of the process only states are shown, no amounts: those would reveal other
 tenants' activity.
+
+The operator may ask for a history, a past state or the usage log without a tenant, which then means all of them.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
+from dataclasses import replace
 from typing import get_args
 
 from mnemolog.domain.ports.audit import AuditQuestion, InvalidQuestion
 from mnemolog.domain.ports.changes import ChangeFilter, FeedItem
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Scope
-from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord
+from mnemolog.domain.ports.usage import Usage, UsageFilter, UsageRecord, UsageScope
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.streams import tenant_of
 from mnemolog.domain.values.times import from_text, to_text
 from mnemolog.service.audit.models import (
     Changes,
     ChangesQuery,
     Check,
+    ErasedStream,
     ErasureId,
     ErasureList,
     ErasureProgress,
+    ErasureProof,
     ErasureReceipt,
     ErasuresQuery,
     History,
@@ -41,7 +48,7 @@ from mnemolog.service.audit.models import (
 )
 from mnemolog.service.context import Context
 from mnemolog.service.erasure.retention import count_expired, read_policy
-from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error
+from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error
 from mnemolog.service.health import Health
 from mnemolog.service.models import NoArguments
 from mnemolog.service.ports import require_port
@@ -56,19 +63,19 @@ class Audit(UseCases):
     @use_case("auditor")
     async def history(self, ctx: Context, request: HistoryQuery) -> History:
         """List the changes to a stream, to an owner's streams, or by a command."""
-        question = AuditQuestion(ctx.tenant, request.stream, request.agent, request.invoker, request.command)
+        question = AuditQuestion(_resolve_tenant(ctx), request.stream, request.agent, request.invoker, request.command)
         with _refuse_invalid_question():
             history = History.model_validate(await self.ports.audits.history(question, ctx.on_progress))
-        self._record_question(ctx, question, len(history.entries))
+        self._record_results(ctx, _make_scope(question), (tenant_of(entry["stream"]) for entry in history.entries))
         return history
 
     @use_case("auditor")
     async def state(self, ctx: Context, request: StateQuery) -> PastState:
         """Show the past state of a stream, of an owner or of the whole tenant."""
-        question = AuditQuestion(ctx.tenant, request.stream, request.agent, request.invoker)
+        question = AuditQuestion(_resolve_tenant(ctx), request.stream, request.agent, request.invoker)
         with _refuse_invalid_question():
             state = PastState.model_validate(await self.ports.audits.state(question, request.as_of, ctx.on_progress))
-        self._record_question(ctx, question, len(state.rows))
+        self._record_results(ctx, _make_scope(question), (tenant_of(key.partition("/event/")[0]) for key in state.keys))
         return state
 
     @use_case("auditor")
@@ -89,7 +96,7 @@ class Audit(UseCases):
         """Tell who read what, when and how often."""
         since, before = (None if time is None else from_text(time) for time in (request.since, request.before))
         usage_filter = UsageFilter(
-            ctx.tenant, request.agent, request.invoker, request.stream, request.actor, since, before
+            _resolve_tenant(ctx), request.agent, request.invoker, request.stream, request.actor, since, before
         )
 
         async def read_records(usage: Usage) -> tuple[Sequence[UsageRecord], int]:
@@ -97,9 +104,8 @@ class Audit(UseCases):
             return newest, len(newest) if len(newest) < request.limit else await usage.count(usage_filter)
 
         records, total = await self.ports.use_usage_log(read_records)
-        self.ports.record_usage(
-            ctx, "audit", len(records), agent=request.agent, invoker=request.invoker, stream=request.stream
-        )
+        scope = UsageScope(request.agent, request.invoker, request.stream)
+        self._record_results(ctx, scope, (record.tenant for record in records))
         return UsageRecords(records=[record.to_json() for record in records], total=total)
 
     @use_case("auditor")
@@ -180,6 +186,16 @@ class Audit(UseCases):
         self.ports.record_usage(ctx, "audit", 1)
         return ErasureReceipt.model_validate(receipt)
 
+    @use_case("auditor")
+    async def prove_erasure(self, ctx: Context, request: ErasedStream) -> ErasureProof:
+        """Search all stores for what was erased from a stream of any tenant, and sign with the auditor's own key."""
+        ctx.principal.require_operator()
+        if self.ports.prove_erasure is None:
+            raise ServiceError(Failure.AWAY, "only `mnemolog audit prove-erasure` has the auditor's key")
+        receipt, unseen = await self.ports.prove_erasure(request.stream, request.event)
+        self._record_results(ctx, UsageScope(), [tenant_of(receipt["stream"])])
+        return ErasureProof(receipt=receipt, unseen=list(unseen))
+
     async def _read_changes_after(self, change_filter: ChangeFilter, cursor: str, limit: int) -> Changes:
         entries: list[Json] = []
         async with aclosing(require_port(self.ports.server.changes).follow(change_filter, cursor, live=False)) as feed:
@@ -197,9 +213,24 @@ class Audit(UseCases):
         deleted, _ = await count_expired(self.ports, policy, sweep_time)
         return NextSweep(at=to_text(sweep_time), memories=deleted["memories"], messages=deleted["messages"])
 
-    def _record_question(self, ctx: Context, question: AuditQuestion, results: int) -> None:
-        stream = question.stream if question.command is None else f"command/{question.command}"
-        self.ports.record_usage(ctx, "audit", results, agent=question.agent, invoker=question.invoker, stream=stream)
+    def _record_results(self, ctx: Context, scope: UsageScope, tenants: Iterable[str]) -> None:
+        """Record a read for each tenant whose data it has shown. `tenants` has the tenant of each result."""
+        counts = Counter(tenants)
+        for tenant, count in ({ctx.tenant: counts.total()} if ctx.tenant else counts).items():
+            reader = replace(ctx, principal=replace(ctx.principal, tenant=tenant))
+            self.ports.record_usage(reader, "audit", count, **scope._asdict())
+
+
+def _resolve_tenant(ctx: Context) -> str | None:
+    """Return the caller's tenant, or None for all. Raises ServiceError if anybody but the operator has none."""
+    if not ctx.tenant:
+        ctx.principal.require_operator()
+    return ctx.tenant or None
+
+
+def _make_scope(question: AuditQuestion) -> UsageScope:
+    stream = question.stream if question.command is None else f"command/{question.command}"
+    return UsageScope(question.agent, question.invoker, stream)
 
 
 @contextmanager

@@ -1,0 +1,191 @@
+"""`mnemolog audit …`: the options of its commands. Each command's module is loaded when it is used."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+from pathlib import Path
+
+from mnemolog.cli.terminal.options import (
+    Subcommands,
+    add_common_options,
+    add_json_option,
+    add_runtime_option,
+    add_subcommand,
+    add_verbs,
+)
+from mnemolog.settings.settings import Settings
+
+
+def add_audit(parser: argparse.ArgumentParser) -> None:
+    """Add the verbs of `mnemolog audit`."""
+    group = add_verbs(parser)
+    _add_show_command(group)
+    _add_verify_command(group)
+    _add_replay_command(group)
+    _add_export_command(group)
+    _add_import_command(group)
+    _add_sign_command(group)
+    _add_prove_command(group)
+    _add_usage_command(group)
+
+
+def _add_verb(group: Subcommands, name: str, summary: str) -> argparse.ArgumentParser:
+    command = add_subcommand(group, name, summary)
+    add_common_options(command)
+    add_runtime_option(command, "where the log is")
+    return command
+
+
+def _add_owner_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--tenant", help="whose data")
+    command.add_argument("--agent", help="the agent")
+    command.add_argument("--invoker", metavar="USER", help="the person; also called --user")
+
+
+def _add_show_command(group: Subcommands) -> None:
+    command = _add_verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
+    command.add_argument(
+        "stream",
+        nargs="?",
+        metavar="STREAM",
+        help="a stream's name, or the id of a memory, session, space, message or message group",
+    )
+    command.add_argument("--command", metavar="ID", help="what the command with this id did")
+    _add_owner_options(command)
+    add_json_option(command, "JSON Lines")
+    command.set_defaults(run=_run_show)
+
+
+def _run_show(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.show import show
+
+    return asyncio.run(show(settings, options))
+
+
+def _add_verify_command(group: Subcommands) -> None:
+    command = _add_verb(
+        group, "verify", "check the log, decide its commands again, and compare views and vectors with it"
+    )
+    command.add_argument("--embed", action="store_true", help="embed every text again and compare the vectors too")
+    command.add_argument("--heads", type=Path, metavar="FOLDER", help="compare with the signed heads in this folder")
+    command.add_argument("--trust", metavar="KEY", help="the public key that the heads are signed with, in hex")
+    command.add_argument(
+        "--jobs",
+        type=int,
+        metavar="N",
+        help="number of processes (default: one for each core)",
+    )
+    command.add_argument(
+        "--resume", type=Path, metavar="FILE", help="store the progress here, to continue after an interruption"
+    )
+    add_json_option(command)
+    command.set_defaults(run=_run_verify)
+
+
+def _run_verify(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.verify import verify
+
+    return asyncio.run(verify(settings, options))
+
+
+def _add_replay_command(group: Subcommands) -> None:
+    command = _add_verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
+    command.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or the id of something in it")
+    command.add_argument(
+        "--as-of", required=True, metavar="MOMENT", help="a time, all of a day, or a position as `audit show` prints it"
+    )
+    _add_owner_options(command)
+    add_json_option(command, "JSON Lines")
+    command.set_defaults(run=_run_replay)
+
+
+def _run_replay(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.replay import replay
+
+    return asyncio.run(replay(settings, options))
+
+
+def _add_export_command(group: Subcommands) -> None:
+    command = _add_verb(group, "export", "write the facts as JSON Lines: a backup, a move, or a part for an auditor")
+    command.add_argument("folder", type=Path, metavar="FOLDER", help="where to write; created if missing")
+    command.add_argument("--stream", metavar="STREAM", help="only this stream, by its name or the id at its end")
+    _add_owner_options(command)
+    command.add_argument("--since", metavar="MOMENT", help="only what happened from this time or position on")
+    command.add_argument("--until", metavar="MOMENT", help="only what happened by this time or position")
+    command.set_defaults(run=_run_export)
+
+
+def _run_export(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.export import write
+
+    return asyncio.run(write(settings, options))
+
+
+def _add_import_command(group: Subcommands) -> None:
+    command = _add_verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
+    command.add_argument("folder", type=Path, metavar="FOLDER", help="the export")
+    command.set_defaults(run=_run_import)
+
+
+def _run_import(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.export import take_in
+
+    return asyncio.run(take_in(settings, options))
+
+
+def _add_sign_command(group: Subcommands) -> None:
+    command = _add_verb(group, "sign", "sign the heads of all slots once; mnemolog worker audit does it on a schedule")
+    _add_signer_options(command)
+    command.add_argument("--old-key", type=Path, metavar="FILE", help="the previous key, which confirms the new one")
+    command.set_defaults(run=_run_sign)
+
+
+def _add_signer_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--key", dest="audit_key", metavar="FILE", help="the auditor's key; created if missing")
+    command.add_argument("--heads", dest="audit_heads", metavar="FOLDER", help="where signed heads go")
+    command.add_argument("--also", dest="audit_also", metavar="URLS", help="further places, as in the settings")
+
+
+def _run_sign(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.proof import sign
+
+    return asyncio.run(sign(settings, options))
+
+
+def _add_prove_command(group: Subcommands) -> None:
+    command = _add_verb(
+        group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left"
+    )
+    command.add_argument(
+        "stream", metavar="STREAM", help="the id of what was erased, or a stream's name for all that was in it"
+    )
+    command.add_argument("--event", type=int, metavar="N", help="only the event of a session with this sequence id")
+    command.add_argument("--key", dest="audit_key", metavar="FILE", help="the auditor's key")
+    command.add_argument("--out", type=Path, metavar="FILE", help="where to write it (default: the terminal)")
+    command.set_defaults(run=_run_prove)
+
+
+def _run_prove(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.receipt import prove
+
+    return asyncio.run(prove(settings, options.stream, options.event, options.out))
+
+
+def _add_usage_command(group: Subcommands) -> None:
+    command = _add_verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
+    _add_owner_options(command)
+    command.add_argument("--stream", help="the id of a session or space, or the name of what an audit asked about")
+    command.add_argument("--actor", help="a principal, such as client/planner")
+    command.add_argument("--since", metavar="T", help="only records that began at this time or later")
+    command.add_argument("--until", metavar="T", help="only records that began by this time; a day is all of it")
+    command.add_argument("--before", metavar="T", help="only records that began before this time")
+    command.add_argument("--limit", type=int, metavar="N", help="how many at most, the newest ones (default: 1000)")
+    add_json_option(command, "JSON Lines")
+    command.set_defaults(run=_run_usage)
+
+
+def _run_usage(settings: Settings, options: argparse.Namespace) -> int:
+    from mnemolog.cli.audit.usage import show_usage
+
+    return asyncio.run(show_usage(settings, options))

@@ -1,0 +1,63 @@
+"""`mnemolog audit replay`: the state of a stream, an owner or a tenant as it was at a time or a position."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+
+from mnemolog.cli.operator.audits import open_audit
+from mnemolog.cli.terminal.moments import moment
+from mnemolog.cli.terminal.tables import escape_controls
+from mnemolog.cli.terminal.tenant import find_only_tenant
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.schema import Json
+from mnemolog.domain.values.times import to_text
+from mnemolog.process.progress_bar import ProgressBar
+from mnemolog.service.audit.models import StateQuery
+from mnemolog.settings.settings import BadConfiguration, Settings
+
+
+async def replay(settings: Settings, options: argparse.Namespace) -> int:
+    """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
+    if options.stream is None and options.tenant is None:
+        options.tenant = find_only_tenant(settings)
+    query = _parse_query(options)
+    async with open_audit(settings, options.tenant) as (audit, ctx):
+        with ProgressBar() as bar:
+            ctx.on_progress = bar.update
+            state = await audit.state(ctx, query)
+    if options.json:
+        lines = [json.dumps(document, ensure_ascii=False) for document in (*state.rows, *state.erased)]
+    else:
+        lines = [*map(_format_row, state.keys, state.rows), *map(_format_erased, state.erased)]
+        lines = lines or ["there was nothing then"]
+    sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
+    return 0 if state.rows or state.erased else 1
+
+
+def _parse_query(options: argparse.Namespace) -> StateQuery:
+    as_of = moment("--as-of", options.as_of, until=True)
+    names_half_an_owner = (options.agent is None) != (options.invoker is None)
+    names_two_things = options.stream is not None and (options.tenant, options.agent) != (None, None)
+    if names_half_an_owner or names_two_things or options.tenant == "":
+        message = "name a stream or an id, or --tenant, or an owner: --user with --agent (most data has assistant)"
+        raise BadConfiguration(message)
+    moment_text = str(as_of.position) if as_of.time is None else to_text(as_of.time)
+    return StateQuery(stream=options.stream, agentID=options.agent, invokerID=options.invoker, asOf=moment_text)
+
+
+def _format_row(key: str, row: Json) -> str:
+    fields = {name: value for name, value in row.items() if value is not None and name not in {"kind", "id"}}
+    return f"{row['kind']:<8} {row.get('id', key.rpartition('/')[2])}  {canonical_json.text(fields)}"
+
+
+def _format_erased(lost: Json) -> str:
+    erasure = lost["erased"]
+    presence = "was there" if lost["sure"] else "may have been there"
+    subject = lost["subject"] if lost["subject"] in lost["stream"] else f"{lost['stream']} {lost['subject']}"
+    owner_remark = "" if lost["ownerKnown"] else ", whose is not known any more"
+    return (
+        f"erased   {subject}  {presence}{owner_remark};"
+        f" erased {erasure['time']} by {erasure['actor']} (command {erasure['command']})"
+    )

@@ -1,0 +1,64 @@
+"""Run the audit's use cases in the command's own process.
+
+They read the log itself, so they need no holder of a folder, and on Kafka neither a gateway nor the views in Redis.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sqlite3
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+from mnemolog.audit.fact_index import FactIndex
+from mnemolog.cli.operator.connection import open_store
+from mnemolog.cli.operator.deployment import deployment
+from mnemolog.cli.operator.reads import store_reads
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.process.clock import now
+from mnemolog.server.bootstrap import Backend, NoIndex, build_services
+from mnemolog.server.operator import operator_context
+from mnemolog.server.receipts import prove_erasure
+from mnemolog.service.audit.use_cases import Audit
+from mnemolog.service.context import Context
+from mnemolog.service.read_counter import Recorder
+from mnemolog.settings.settings import Settings
+
+
+@asynccontextmanager
+async def open_audit(
+    settings: Settings, tenant: str | None, *, indexed: bool = False
+) -> AsyncIterator[tuple[Audit, Context]]:
+    """Yield the use cases and the operator's context, for all tenants if none is named. Then store what was read.
+
+    With `indexed`, a folder's views say where the facts are, which spares reading the whole log.
+    """
+    recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
+    target = deployment(settings)
+    absent = NoIndex()
+
+    async def ready() -> Mapping[str, str]:
+        return {}
+
+    async with AsyncExitStack() as stack:
+        store = None
+        if indexed and settings.runtime == "embedded":
+            with suppress(MnemologError, OSError, sqlite3.Error):  # an audit must also work when the views do not
+                store = await stack.enter_async_context(open_store(settings))
+        backend = Backend(
+            settings=replace(settings, extract_url=""),
+            deployment=target,
+            store=absent,
+            propose=absent,
+            search=absent,
+            embedder=absent,
+            ready=ready,
+            recorder=recorder,
+            facts=FactIndex(store, target.partitions),
+            prove_erasure=partial(prove_erasure, settings, target),
+        )
+        yield build_services(backend).audit, operator_context(tenant or "")
+    # A question that found nothing may name a person who was erased, or a tenant that does not exist.
+    await store_reads(settings, [record for record in recorder.take() if record.found])

@@ -1,0 +1,35 @@
+"""Write a command's result into the file that an option names."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from mnemolog.domain.values.errors import Unavailable
+
+
+def require_writable(file: Path) -> None:
+    """Raise Unavailable if a file cannot be written. It is neither created nor changed."""
+    with _explain_failure(file):
+        if not file.exists():
+            tempfile.TemporaryFile(dir=file.resolve().parent).close()
+        elif not file.is_fifo():  # the reader of a pipe would take the closing for its end
+            os.close(os.open(file, os.O_WRONLY))
+
+
+def write_file(file: Path, text: str) -> None:
+    """Write a text in UTF-8. Raises Unavailable."""
+    with _explain_failure(file):
+        file.write_text(text, "utf-8")
+
+
+@contextmanager
+def _explain_failure(file: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        message = f"{file} cannot be written: {error.strerror}"
+        raise Unavailable(message) from None
