@@ -1,4 +1,4 @@
-"""The port `Search`: memories (`finding`) and messages (`recall`), with one model for their queries."""
+"""The port `Search`: memories (`memory_search`) and messages (`recall`), with one model for their queries."""
 
 from __future__ import annotations
 

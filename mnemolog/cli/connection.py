@@ -51,6 +51,8 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
 @contextmanager
 def open_memory(settings: Settings, options: argparse.Namespace) -> Iterator[Memory]:
     """Open the memory, without the log messages that are meant for a server's operator."""
+    # A program on a folder records its reads only if it asks to, but a command does so by default.
+    options.named.setdefault("usage", settings.usage)
     logger = logging.getLogger("mnemolog")
     level = logger.level
     logger.setLevel(max(logging.WARNING, level))

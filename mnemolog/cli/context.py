@@ -13,6 +13,7 @@ from mnemolog.cli.memories import (
     parse_object,
     print_json,
     print_row,
+    warn_of_default_user,
     warn_of_missing,
 )
 from mnemolog.cli.terminal.options import parse_count
@@ -61,6 +62,8 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     else:
         for line in context.text.splitlines():
             print_row(line)
+    if not context.text:
+        warn_of_default_user(options)
     warn_of_missing(context.missing)
     if context.pinned_omitted:
         sys.stderr.write(f"mnemolog: pinned memories without room: {context.pinned_omitted:,}; raise --budget\n")

@@ -7,7 +7,7 @@ import sys
 from datetime import datetime
 
 from mnemolog.cli.connection import add_connection_options
-from mnemolog.cli.memories import find_owner, open_existing, print_json, print_row
+from mnemolog.cli.memories import find_owner, open_existing, print_json, print_row, warn_of_default_user
 from mnemolog.cli.terminal.options import parse_count
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.client import Invalid, Memory, Message, NotFound
@@ -36,6 +36,8 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 
 def _list_conversations(memory: Memory, options: argparse.Namespace) -> None:
     conversations = memory.conversations(**find_owner(options))[: options.last]
+    if not conversations:
+        warn_of_default_user(options)
     if options.json:
         print_json(conversations)
         return

@@ -31,6 +31,7 @@ _CORPUS = (
     "Engines power ships",
 )
 _TEXT_WIDTH = 90
+_SDK_REQUIREMENTS = ("datarobot==3.20.0", "sap-cloud-sdk==0.62.0")
 
 
 def demo() -> int:
@@ -92,7 +93,10 @@ def _import_sdks() -> _Sdks:
     try:
         return _Sdks(*map(import_module, ("sap_cloud_sdk.agent_memory", "datarobot", "datarobot.models.memory")))
     except ImportError as error:
-        message = f"the demo needs both official SDKs, and {error.name} is not installed: `make demo` installs both"
+        message = (
+            f"the demo shows the SDKs of SAP and DataRobot, and {error.name} is not installed. Add both with:\n"
+            f"  pip install {' '.join(_SDK_REQUIREMENTS)}"
+        )
         raise Unavailable(message) from error
 
 

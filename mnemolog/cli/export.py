@@ -8,9 +8,10 @@ import sys
 from pathlib import Path
 
 from mnemolog.cli.connection import add_connection_options, find_server
-from mnemolog.cli.memories import open_existing
+from mnemolog.cli.memories import open_existing, warn_of_default_user
 from mnemolog.cli.terminal.output_file import write_file
 from mnemolog.cli.terminal.tables import escape_controls
+from mnemolog.client import NotFound
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -28,7 +29,11 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         message = "name the person: `mnemolog export ann`"
         raise BadConfiguration(message)
     with open_existing(settings, options) as memory:
-        export = memory.export(user="local" if options.user is None else options.user)
+        try:
+            export = memory.export(user="local" if options.user is None else options.user)
+        except NotFound:
+            warn_of_default_user(options)
+            raise
     if options.out is None:  # Escapes survive any pipe's encoding.
         is_utf8 = (sys.stdout.encoding or "").lower() == "utf-8"
         lines = json.dumps(export, ensure_ascii=not is_utf8, indent=2).split("\n")

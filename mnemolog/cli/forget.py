@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 import sys
 from collections.abc import Iterator
 from dataclasses import asdict
 
 from mnemolog.cli.connection import add_connection_options
-from mnemolog.cli.memories import find_owner, open_existing, parse_object, print_json
+from mnemolog.cli.memories import find_owner, open_existing, parse_object, print_json, warn_of_default_user
 from mnemolog.cli.terminal.tables import strip_controls
 from mnemolog.cli.undo import CHOICES_ADVICE, add_choices, format_item, read_choices
-from mnemolog.client import Erased, ErasurePlan
+from mnemolog.client import Erased, ErasurePlan, Invalid
 from mnemolog.domain.text_files import text_of
 from mnemolog.settings.settings import Settings
 
@@ -33,6 +34,7 @@ def add_forget(parser: argparse.ArgumentParser) -> None:
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
     """Print the plan, and apply it if asked to."""
+    _require_subject(options)
     choices = read_choices(options)
     containing = text_of(sys.stdin.buffer.read()).strip("\r\n") if options.containing == "-" else options.containing
     with open_existing(settings, options) as memory:
@@ -49,7 +51,25 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         print_json({"applied": erased is not None, **document, **choices})
     else:
         sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_plan(plan, erased))
+    if not plan.items:
+        warn_of_default_user(options)
     return 0
+
+
+def _require_subject(options: argparse.Namespace) -> None:
+    """Raise Invalid unless the options say what to forget. The service would name arguments, and no other command."""
+    has_condition = options.containing is not None or options.where is not None
+    if options.about is not None and has_condition:
+        message = "--about cannot be combined with --containing or --where"
+        raise Invalid(message)
+    if options.about is None and not has_condition:
+        person = "USER" if options.user is None else strip_controls(shlex.quote(options.user))
+        message = (
+            "say what to forget: --about ID, --containing TEXT or --where JSON.\n"
+            f"For all data about a person, `mnemolog people erase {person} --dry-run` shows what would go."
+            " Without --dry-run it erases at once."
+        )
+        raise Invalid(message)
 
 
 def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import sys
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from mnemolog.cli.terminal.options import (
     add_subcommand,
     add_verbs,
 )
+from mnemolog.cli.terminal.output_file import replace_file
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
@@ -44,9 +44,7 @@ def renew(settings: Settings, options: argparse.Namespace) -> int:
         raise BadConfiguration(message)
     document = key.document | {"grant": renewed(key, url)}
     Signer(KeyFile(document))  # checks that the new file can be used
-    temporary = Path(f"{options.file}.new")
-    temporary.write_text(json.dumps(document) + "\n", "utf-8")
-    os.replace(temporary, options.file)  # noqa: PTH105 -- replaces the file atomically
+    replace_file(options.file, json.dumps(document) + "\n")
     sys.stdout.write(f"{key.id}: renewed until {json.loads(document['grant'])['ends']}\n")
     return 0
 

@@ -10,13 +10,14 @@ import os
 import sqlite3
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
 from importlib import import_module
 from pathlib import Path
 
 from mnemolog.cli.terminal.grouped_help import GroupedHelpFormatter
 from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
-from mnemolog.cli.terminal.tenant import describe_unknown_tenant, find_only_tenant
+from mnemolog.cli.terminal.tenant import announce_second_tenant, describe_unknown_tenant, find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.monitoring import logs
 from mnemolog.process import setup, threads
@@ -126,7 +127,8 @@ def _run_command(argv: Sequence[str]) -> int:
         if getattr(options, "needs_tenant", False) and options.tenant is None:
             options.tenant = find_only_tenant(settings)
         _keep_named_settings(settings, options)
-        return int(options.run(settings, options))
+        with announce_second_tenant(settings) if _may_add_tenant(options) else nullcontext():
+            return int(options.run(settings, options))
     except BadConfiguration as error:
         sys.stderr.write("".join(f"mnemolog: {line}\n" for line in str(error).splitlines()))
         return 2
@@ -184,12 +186,26 @@ def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> 
     """Name the cause if a command is going to find nothing. It still runs: scripts rely on its exit code."""
     tenant = getattr(options, "tenant", None)
     writes = not getattr(options, "dry_run", False)
-    verb = getattr(options, "verb", None)
-    creates = options.command_name in _CREATING_TENANTS or (writes and verb in {"create", "set"})
     reports_itself = writes and getattr(options, "kind", None) == "tenant"  # `erase tenant`
-    server = hasattr(options, "to") and (options.to or (not options.data and read_server_variables().url))
-    if tenant and not (creates or reports_itself or server) and (warning := describe_unknown_tenant(settings, tenant)):
+    if not tenant or _creates_tenants(options) or reports_itself or _uses_server(options):
+        return
+    if warning := describe_unknown_tenant(settings, tenant):
         sys.stderr.write(f"mnemolog: {warning}\n")
+
+
+def _creates_tenants(options: argparse.Namespace) -> bool:
+    writes = not getattr(options, "dry_run", False)
+    return options.command_name in _CREATING_TENANTS or (writes and getattr(options, "verb", None) in {"create", "set"})
+
+
+def _uses_server(options: argparse.Namespace) -> bool:
+    return hasattr(options, "to") and bool(options.to or (not options.data and read_server_variables().url))
+
+
+def _may_add_tenant(options: argparse.Namespace) -> bool:
+    """Return whether a command writes to a tenant of its own choice in the folder. A coding agent's hook is silent."""
+    names_tenant = bool(getattr(options, "tenant", None)) or options.command_name == "publish"
+    return names_tenant and options.command_name != "hook" and _creates_tenants(options) and not _uses_server(options)
 
 
 def _keep_named_settings(settings: Settings, options: argparse.Namespace) -> None:

@@ -30,6 +30,13 @@ def find_owner(options: argparse.Namespace) -> dict[str, Any]:
     return {"user": "local" if is_anonymous else options.user, "agent": options.agent}
 
 
+def warn_of_default_user(options: argparse.Namespace) -> None:
+    """Say why a command has nothing to show, if it has looked only at the default person."""
+    if options.user is None:
+        person = "the token's user" if find_server(options) else "the user `local`"
+        sys.stderr.write(f"mnemolog: nothing was found for {person}; name the person with --user\n")
+
+
 def open_existing(settings: Settings, options: argparse.Namespace) -> AbstractContextManager[Memory]:
     """Open the memory to read it, so that a mistyped path makes no folder. Raises Unavailable."""
     if not memory_exists(settings, options):

@@ -18,6 +18,7 @@ from mnemolog.cli.terminal.options import (
     add_verbs,
     parse_count,
 )
+from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.domain.codec import encode_outcome
 from mnemolog.domain.values.outcomes import Accepted, Rejected
 from mnemolog.domain.values.times import to_text
@@ -31,7 +32,7 @@ async def tail(settings: Settings, *, last: int, follow: bool, as_json: bool) ->
         async for page in pages:
             for outcome in page:
                 text = json.dumps(_outcome_to_json(outcome), ensure_ascii=False) if as_json else line(outcome)
-                sys.stdout.write(text + "\n")
+                sys.stdout.write(escape_controls(text) + "\n")
             sys.stdout.flush()
             if not follow:
                 break

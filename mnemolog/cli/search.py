@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import sys
 
 from mnemolog.cli.memories import (
     add_owner_options,
@@ -12,6 +11,7 @@ from mnemolog.cli.memories import (
     parse_object,
     print_json,
     print_row,
+    warn_of_default_user,
     warn_of_missing,
 )
 from mnemolog.cli.terminal.options import parse_count
@@ -45,7 +45,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     else:
         for row in rows:
             print_row(*row)
-    if not hits and options.user is None:
-        sys.stderr.write("mnemolog: nothing was found; --user and --agent say whose memory is searched\n")
+    if not hits:
+        warn_of_default_user(options)
     warn_of_missing(hits.missing)
     return 0

@@ -55,6 +55,9 @@ def read_choices(options: argparse.Namespace) -> dict[str, list[str]]:
 
 def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
     choices = read_choices(options)
+    if options.writer is None and options.conversation is None and options.of is None:
+        message = "say what to undo: --conversation NAME, --writer ACTOR, or --of ID to reverse an earlier undo"
+        raise Invalid(message)
     conditions = {name: getattr(options, name) for name in ("writer", "conversation", "user", "agent", "of")}
     for name in ("since", "until"):
         if (text := getattr(options, name)) is not None:

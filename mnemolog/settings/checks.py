@@ -236,9 +236,9 @@ def _check_connections(settings: Settings) -> Iterator[str]:
         yield "MNEMOLOG_KAFKA_USER or MNEMOLOG_KAFKA_PASSWORD is set, but MNEMOLOG_KAFKA_SASL names no way to log in"
     if not _FACT_POSITIONS.fullmatch(settings.skip_facts):
         yield "MNEMOLOG_SKIP_FACTS must name facts by partition and offset, like 0@1234,3@77"
-    if not _is_url(settings.redis, "redis", "rediss", "unix"):
+    if not (is_redis_url := _is_url(settings.redis, "redis", "rediss", "unix")):
         yield "MNEMOLOG_REDIS must be a URL of Redis, like redis://127.0.0.1:6379/0, rediss://… (TLS) or unix://…"
-    for name in parse_qs(urlsplit(settings.redis).query):
+    for name in parse_qs(urlsplit(settings.redis).query if is_redis_url else ""):
         if name.startswith("ssl_") or name in {"protocol", "decode_responses"}:
             yield (
                 f"MNEMOLOG_REDIS: the option {name} in the URL would go over ours, and could turn the check of"
@@ -290,7 +290,10 @@ def is_key(text: str) -> bool:
 
 def is_private_connection(url: str) -> bool:
     """Return whether a connection cannot be intercepted: it uses TLS, or stays on this machine."""
-    parts = urlsplit(url)
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return False
     return parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in LOOPBACK)
 
 

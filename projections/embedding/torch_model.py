@@ -173,7 +173,7 @@ class HashingEmbedder:
     """Implements the port `Embedder` without a model: hashes words and their trigrams into 64 dimensions.
 
     It is deterministic and needs nothing else. Texts that share words or spelling are similar; texts that share only
-    their meaning are not. For tests and for `--embedder hashing`.
+    their meaning are not. For tests and for `MNEMOLOG_MODEL=hashing`.
     """
 
     model = "hashing@1"

@@ -56,6 +56,12 @@ def test_a_deployment_is_verified_signed_and_moved(
     assert ran(capsys, "prove-erasure", erased, "--key", "audit.key", "--out", "receipt.json")[0] == 1
     left = json.loads(Path("receipt.json").read_bytes())["left"]
     assert (left["commands"], left["views"]) == (1, 0), "the command topic keeps the text for its time"
+    with monkeypatch.context() as auditor:
+        auditor.setenv("MNEMOLOG_REDIS", f"unix://{tmp_path}/absent")  # these commands need only the log
+        assert "erased-fact" in ran(capsys, "show", erased)[1]
+        assert ran(capsys, "replay", "--tenant", "acme", "--as-of", "2999-01-01")[0] == 0
+        before, after = (len(ran(capsys, "usage", "--json")[1].splitlines()) for _ in range(2))
+        assert (before, after) == (3, 4), "the receipt, the history and the past state; then the first look at these"
     heads = ("--heads", "heads", "--trust", str(verifier.read_heads(Path("heads"))[0]["key"]))
     assert ran(capsys, "export", "out")[0] == 0
     assert verifier.main(["export", "out", *heads]) == 0

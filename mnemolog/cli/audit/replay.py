@@ -15,6 +15,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.service.audit.models import StateQuery
+from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -44,7 +45,8 @@ def _parse_query(options: argparse.Namespace) -> StateQuery:
         message = "name a stream or an id, or --tenant, or an owner: --user with --agent (most data has assistant)"
         raise BadConfiguration(message)
     moment_text = str(as_of.position) if as_of.time is None else to_text(as_of.time)
-    return StateQuery(stream=options.stream, agentID=options.agent, invokerID=options.invoker, asOf=moment_text)
+    subject = {"stream": options.stream, "agentID": options.agent, "invokerID": options.invoker}
+    return parse_request(StateQuery, {**subject, "asOf": moment_text})
 
 
 def _format_row(key: str, row: Json) -> str:

@@ -12,6 +12,7 @@ from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.values.streams import tenant_of
 from mnemolog.service.audit.models import HistoryQuery
+from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -20,9 +21,8 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
     if options.agent and options.invoker and options.tenant is None:
         options.tenant = find_only_tenant(settings)
     _require_one_subject(options)
-    query = HistoryQuery(
-        stream=options.stream, agentID=options.agent, invokerID=options.invoker, command=options.command
-    )
+    subject = {"stream": options.stream, "agentID": options.agent, "invokerID": options.invoker}
+    query = parse_request(HistoryQuery, {**subject, "command": options.command})
     stream_tenant = tenant_of(options.stream or "")
     async with open_audit(settings, options.tenant or stream_tenant, indexed=bool(stream_tenant)) as (audit, ctx):
         history = await audit.history(ctx, query)

@@ -12,6 +12,7 @@ from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.audit.models import UsageQuery
+from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -34,14 +35,15 @@ async def show_usage(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _parse_query(options: argparse.Namespace) -> UsageQuery:
-    query = UsageQuery(
-        stream=options.stream,
-        agentID=options.agent,
-        invokerID=options.invoker,
-        actor=options.actor,
-        since=None if options.since is None else to_text(instant("--since", options.since)),
-        before=None if (end := _parse_period_end(options)) is None else to_text(end),
-    )
+    arguments = {
+        "stream": options.stream,
+        "agentID": options.agent,
+        "invokerID": options.invoker,
+        "actor": options.actor,
+        "since": None if options.since is None else to_text(instant("--since", options.since)),
+        "before": None if (end := _parse_period_end(options)) is None else to_text(end),
+    }
+    query = parse_request(UsageQuery, arguments)
     if options.limit is None:
         return query
     if options.limit < 1:

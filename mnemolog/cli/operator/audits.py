@@ -11,11 +11,13 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from typing import cast
 
 from mnemolog.audit.fact_index import FactIndex
 from mnemolog.cli.operator.connection import open_store
 from mnemolog.cli.operator.deployment import deployment
 from mnemolog.cli.operator.reads import store_reads
+from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.process.clock import now
 from mnemolog.server.bootstrap import Backend, NoIndex, build_services
@@ -37,7 +39,7 @@ async def open_audit(
     """
     recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
     target = deployment(settings)
-    absent = NoIndex()
+    absent = NoIndex()  # it refuses every call, so it also stands for the ports that these use cases do not need
 
     async def ready() -> Mapping[str, str]:
         return {}
@@ -50,7 +52,7 @@ async def open_audit(
         backend = Backend(
             settings=replace(settings, extract_url=""),
             deployment=target,
-            store=absent,
+            store=cast("Store", absent),
             propose=absent,
             search=absent,
             embedder=absent,

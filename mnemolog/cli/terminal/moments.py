@@ -55,6 +55,10 @@ class _Span:
     end: datetime | None = None
 
 
+class _ExplainedMistake(ValueError):
+    """A text is no time, for a reason that helps the person who wrote it."""
+
+
 def instant(option: str, text: str, *, until: bool = False) -> int:
     """Return the time (µs) in an option, and print how it was understood. Raises BadConfiguration.
 
@@ -63,7 +67,7 @@ def instant(option: str, text: str, *, until: bool = False) -> int:
     try:
         parsed = parse_moment(text, clock.time_ns() // 1_000, until=until)
     except (ValueError, OverflowError) as error:
-        advice = f": {error}" if str(error).startswith("write") else ""
+        advice = f": {error}" if isinstance(error, _ExplainedMistake) else ""
         message = (
             f"{option} must be a time such as 2026-12-18, '2026-12-18 14:30', yesterday or 2026-12-18T14:30:00Z, not"
             f" {text!r}{advice}"
@@ -130,7 +134,7 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
             return before, ZoneInfo(last)
         except (ZoneInfoNotFoundError, ValueError, OSError):
             message = f"there is no time zone named {last!r}"
-            raise ValueError(message) from None
+            raise _ExplainedMistake(message) from None
     return text, zone
 
 
@@ -140,7 +144,7 @@ def _parse_span(text: str, local_now: datetime) -> _Span:
         return _Span(_subtract_duration(local_now, 1 if match[1][0] in "ao" else int(match[1]), match[2]))
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: which of the others is the month differs between countries"
-        raise ValueError(message)
+        raise _ExplainedMistake(message)
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
     # The longest beginning that names a day wins, and the rest is the time. No words at all mean today.
     for count in range(len(words), -1, -1):

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.files import fsync_path
 
 
 def require_writable(file: Path) -> None:
@@ -24,6 +25,19 @@ def write_file(file: Path, text: str) -> None:
     """Write a text in UTF-8. Raises Unavailable."""
     with _explain_failure(file):
         file.write_text(text, "utf-8")
+
+
+def replace_file(file: Path, text: str) -> None:
+    """Replace a file so that a power cut leaves either the old text or the new one. Raises Unavailable."""
+    temporary = Path(f"{file}.new")
+    with _explain_failure(file):
+        try:
+            temporary.write_text(text, "utf-8")
+            fsync_path(temporary)
+            temporary.replace(file)
+        finally:
+            temporary.unlink(missing_ok=True)
+        fsync_path(file.parent)
 
 
 @contextmanager

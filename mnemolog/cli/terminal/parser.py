@@ -38,7 +38,30 @@ _COMMAND_SYNONYMS = {
     "chats": "conversations",
     "messages": "conversations",
     "forget": "erase",
+    "remove": "erase",
+    "remember": "add",
+    "store": "add",
+    "find": "search",
+    "recall": "context",
+    "users": "people",
+    "history": "audit show",
+    "replay": "audit replay",
+    "usage": "audit usage",
+    "verify": "audit verify",
+    "hold": "people hold",
+    "release": "people release",
 }
+_ERASING_A_PERSON = "all data about a person is erased by `mnemolog people erase USER`, which has --dry-run"
+_ADVICE = {
+    "mnemolog retire": (
+        "only programs retire a memory, with `Memory.retire`. Here, `mnemolog update ID TEXT` corrects one,"
+        " and `mnemolog forget --about ID` shows what erasing it would take"
+    ),
+    "mnemolog erase": _ERASING_A_PERSON,
+    **{f"mnemolog erase {noun}": _ERASING_A_PERSON for noun in ("person", "people", "user")},
+    "mnemolog forget": _ERASING_A_PERSON,
+}
+"""What to say instead of a similar name: by the command with the unknown word, or else by the command alone."""
 _GLOBAL_OPTIONS = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
@@ -163,8 +186,13 @@ class Parser(argparse.ArgumentParser):
         """End with an error message, and a suggestion if possible."""
         if match := _CHOICE.search(message):
             choices = [choice.strip(" '") for choice in match[2].split(",")]
-            if suggestion := _suggest_name(match[1], choices):
-                message = f"{message[: match.start()]}invalid choice: '{match[1]}'; did you mean `{suggestion}`?"
+            refusal = f"{message[: match.start()]}invalid choice: '{match[1]}'"
+            if advice := _ADVICE.get(f"{self.prog} {match[1].lower()}"):
+                message = f"{refusal}; {advice}"
+            elif suggestion := _suggest_name(match[1], choices):
+                message = f"{refusal}; did you mean `{suggestion}`?"
+            elif advice := _ADVICE.get(self.prog):
+                message += f"; {advice}"
         elif message.startswith("unrecognized arguments: ") and Parser._deepest is not None:
             unknown = message.removeprefix("unrecognized arguments: ").split(" ")
             options = [name for name in Parser._deepest._option_string_actions if name.startswith("--")]  # noqa: SLF001
@@ -175,13 +203,15 @@ class Parser(argparse.ArgumentParser):
             ]
             if suggestions:
                 message += f"; did you mean {' and '.join(suggestions)}?"
+            elif Parser._deepest.prog in _ADVICE and not unknown[0].startswith("-"):
+                message += f"; {_ADVICE[Parser._deepest.prog]}"
         super().error(message)
 
 
 def _suggest_name(typed: str, names: Sequence[str]) -> str | None:
     """Return the most similar known name, or None."""
     synonym = _COMMAND_SYNONYMS.get(typed.lower())
-    if synonym in names:
+    if synonym is not None and synonym.partition(" ")[0] in names:
         return synonym
     return next(iter(get_close_matches(typed.lower(), names, 1, 0.6)), None)
 

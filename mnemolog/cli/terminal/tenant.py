@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import argparse
+import shlex
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from mnemolog.settings.settings import BadConfiguration, Settings
 
@@ -17,15 +21,34 @@ def add_tenant_option(command: argparse.ArgumentParser, summary: str) -> None:
 
 def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
     """Return a sentence if a data folder has other tenants, but not this one; otherwise an empty text."""
+    tenants = _list_tenants(settings)
+    if not tenants or tenant.partition("/")[0] in tenants:
+        return ""
+    return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_MAX_LISTED_NAMES])}"
+
+
+@contextmanager
+def announce_second_tenant(settings: Settings) -> Iterator[None]:
+    """Say so if a folder with one tenant gets another within the block, because that changes what commands need."""
+    before = _list_tenants(settings)
+    yield
+    if len(before) == 1 and (added := [tenant for tenant in _list_tenants(settings) if tenant not in before]):
+        notice = (
+            f"mnemolog: this made a second tenant, {added[0]!r}, which sees nothing of {before[0]!r}, where the"
+            f" folder's data has been so far. If you meant that one, use --tenant {shlex.quote(before[0])}."
+            " From now on, commands such as `tokens create` and `people list` need --tenant"
+        )
+        sys.stderr.write(f"{notice}\n")
+
+
+def _list_tenants(settings: Settings) -> list[str]:
+    """Return the tenants of the data folder; none on Kafka, or if there is no folder yet."""
     from mnemolog.server.data_folder import FolderFiles
     from mnemolog.server.tenants import list_tenants
 
     if settings.runtime != "embedded" or not (settings.data / "mnemolog.db").exists():
-        return ""
-    tenants = list_tenants(FolderFiles(settings.data))
-    if not tenants or tenant.partition("/")[0] in tenants:
-        return ""
-    return f"there is no tenant {tenant!r} in {settings.data}; it has {', '.join(tenants[:_MAX_LISTED_NAMES])}"
+        return []
+    return list_tenants(FolderFiles(settings.data))
 
 
 def find_only_tenant(settings: Settings) -> str:

@@ -14,8 +14,8 @@ from mnemolog.domain.values.times import SECOND
 from mnemolog.gateway.responses import Problem
 from mnemolog.service.errors import Failure
 
-_MAX_BUCKETS = 10_000
-"""Buckets kept. Above this number, full ones are deleted, as a new one would be equal."""
+_MIN_PRUNED_BUCKETS = 10_000
+"""From this number on, full buckets are deleted, as a new one would be equal."""
 
 
 @dataclass(slots=True)
@@ -35,6 +35,7 @@ class Limits:
         self._rate = rate
         self._burst = float(burst or 2 * rate)
         self._buckets: dict[str, _Bucket] = {}
+        self._prune_at_buckets = _MIN_PRUNED_BUCKETS
 
     def count(self, tenant: str, now: int) -> None:
         """Count a request at a time (µs). Raises Problem if the tenant is over its limit."""
@@ -48,7 +49,7 @@ class Limits:
             return 0
         bucket = self._buckets.get(tenant)
         if bucket is None:
-            if len(self._buckets) >= _MAX_BUCKETS:
+            if len(self._buckets) >= self._prune_at_buckets:
                 self._drop_full_buckets(now)
             bucket = self._buckets[tenant] = _Bucket(self._burst, now)
         bucket.tokens, bucket.at = self._count_tokens(bucket, now), now
@@ -65,3 +66,5 @@ class Limits:
         self._buckets = {
             tenant: bucket for tenant, bucket in self._buckets.items() if self._count_tokens(bucket, now) < self._burst
         }
+        # Waiting for twice as many keeps the cost of a request constant, even if no bucket is full.
+        self._prune_at_buckets = max(_MIN_PRUNED_BUCKETS, 2 * len(self._buckets))

@@ -46,21 +46,23 @@ _MISSING_CLAIMS = (
     "the identity provider knows you, but does not say whose data you may see; the server's log tells its operator"
     " what is missing"
 )
+_MIN_PRUNED_IDS = 10_000
 
 
 class SpentIds:
     """Ids that are not accepted again by this process, until they would have expired anyway."""
 
-    _prune_at_ids = 10_000
-
     def __init__(self) -> None:
         """Start without any."""
         self._ends: dict[str, int] = {}
+        self._prune_at_ids = _MIN_PRUNED_IDS
 
     def add(self, identifier: str, ends: int, now: int) -> None:
         """Refuse an id from now on. Both times are in seconds."""
         if len(self._ends) >= self._prune_at_ids:
             self._ends = {name: until for name, until in self._ends.items() if until > now}
+            # Waiting for twice as many keeps the cost of a call constant, even if none has expired.
+            self._prune_at_ids = max(_MIN_PRUNED_IDS, 2 * len(self._ends))
         self._ends[identifier] = ends
 
     def __contains__(self, identifier: str) -> bool:

@@ -5,8 +5,12 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+import tomllib
+from pathlib import Path
 
 import pytest
+
+from mnemolog.cli.main import main
 
 pytestmark = pytest.mark.unit
 
@@ -47,3 +51,12 @@ def test_a_signal_stops_its_server(told: signal.Signals, code: int, when: str) -
         process.send_signal(told)
         assert process.stdout.readline() == "stopped\n"
     assert process.returncode == code
+
+
+def test_without_the_sdks_it_says_how_to_install_the_tested_ones(monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "sap_cloud_sdk.agent_memory", None)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    monkeypatch.setenv("OAUTHLIB_INSECURE_TRANSPORT", "1")  # so that what the demo sets is taken back
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))
+    assert main(["demo"]) == 1
+    assert f"pip install {' '.join(project['dependency-groups']['sdks'])}\n" in capsys.readouterr().err

@@ -97,3 +97,21 @@ def test_bash_completes_commands_and_their_options(run, tmp_path):
         press_tab = f"COMP_WORDS=(mnemolog {words}); COMP_CWORD={len(words.split())}; {function}"
         command = [shutil.which("bash"), "--norc", "-c", f'source ./script; {press_tab}; echo "${{COMPREPLY[@]}}"']
         assert subprocess.run(command, capture_output=True, text=True, check=True).stdout.split() == [expected]
+
+
+def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
+    with Memory("mnemolog-data") as memory:
+        memory.add("Ann likes tea.", user="ann")
+        memory.conversation("monday", user="ann").add("user", "I like tea.")
+        for command in ("conversations", "context tea", "search tea", "forget --containing tea", "export"):
+            main(command.split())
+            assert "name the person with --user" in capsys.readouterr().err, command
+            assert main([*command.split(), "--user", "ann"]) == 0
+            assert "--user" not in capsys.readouterr().err, command
+        assert run("conversations", "--json") == "[]\n"
+
+
+def test_an_error_names_the_options_and_the_command_that_was_meant(run):
+    assert "`mnemolog people erase 'Ann B' --dry-run`" in run("forget", "--user", "Ann B", code=1)
+    assert "--about cannot be combined" in run("forget", "--about", "x", "--containing", "y", code=1)
+    assert "--conversation NAME" in run("undo", "--user", "ann", code=1)

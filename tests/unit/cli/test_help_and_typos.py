@@ -42,6 +42,8 @@ def test_what_is_meant_is_done(typed: str, meant: str) -> None:
     [
         ("sreve", "`serve`"),
         ("start", "`serve`"),
+        ("remove", "`erase`"),
+        ("history", "`audit show`"),
         ("client create", "`clients`"),
         ("log shwo", "`show`"),
         ("help tokns", "`tokens`"),
@@ -55,6 +57,24 @@ def test_a_near_miss_is_asked_for(typed: str, meant: str, capsys: pytest.Capture
         main(typed.split())
     assert ended.value.code == 2
     assert f"did you mean {meant}?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("retire", "`Memory.retire`"),
+        ("erase user ann", "`mnemolog people erase USER`"),
+        ("erase person ann", "`mnemolog people erase USER`"),
+        ("erase ann", "`mnemolog people erase USER`"),
+        ("forget ann", "`mnemolog people erase USER`"),
+    ],
+)
+def test_a_similar_name_is_not_suggested_where_another_command_is_meant(typed, meant, capsys):
+    with pytest.raises(SystemExit):
+        main(typed.split())
+    error = capsys.readouterr().err
+    assert meant in error
+    assert "did you mean" not in error
 
 
 def test_help_is_0_however_it_is_asked_for(capsys: pytest.CaptureFixture[str]) -> None:

@@ -151,3 +151,17 @@ def test_whoever_checks_a_person_s_receipt_reads_how_much_went(
     said = capsys.readouterr().out
     assert "with 2 records of this person" in said
     assert "not searched: vectors: in use" in said
+
+
+@pytest.mark.parametrize("name", ["missing/receipt.json", "."])
+def test_a_receipt_that_cannot_be_written_is_refused_before_anything_is_erased(run, data, tmp_path, name):
+    bring(data, sample_commands.add_memory(SECRET, invoker=NAME))
+    decided(run)
+    (tmp_path / "key").write_text("11" * 32)
+    key, file = ("--key", str(tmp_path / "key")), str(tmp_path / name)
+    refused = run("people", "erase", NAME, *ACME, "--receipt", file, *key)
+    assert (refused.code, "cannot be written" in refused.err) == (1, True)
+    assert SECRET in run("people", "export", NAME, *ACME).out
+    erasure = json.loads(run("people", "erase", NAME, *ACME, "--json").out)["id"]
+    refused = run("audit", "prove-erasure", erasure, "--out", file, *key)
+    assert (refused.code, "cannot be written" in refused.err) == (1, True)

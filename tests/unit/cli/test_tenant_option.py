@@ -18,3 +18,14 @@ def test_commands_mean_the_only_tenant_and_ask_if_there_are_several(data, run):
         refused = run("people", "erase", "ann")
         assert (refused.code, len(memory.list(user="ann"))) == (2, 1)
         assert "--tenant: acme, default" in refused.err
+
+
+@pytest.mark.parametrize("command", ["clients create --json", "tokens create", "add tea"])
+def test_a_command_that_makes_a_second_tenant_says_so(run, command, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    assert "second tenant" not in run("tokens", "create", "--tenant", "local").err
+    assert "second tenant" not in run(*command.split(), "--tenant", "local").err
+    notice = run(*command.split(), "--tenant", "acme").err
+    assert "a second tenant, 'acme'" in notice
+    assert "--tenant local" in notice
+    assert "second tenant" not in run(*command.split(), "--tenant", "acme").err

@@ -25,6 +25,8 @@ unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
 resource.setrlimit(resource.RLIMIT_FSIZE, (0, unlimited[1]))  # no file of this process can grow
 for command in ("list", "people list", "people export ann", "audit verify", "projections status"):
     assert main([*command.split(), "--data", sys.argv[1]]) == 0, command
+for command in ("show --user ann --agent assistant", "replay --as-of 2999-01-01", "usage"):
+    assert main(["audit", *command.split(), "--data", sys.argv[1]]) == (command == "usage"), command  # none recorded
 with Memory(sys.argv[1], patience=10) as memory:
     assert [hit.text for hit in memory.search("tea", user="ann")] == ["Ann likes tea."]
     assert "green tea" in memory.context("tea", user="ann").text

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -126,3 +128,9 @@ def test_a_command_is_followed_from_its_decision_to_the_projection(
         assert "likes tea" not in span.to_json()
     assert (decided.attributes or {})["mnemolog.result"] == "accepted"
     assert (decided.end_time or 0) - (decided.start_time or 0) == 500_000_000
+
+
+def test_without_the_library_the_error_names_its_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
+    with pytest.raises(BadConfiguration, match="the extra `tracing`"):
+        create_tracing("gateway", {"OTEL_TRACES_EXPORTER": "console"})

@@ -382,3 +382,10 @@ def test_a_certificate_with_a_byte_order_mark_is_refused_by_that_name(tmp_path: 
     file.write_text("-----BEGIN CERTIFICATE-----", "utf-8-sig")
     with pytest.raises(BadConfiguration, match=r"ca\.pem is no PEM: it begins with a byte-order mark"):
         load({"redis": "rediss://r:1/0", "redis_ca": str(file)})
+
+
+@pytest.mark.parametrize("name", ["REDIS", "QDRANT", "OIDC_ISSUER", "EXTRACT_URL"])
+def test_a_url_that_cannot_be_split_is_named(run, monkeypatch, name):
+    monkeypatch.setenv(f"MNEMOLOG_{name}", "redis://[x" if name == "REDIS" else "https://[x")
+    refused = run("tokens", "list")
+    assert (refused.code, f"MNEMOLOG_{name}" in refused.err) == (2, True)

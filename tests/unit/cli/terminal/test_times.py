@@ -128,3 +128,8 @@ def test_whatever_is_written_is_a_time_or_refused() -> None:
         except (ValueError, OverflowError):
             refused += 1
     assert 0 < refused < 5_000
+
+
+def test_an_unknown_time_zone_is_named_as_the_cause(run):
+    refused = run("audit", "usage", "--since", "yesterday Europe/Atlantis")
+    assert (refused.code, "there is no time zone named 'Europe/Atlantis'" in refused.err) == (2, True)

@@ -76,3 +76,16 @@ def test_nothing_is_published_for_a_request_too_many() -> None:
     sent = [server.send("POST", "/v1/memories", headers=headers, json=body).status_code for _ in range(3)]
     assert sent == [201, 429, 429]
     assert len(server.world.envelopes) == 1
+
+
+def test_many_busy_tenants_do_not_make_each_new_one_look_at_all_buckets():
+    limits = Limits(1)
+    rebuilds = 0
+    for number in range(10_100):
+        buckets = limits._buckets
+        limits.count(f"tenant-{number}", 0)
+        rebuilds += limits._buckets is not buckets
+    assert rebuilds == 1
+    for number in range(10_000):
+        limits.count(f"later-{number}", 60_000_000)
+    assert len(limits._buckets) == 10_000, "the buckets that are full again have gone"

@@ -51,8 +51,9 @@ def keep(data: Path, *records: UsageRecord) -> None:
 
 
 def shown(run: Run, *options: str) -> list[dict[str, Any]]:
-    """Return what the command shows."""
-    return [json.loads(line) for line in run("audit", "usage", "--json", *options).out.splitlines()]
+    """Return what the command shows, without the records of its own earlier calls."""
+    records = map(json.loads, run("audit", "usage", "--json", *options).out.splitlines())
+    return [record for record in records if record["actor"] != "operator/cli"]
 
 
 def decided(run: Run) -> None:
@@ -63,8 +64,9 @@ def decided(run: Run) -> None:
 # ---- the command -----------------------------------------------------------------------------------------------------
 
 
-def test_the_command_shows_who_read_what(data: Path, run: Run) -> None:
+def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """By tenant, owner, actor and time; the newest within a limit; 1 and a word where there is nothing."""
+    monkeypatch.setenv("MNEMOLOG_USAGE", "off")  # or each look would add a record
     decided(run)
     keep(data, used(ANN, NOON), used(BOB, NOON + DAY, "token/t"), used(UsageScope(), NOON + 2, tenant="bolt"))
     assert [row["first"] for row in shown(run)] == [to_text(NOON), to_text(NOON + 2), to_text(NOON + DAY)]
