@@ -7,12 +7,11 @@ import json
 import sys
 
 from mnemolog.cli.operator.audits import open_audit
-from mnemolog.cli.terminal.moments import moment
+from mnemolog.cli.terminal.moments import format_limit, moment
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.schema import Json
-from mnemolog.domain.values.times import to_text
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.service.audit.models import StateQuery
 from mnemolog.service.models import parse_request
@@ -44,7 +43,7 @@ def _parse_query(options: argparse.Namespace) -> StateQuery:
     if names_half_an_owner or names_two_things or options.tenant == "":
         message = "name a stream or an id, or --tenant, or an owner: --user with --agent (most data has assistant)"
         raise BadConfiguration(message)
-    moment_text = str(as_of.position) if as_of.time is None else to_text(as_of.time)
+    moment_text = str(as_of.position) if as_of.time is None else format_limit(as_of.time)
     subject = {"stream": options.stream, "agentID": options.agent, "invokerID": options.invoker}
     return parse_request(StateQuery, {**subject, "asOf": moment_text})
 

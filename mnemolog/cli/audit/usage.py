@@ -7,10 +7,9 @@ import json
 import sys
 
 from mnemolog.cli.operator.audits import open_audit
-from mnemolog.cli.terminal.moments import instant
+from mnemolog.cli.terminal.moments import format_limit, instant
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.domain.values.schema import Json
-from mnemolog.domain.values.times import to_text
 from mnemolog.service.audit.models import UsageQuery
 from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import BadConfiguration, Settings
@@ -40,8 +39,8 @@ def _parse_query(options: argparse.Namespace) -> UsageQuery:
         "agentID": options.agent,
         "invokerID": options.invoker,
         "actor": options.actor,
-        "since": None if options.since is None else to_text(instant("--since", options.since)),
-        "before": None if (end := _parse_period_end(options)) is None else to_text(end),
+        "since": None if options.since is None else format_limit(instant("--since", options.since)),
+        "before": None if (end := _parse_period_end(options)) is None else format_limit(end),
     }
     query = parse_request(UsageQuery, arguments)
     if options.limit is None:

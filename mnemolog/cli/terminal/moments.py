@@ -85,6 +85,12 @@ def moment(option: str, text: str, *, until: bool = False) -> Moment:
     return Moment(time=instant(option, text, until=until))
 
 
+def format_limit(timestamp: int) -> str:
+    """Return a limit of a period (µs) as text. One beyond the calendar becomes its first or last moment."""
+    first, last = (from_datetime(edge.replace(tzinfo=UTC)) for edge in (datetime.min, datetime.max))  # noqa: DTZ901 -- given a zone
+    return to_text(min(max(timestamp, first), last))
+
+
 def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
     """Return the time in a text. `now` (µs) and `zone`, by default the machine's, are used to understand it.
 

@@ -103,3 +103,9 @@ def test_a_look_that_finds_nothing_stores_no_name(run, data, memory_id):
     assert run("audit", "show", "--user", "erased", "--agent", "assistant").code == 1
     assert run("audit", "usage", "--user", "erased").code == 1
     assert count_reads(data) == before
+
+
+def test_a_period_may_reach_beyond_the_calendar(run, memory_id):
+    first, last = "0001-01-01T00:00:00+05:00", "9999-12-31T23:59:59-05:00"
+    assert "which tea" in run("audit", "usage", "--since", first, "--until", last).out
+    assert "likes tea" in run("audit", "replay", memory_id, "--as-of", last).out
