@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from mnemolog.cli.operator.connection import open_store
 from mnemolog.cli.operator.deployment import deployment
 from mnemolog.domain.ports.usage import UsageRecord, UsageScope, slot_of_scope
-from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.errors import MnemologError, WriteRefused
 from mnemolog.domain.values.ids import make_id
 from mnemolog.folder.sharing.command_calls import dump_reads, require_result
 from mnemolog.folder.sharing.guest import Guest
@@ -72,7 +72,11 @@ async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
 
 async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
     """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
-    lock = SequencingLock(require_folder(settings))
+    folder = require_folder(settings)
+    if folder.is_frozen():  # even taking the lock would change it
+        message = "the data folder cannot be written; check its owner and free space"
+        raise WriteRefused(message)
+    lock = SequencingLock(folder)
     guest = Guest(settings.data, None)
     start_time = time.monotonic()
     try:
