@@ -25,6 +25,7 @@ from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, date_memory
 from mnemolog.projections.recall.past_search import PastSearch
+from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.vectors.freshness import Freshness, WaitIndexed
 from mnemolog.projections.views import keys
@@ -160,6 +161,10 @@ class HybridSearch:
             and is_current(row, self._clock())
             and (question.where is None or question.where.holds(read_metadata(row)))
             and _is_in_periods(cast("MemoryRow", row), question.periods)
+            and (
+                candidate.score >= WEIGHTS.memory_outside_period
+                or _is_in_periods(cast("MemoryRow", row), question.named_periods)
+            )
         ]
 
 

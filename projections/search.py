@@ -153,15 +153,13 @@ def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion
     """Return the search for the memories of a context. Only a caller's threshold limits their similarity."""
     since = _ALL_TIMES.start if question.since is None else question.since
     until = _ALL_TIMES.end if question.until is None else question.until
-    periods = [
-        Period(max(start, since), min(end, until)) for start, end in (topic.periods if topic.selects else [_ALL_TIMES])
-    ]
     threshold = None if topic.selects else question.threshold or None
     return SearchQuestion(
         question.text,
         where=question.where,
         threshold=threshold,
         limit=question.limit,
-        periods=None if periods == [_ALL_TIMES] else periods,
+        periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
+        named_periods=topic.periods if topic.selects else None,
         for_prompt=True,
     )

@@ -11,7 +11,6 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.storage import Embedder
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
 
 _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
@@ -32,13 +31,12 @@ class Tokens(NamedTuple):
 class Encoding(NamedTuple):
     """A text's vector, as `Embedder.embed` returns it, and its tokens if the model has vectors for them.
 
-    For a query, `readable` is the share of it that the model can read, and `limits` are those of the model.
+    For a query, `readable` is the share of it that the model can read.
     """
 
     vector: Sequence[float]
     tokens: Tokens | None = None
     readable: float = 1.0
-    limits: Limits = NO_LIMITS
 
 
 Steps = Generator[None, None, Sequence[Encoding]]

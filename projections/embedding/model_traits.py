@@ -1,4 +1,4 @@
-"""What is known of the built-in models: which scripts they read, and below which cosines texts are unrelated."""
+"""What is known of the built-in models: which scripts they read."""
 
 from __future__ import annotations
 
@@ -9,20 +9,9 @@ _LETTERS = re.compile(r"[^\W\d_]+")
 _LATIN = re.compile("[a-zA-Z\u00aa-\u024f\u1e00-\u1eff]+")
 
 
-class Limits(NamedTuple):
-    """Plain cosines. No message is relevant unless the `best` reaches its limit, and `each` must reach the other."""
-
-    best: float
-    each: float
-
-
-NO_LIMITS = Limits(-2.0, -2.0)
-
-
 class ModelTraits(NamedTuple):
     """Of an unknown model, nothing is assumed."""
 
-    limits: Limits = NO_LIMITS
     reads_only_latin: bool = False
 
     def measure_readable(self, text: str) -> float:
@@ -33,10 +22,7 @@ class ModelTraits(NamedTuple):
         return 1 - len(_LATIN.sub("", letters).encode()) / max(len(letters.encode()), 1)
 
 
-_TRAITS = {
-    "all-MiniLM-L6-v2": ModelTraits(Limits(best=0.3, each=0.15), reads_only_latin=True),
-    "paraphrase-multilingual-MiniLM-L12-v2": ModelTraits(Limits(best=0.35, each=0.15)),
-}
+_TRAITS = {"all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True)}
 
 
 def find_traits(model: str) -> ModelTraits:

@@ -53,7 +53,7 @@ class QueryBatcher:
             task.add_done_callback(self._working.discard)
         encoding = await query.encoding
         traits = find_traits(self._embedder.model)
-        return encoding._replace(readable=traits.measure_readable(query.text), limits=traits.limits)
+        return encoding._replace(readable=traits.measure_readable(query.text))
 
     async def _work(self) -> None:
         """Embed batches until no query waits."""

@@ -13,7 +13,7 @@ import numpy as np
 
 from mnemolog.domain.ports.storage import Point, Scope, Span, Vectors
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable, Places, select_top
-from mnemolog.projections.recall.message_vectors import Cosines
+from mnemolog.projections.recall.message_vectors import NOT_COMPARED, Cosines
 from mnemolog.projections.recall.prepared_query import PreparedQuery
 
 _ALL_UP_TO_MESSAGES = 400
@@ -104,13 +104,14 @@ class _Points:
         compared = ~np.isnan(cosines).any(axis=0)
         if not compared[places].all():  # The index has lost points, so no mark can be trusted.
             table.embedded[:] = compared
-        sample_cosines = cosines[0, sample[compared[sample]]]
-        mean, variance = (
-            (float(sample_cosines.mean()), float(sample_cosines.var())) if len(sample_cosines) else (0.0, 0.0)
-        )
+        sample = sample[compared[sample]]
+        sample_cosines = cosines[:, sample] if len(sample) else np.zeros((1, 1))
         hidden_share = float(np.mean(~compared[table.embedded])) if compared.any() else 0.0
         return Cosines(
-            np.where(compared, cosines[0], mean), np.where(compared, cosines[-1], -1.0), variance * hidden_share
+            np.where(compared, cosines[0], sample_cosines[0].mean()),
+            np.where(compared, cosines[-1], NOT_COMPARED),
+            hidden_variance=float(sample_cosines[0].var()) * hidden_share,
+            hidden_mean=float(sample_cosines[-1].mean()),
         )
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:

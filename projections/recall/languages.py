@@ -17,17 +17,13 @@ class Language:
     spaced: bool = True
     """Whether spaces separate its words."""
     greetings: str
-    """Greetings and farewells. They continue nothing."""
+    """Greetings and farewells."""
     thanks: str
     acknowledgements: str
     fillers: str
     """Words that may stand in small talk, and that name no subject."""
     function_words: str
     """Further words that name no subject, but make a request of small talk."""
-    openers: str
-    """What a follow-up may begin with."""
-    references: str
-    """Words that point to what was just said."""
     talking: str
     """Words for the conversation itself: "What did we discuss?" names no subject."""
     past: str
@@ -75,16 +71,13 @@ ENGLISH = Language(
         didn isn have has having can could shall should will would might must of in on at from by with about into
         over up down out off through during between or if than because while here also not no anything something
         everything thing things stuff else give show list get make write explain need want like know think
-        main key briefly brief short quick exactly together around""",
-    openers="and but or also so then now what_about how_about what_if why same instead",
-    references="""it that this these those them they he him his she her one ones again instead too else another other
-        first second third shorter longer simpler more less""",
+        main key briefly brief short quick exactly together around remind""",
     talking="""talk talked talking discuss discussed discussing discussion discussions say said saying tell told
         telling mention mentioned ask asked asking chat chats chatted chatting conversation conversations speak spoke
         spoken speaking decide decided decision decisions agree agreed cover covered wrote message messages topic
         topics subject subjects question questions summarize summarise summary recap go_over went_over bring_up
         brought_up come_up came_up share shared""",
-    past="did was were had happen happened remember recall remind work worked working earlier back",
+    past="did was were had happen happened remember recall work worked working earlier back",
     since="since",
     between="between from to until till through",
     counts="one/a/an two/a_couple_of three/a_few four five six seven eight nine ten eleven twelve thirteen fourteen",
@@ -131,13 +124,11 @@ GERMAN = Language(
     function_words="""der den dem des ein eine einen einem einer wir uns ihr sie er ihn ihm mir mich dich mein meine
         meinen meinem meiner unser unsere unserem unserer was wer wen wem wann wo warum wie welche welcher welches
         worüber worum wovon woran über um von vom mit zu zum zur in im an am auf aus bei nach vor oder nicht bin sind
-        habe hab hast haben kann kannst soll sollte will alles etwas denn eigentlich da hier gib zeig""",
-    openers="und aber oder auch also dann was_ist_mit wie_wäre_es warum",
-    references="das es sie ihn ihm ihr davon dafür damit dazu nochmal stattdessen kürzer länger",
+        habe hab hast haben kann kannst soll sollte will alles etwas denn eigentlich da hier gib zeig erinnere""",
     talking="""gesprochen besprochen geredet gesagt erzählt erwähnt gefragt diskutiert entschieden beschlossen
         vereinbart geschrieben unterhalten sprachen sagte gespräch unterhaltung thema themen fasse fass
         zusammenfassung ging""",
-    past="war waren hatte hatten gemacht passiert los erinnere erinnerst gearbeitet",
+    past="war waren hatte hatten gemacht passiert los erinnerst gearbeitet",
     since="seit",
     between="zwischen bis",
     counts="einem/einer/ein zwei drei/ein_paar vier fünf sechs sieben acht neun zehn elf zwölf dreizehn vierzehn",
@@ -177,12 +168,10 @@ SPANISH = Language(
     fillers="muy muchas muchísimas mil y pero pues eso es está todo por la tu ayuda ya me parece suena que",
     function_words="""el los las un una unos unas lo le les te se nos yo tú él ella nosotros ellos mi mis su sus nuestro
         nuestra qué quién cuál cuáles cuándo dónde cómo de del a al en con para sobre o son soy estoy he has ha hemos
-        hay puedes puedo debo algo esto este esta dame""",
-    openers="y pero o también entonces qué_tal_si por_qué",
-    references="eso esto ella él ellos ellas otro otra mismo más menos",
+        hay puedes puedo debo algo esto este esta dame recuérdame""",
     talking="""hablamos hablado hablé hablando dije dijiste dijimos dicho conté mencioné pregunté discutimos comentamos
         decidimos acordamos charlamos tratamos conversación tema temas resume resumen""",
-    past="fue era hice hicimos pasó estuvimos estábamos recuerdas recuérdame",
+    past="fue era hice hicimos pasó estuvimos estábamos recuerdas",
     since="desde",
     between="entre hasta al",
     counts="un/una/uno dos/un_par_de tres/unos cuatro cinco seis siete ocho nueve diez once doce trece catorce",
@@ -222,12 +211,10 @@ FRENCH = Language(
     fillers="très beaucoup mille et mais alors c est ça tout pour ton votre aide encore j ai à toi vous",
     function_words="""le la les l un une des du de d je tu il elle on nous ils elles me m te t se s moi lui mon ma mes
         notre nos ce cet cette que qu quoi qui quel quelle quels quelles quand où comment pourquoi au aux en dans sur
-        avec par ou ne n pas suis sommes sont as a avons avez ont peux dois y dont donne""",
-    openers="et mais ou aussi alors pourquoi",
-    references="ça cela ceci elle lui eux celui celle autre même plus moins",
+        avec par ou ne n pas suis sommes sont as a avons avez ont peux dois y dont donne rappelle""",
     talking="""parlé discuté dit raconté mentionné demandé décidé convenu abordé évoqué écrit parlions conversation
         discussion sujet sujets résume résumé""",
-    past="était étais avait fait passé souviens rappelle travaillé",
+    past="était étais avait fait passé souviens travaillé",
     since="depuis",
     between="entre jusqu au",
     counts="un/une deux trois/quelques quatre cinq six sept huit neuf dix onze douze treize quatorze",
@@ -268,8 +255,6 @@ CHINESE = Language(
     function_words="""我们 我們 咱们 他 她 它 什么 什麼 啥 哪 哪些 哪里 哪儿 哪个 谁 怎么 怎么样 为什么 多少 这 這
         这个 那个 个 些 在 有 和 跟 与 都 也 还 要 会 能 给 把 一下 关于 事 事情
         内容 东西 时候 来着 帮 应该""",
-    openers="那 那么 还有 然后 但是 为什么",
-    references="呢 它 他 她 这个 那个 再 换",
     talking="聊 聊天 说 說 谈 談 讨论 討論 讲 提到 问 决定 商量 告诉 对话 话题 问题 总结 回顾",
     past="过 過 做 干 发生 记得",
     since="以来 以來 自从 自從 从 從",

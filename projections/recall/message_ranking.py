@@ -4,7 +4,8 @@
 2. Neighbours: a message gains from those around it, as "In Lisbon" does from "Where do you live?".
 3. Priors: the speaker and the date that the query names, the length, the role, the conversation's best match.
 4. Late interaction, for the first candidates: each token of the query is matched with the nearest of the message.
-5. Selection (`selection`): equal texts count once, and a prompt gets only what is relevant.
+5. Selection (`selection`): equal texts count once. A prompt gets only messages that have a reason, as many as the
+   strongest reason allows, and a question together with its short reply (`exchanges`).
 
 Neighbours are mixed in at the time of the search, so nothing that is stored of a message comes from another.
 """
@@ -15,35 +16,58 @@ import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from copy import copy
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import MessageQuestion, Period
 from mnemolog.domain.values.times import DAY
-from mnemolog.projections.embedding.model_traits import NO_LIMITS, Limits
-from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, select_top
+from mnemolog.projections.recall.exchanges import find_exchanges, number_exchanges
+from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, Places, select_top
 from mnemolog.projections.recall.message_vectors import Cosines
 from mnemolog.projections.recall.prepared_query import PreparedQuery
 from mnemolog.projections.recall.selection import (
-    Evidence,
+    Reasons,
     choose_among_copies,
+    count_places,
     find_best_of_copies,
-    find_relevant,
     number_copies,
+    weigh_reasons,
 )
-from mnemolog.projections.recall.shared_words import find_rare_words, find_shared_words
 from mnemolog.projections.recall.token_vectors import match_tokens
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
+from mnemolog.projections.words.stop_words import is_stop_word, strip_chinese_stop_words
 from mnemolog.projections.words.terms import hash_text, normalize_text
 
 _ROUNDING = 1e-6
 _ABOVE_ANY_TIME = 1 << 60
 
 
+class Choice(NamedTuple):
+    """The best messages, each with its score. The first `most` of them may be shown.
+
+    `replies` are the short replies of the questions among them. `strongest` are the messages with the strongest
+    reasons, of which the first has decided on `most`.
+    """
+
+    scores: dict[int, float]
+    replies: Mapping[int, int]
+    most: int
+    strongest: Sequence[int]
+
+
+class _Relevance(NamedTuple):
+    """Which messages may be shown, and how many. `strength` is finite for those that can decide on the number."""
+
+    allowed: Mask
+    most: int
+    strength: Scores
+
+
 class MessageRanking:
-    """One search: stages 1 to 3 when it is made, then `rescore` with the tokens that it needs, then `best`.
+    """One search: stages 1 to 3 when it is made, then `rescore` with the tokens that it needs, then `choose`.
 
     The table may grow afterwards; the ranking keeps to the messages that it had.
     """
@@ -67,21 +91,23 @@ class MessageRanking:
         scores = self._text + priors + score_periods(table.time, topic.periods)
         scores += self._trust * score_conversation(table, scores, lone)
 
-        self._evidence: Evidence | None = None
         matched = (words > 0) | self._identical | (table.embedded if self._query else False)
+        self._needs_reason = question.for_prompt and question.threshold != 0 and not topic.selects
+        if self._needs_reason or topic.selects:
+            readable_cosines = cosines if self._readable >= WEIGHTS.readable else None
+            self._reasons = find_reasons(table, question.text, words, readable_cosines)
+            self._repeats_query = table.find_copies(question.text)
+        self._eligible = self._selected
         if topic.selects:
-            scores += np.ptp(scores) * self._in_period
-            matched |= self._in_period
-            self._selected = self._selected & (self._in_period | (not question.for_prompt))
-        elif question.for_prompt and question.threshold != 0:
-            is_readable = encoding is not None and encoding.readable >= WEIGHTS.readable
-            plain = cosines.plain if cosines and is_readable else None
-            self._evidence = gather_evidence(table, question.text, topic.subject, plain, self._selected)
-        model_limits = encoding.limits if encoding else NO_LIMITS
-        self._limits = model_limits if question.threshold is None else Limits(question.threshold, question.threshold)
+            # What names the day, or the subject, may have been said at another time.
+            fits = self._in_period | ((self._reasons.strength >= WEIGHTS.outside_period) & ~self._repeats_query)
+            scores += np.ptp(scores) * fits
+            matched |= fits
+            self._eligible = self._selected & (fits | (not question.for_prompt))
         self._scores: Scores = np.where(matched, scores, -np.inf)
         # Copies do not take the places of other candidates.
-        first_copies, _ = self._merge_copies(np.where(self._find_allowed(()), self._scores, -np.inf))
+        allowed = self._judge(self._selected).allowed
+        first_copies, _ = self._merge_copies(np.where(allowed, self._scores, -np.inf), table.text_number)
         self._candidates = select_top(first_copies, WEIGHTS.candidates)
 
     def needs_tokens(self) -> list[int]:
@@ -107,43 +133,78 @@ class MessageRanking:
         gains[self._table.text_number[candidates]] = text.mean() + late * max(text.std(), 1.0) - text
         self._scores += WEIGHTS.late * self._readable * gains[self._table.text_number]
 
-    def best(self, count: int, excluded: Collection[int] = ()) -> list[tuple[int, float]]:
-        """Return the positions and scores of the best messages. A text that equals the query comes first."""
-        allowed = self._find_allowed(excluded)
+    def choose(self, count: int, excluded: Collection[int] = ()) -> Choice:
+        """Return so many of the best messages. A text that equals the query comes first."""
+        showable = self._selected.copy()
+        showable[list(excluded)] = False
+        allowed, most, strength = self._judge(showable)
         scores = np.where(allowed, self._scores, -np.inf)
         scores[self._identical & allowed] = scores.max() + _ROUNDING
+        replies: dict[int, int] = {}
         if self._question.for_prompt:
             adjacent = np.append(scores, -np.inf)[self._table.neighbours[[PREVIOUS, NEXT]]].max(axis=0)
             scores = np.where(allowed, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
-        scores, copy_scores = self._merge_copies(scores)
-        if not self._question.for_prompt and (is_copy := np.isfinite(copy_scores)).any():
-            lowest = scores[np.isfinite(scores)].min()
-            scores[is_copy] = copy_scores[is_copy] - max(copy_scores.max() - lowest, 0) - _ROUNDING
-        places = select_top(scores, count)
-        return list(zip(places.tolist(), scores[places].tolist(), strict=True))
+            questions, short_replies = find_exchanges(self._table, showable)
+            scores = self._merge_exchanges(scores, questions, short_replies)
+            places = select_top(scores, count)
+            is_chosen = np.isin(questions, places)
+            replies = dict(zip(questions[is_chosen].tolist(), short_replies[is_chosen].tolist(), strict=True))
+        else:
+            scores, copy_scores = self._merge_copies(scores, self._table.text_number)
+            if (is_copy := np.isfinite(copy_scores)).any():
+                lowest = scores[np.isfinite(scores)].min()
+                scores[is_copy] = copy_scores[is_copy] - max(copy_scores.max() - lowest, 0) - _ROUNDING
+            places = select_top(scores, count)
+        best_scores = dict(zip(places.tolist(), scores[places].tolist(), strict=True))
+        return Choice(best_scores, replies, most, select_top(strength, count).tolist())
 
     def list_copies(self, places: Sequence[int]) -> list[int]:
         """Return the messages that could stand for these, the newest first."""
         numbers = self._table.text_number
         return list(np.flatnonzero(np.isin(numbers, numbers[places]) & self._selected)[::-1].tolist())
 
-    def _find_allowed(self, excluded: Collection[int]) -> Mask:
-        allowed = self._selected.copy()
-        allowed[list(excluded)] = False
-        return allowed if self._evidence is None else find_relevant(self._evidence, self._limits, allowed)
+    def _judge(self, showable: Mask) -> _Relevance:
+        """Return which of these messages are relevant, and how many of them a prompt may get."""
+        table = self._table
+        allowed = showable & self._eligible
+        if not self._needs_reason:
+            return _Relevance(allowed, len(table), np.zeros(0))
+        threshold = self._question.threshold
+        has_reason = allowed & (self._reasons.find_sufficient(threshold) | self._repeats_query)
+        previous = table.neighbours[PREVIOUS]
+        # To an assistant, a request is a question without its mark.
+        is_reply = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
+        allowed &= has_reason | (is_reply & np.append(has_reason, False)[previous])
+        if threshold is not None:
+            return _Relevance(allowed, len(table), np.zeros(0))
+        # A copy of the query does not show that the others are relevant: the caller may just have stored it.
+        strength = np.where(has_reason & ~self._repeats_query, self._reasons.strength, -np.inf)
+        most = count_places(strength.max()) + int((allowed & self._repeats_query).any())
+        return _Relevance(allowed, most, strength) if most else _Relevance(np.zeros_like(allowed), 0, np.zeros(0))
 
-    def _merge_copies(self, scores: Scores) -> tuple[Scores, Scores]:
+    def _merge_exchanges(self, scores: Scores, questions: Places, replies: Places) -> Scores:
+        """Return the scores for a prompt. A question stands for its short reply, and one of equal texts for all."""
+        table = self._table
+        scores[questions] = np.maximum(scores[questions], scores[replies])
+        scores[replies] = -np.inf
+        merged, _ = self._merge_copies(scores, number_exchanges(table.text_number, questions, replies))
+        # A daily question with ever new answers must not crowd out the rest, either.
+        asked = questions[table.by_assistant[replies] & np.isfinite(merged[questions])]
+        merged[asked] -= WEIGHTS.repeated_reply * np.log2(
+            1 + number_copies(table.text_number[asked], table.time[asked])
+        )
+        return merged
+
+    def _merge_copies(self, scores: Scores, text_numbers: NDArray[np.int64]) -> tuple[Scores, Scores]:
         """Return the scores of the messages that stand for their copies, each with the best, and of the others."""
         table = self._table
         question = self._question
-        has_copies = np.zeros(len(scores), bool)
-        has_copies[table.text_number[table.is_repeat]] = True
-        places = np.flatnonzero(has_copies[table.text_number] & np.isfinite(scores))
+        places = np.flatnonzero((np.bincount(text_numbers)[text_numbers] > 1) & np.isfinite(scores))
         merged = scores.copy()
         copy_scores = np.full(len(scores), -np.inf)
         if not len(places):
             return merged, copy_scores
-        texts = table.text_number[places]
+        texts = text_numbers[places]
         best = find_best_of_copies(texts, scores[places])
         # "Yes" means something else after each question, so a search keeps to the copies that fit.
         fits = self._in_period[places] if question.for_prompt else scores[places] >= best - WEIGHTS.copy_slack
@@ -163,17 +224,13 @@ class MessageRanking:
         return merged, copy_scores
 
 
-def gather_evidence(
-    table: MessageTable, query: str, subject: Sequence[str], cosines: Scores | None, selected: Mask
-) -> Evidence:
-    """Return what speaks for each of the wanted messages."""
-    cosines = np.full(len(table), np.nan) if cosines is None else np.where(table.embedded, cosines, np.nan)
-    shares_rare_word = find_rare_words(table, subject)
-    shares_word = find_shared_words(table, subject) if (np.isnan(cosines) & selected).any() else shares_rare_word
-    previous = table.neighbours[PREVIOUS]
-    # To an assistant, a request is a question without its mark.
-    replies = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
-    return Evidence(cosines, shares_word, shares_rare_word, table.find_copies(query), np.where(replies, previous, NONE))
+def find_reasons(table: MessageTable, query: str, coverage: Scores, cosines: Cosines | None) -> Reasons:
+    """Return what speaks for each message. Where words decide alone, stop words such as "what is the" do not count."""
+    has_cosine = table.embedded & (cosines is not None)
+    if not has_cosine.all():
+        subject = strip_chinese_stop_words(" ".join(word for word in query.split() if not is_stop_word(word)))
+        coverage = np.where(has_cosine, coverage, table.texts.scores(subject))
+    return weigh_reasons(coverage, cosines, table.embedded, table.is_repeat)
 
 
 def standardise(scores: Scores, hidden_variance: float = 0.0) -> Scores:

@@ -177,23 +177,29 @@ async def _rank_with_vectors(
 async def _collect_hits(
     ranking: MessageRanking, limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Rows]]
 ) -> list[RankedMessage]:
-    """Return the best messages that may be shown.
+    """Return the best messages that may be shown. A short reply follows its question, with the same score.
 
     Only its row tells whether a message may. If one may not, the selection is made again without it, so that it neither
-    stands for its copies nor brings in its reply.
+    stands for its copies, nor brings in its reply, nor lets weaker messages in.
     """
     rows: Rows = {}
     count = limit
     while True:
         excluded = [place for place, row in rows.items() if row is None]
-        best = ranking.best(count, excluded)
-        places = [place for place, _ in best if place not in rows]
+        choice = ranking.choose(count, excluded)
+        hit_scores = {
+            place: score
+            for best, score in islice(choice.scores.items(), min(limit, choice.most))
+            for place in (best, choice.replies.get(best, best))
+        }
+        places = deciding = [*hit_scores, *choice.strongest[:1]]
         if excluded:  # Reading ahead keeps the rounds few if most messages are excluded.
-            places += islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
+            copies = islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
+            places = [*choice.scores, *choice.replies.values(), *choice.strongest, *copies]
             count = min(4 * count, _MOST_ROWS)
-        rows |= await read_rows(places)
-        if all(rows[place] for place, _ in best[:limit]):
-            return [RankedMessage(row, score) for place, score in best[:limit] if (row := rows[place])]
+        rows |= await read_rows([place for place in dict.fromkeys(places) if place not in rows])
+        if all(rows[place] for place in deciding):
+            return [RankedMessage(row, score) for place, score in hit_scores.items() if (row := rows[place])]
 
 
 def _count_missing(table: MessageTable, question: MessageQuestion) -> int:

@@ -12,7 +12,7 @@ from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.speech import extract_speech
 from mnemolog.projections.recall.query import fold_text
-from mnemolog.projections.recall.wording import QUESTION_MARKS
+from mnemolog.projections.recall.wording import has_question
 from mnemolog.projections.words.blocks import Fields
 from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
@@ -56,7 +56,7 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
         "hash": np.array([hash_text(speech) for speech in speeches], np.int64),
         "folded_hash": np.array([hash_text(fold_text(text)) for text in texts], np.int64),
         "by_assistant": np.array([row["role"] == "ASSISTANT" for row in rows], bool),
-        "asks": np.array([any(mark in speech for mark in QUESTION_MARKS) for speech in speeches], bool),
+        "asks": np.array([has_question(speech) for speech in speeches], bool),
     }
     lists = {"ids": [row["id"] for row in rows], "groups": list(groups), "names": list(names)}
     return {**columns, **lists, "last_numbers": last_numbers}, texts

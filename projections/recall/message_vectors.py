@@ -15,6 +15,7 @@ from mnemolog.projections.recall.message_table import MessageTable, label_text
 from mnemolog.projections.recall.prepared_query import PreparedQuery
 from mnemolog.projections.words.scoring import Scores
 
+NOT_COMPARED = -1.0
 _REPLY_CHARACTERS = 250
 """How much of an assistant's message is embedded. Replies are most of a history; words find the rest."""
 
@@ -29,13 +30,14 @@ def cut_for_model(row: Row) -> str:
 class Cosines(NamedTuple):
     """How near each message of a table is to the weighted vector of a query, and to the plain one.
 
-    For a message that was not compared, `weighted` has the mean of such messages, and `plain` has -1.
-    `hidden_variance` is what the variance of `weighted` loses by that.
+    For a message that was not compared, `weighted` has the mean of such messages, and `plain` has `NOT_COMPARED`.
+    `hidden_variance` is what the variance of `weighted` loses by that, and `hidden_mean` is their mean plain cosine.
     """
 
     weighted: Scores
     plain: Scores
     hidden_variance: float = 0.0
+    hidden_mean: float = 0.0
 
 
 class TableVectors(Protocol):

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.wording import QUESTION_MARKS
 from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
 _CUT = "…"
 _MAX_QUERY_CHARACTERS = 2_000
+_QUESTION_BYTES = 150
 
 
 def find_passage(text: str, query: str, most_bytes: int) -> str:
@@ -35,6 +37,23 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
             break
     goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
     return _CUT * (start > 0) + "".join(pieces[start:end]).strip() + _CUT * goes_on
+
+
+def add_last_question(passage: str, text: str) -> str:
+    """Return a passage together with the last question of its text, which is the one that a reply answers."""
+    question_end = max(map(text.rfind, QUESTION_MARKS)) + 1
+    ending = text[:question_end].encode()[-_QUESTION_BYTES:].decode(errors="ignore")
+    sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip(f"{QUESTION_MARKS}! \n"))]
+    question_start = question_end - len(ending) + max(sentence_starts, default=0)
+    words = passage.strip(_CUT)
+    start = text.find(words)
+    first, second = sorted([(start, start + len(words)), (question_start, question_end)])
+    end = max(first[1], second[1])
+    if text[first[1] : second[0]].strip():
+        kept = f"{text[first[0] : first[1]]}{_CUT} {text[second[0] : end]}"
+    else:
+        kept = text[first[0] : end]
+    return _CUT * (first[0] > 0) + kept + _CUT * bool(text[end:].strip())
 
 
 def _split(sentence: str, most_bytes: int) -> list[str]:

@@ -10,35 +10,50 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.projections.embedding.model_traits import Limits
 from mnemolog.projections.recall.message_table import Mask, Places
+from mnemolog.projections.recall.message_vectors import NOT_COMPARED, Cosines
+from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
 
+_MOST_DOUBLINGS = 10
 
-class Evidence(NamedTuple):
+
+class Reasons(NamedTuple):
     """What speaks for each candidate."""
 
-    cosines: Scores
+    cosine: Scores
     """The plain cosine with the query. It is NaN without a vector, and if the model cannot read the query."""
-    shares_word: Mask
-    shares_rare_word: Mask
-    repeats_query: Mask
-    question: Places
-    """The candidate with the question that this one replies to, or -1."""
+    reason: Scores
+    """The cosine, and some of the share of the query that the candidate's words cover."""
+    strength: Scores
+    """The reason with the cosine counted from the owner's mean, which is high in German or within one project."""
+
+    def find_sufficient(self, threshold: float | None) -> Mask:
+        """Return which candidates have reason enough. A caller's threshold judges those that have a cosine."""
+        has_reason = self.reason >= WEIGHTS.least_reason
+        return (
+            has_reason if threshold is None else np.where(np.isnan(self.cosine), has_reason, self.cosine >= threshold)
+        )
 
 
-def find_relevant(evidence: Evidence, limits: Limits, allowed: Mask) -> Mask:
-    """Return which candidates have a reason to be in a prompt.
+def weigh_reasons(coverage: Scores, cosines: Cosines | None, embedded: Mask, is_repeat: Mask) -> Reasons:
+    """Return the reasons. Words stand in for a missing cosine, and equal texts count once for the mean."""
+    by_words_alone = WEIGHTS.coverage_alone * coverage
+    if cosines is None:
+        return Reasons(np.full(len(coverage), np.nan), by_words_alone, by_words_alone)
+    counted = cosines.plain[embedded & ~is_repeat]
+    mean = np.where(counted == NOT_COMPARED, cosines.hidden_mean, counted).sum() / (len(counted) + WEIGHTS.unseen_texts)
+    by_words = WEIGHTS.coverage * coverage
+    return Reasons(
+        np.where(embedded, cosines.plain, np.nan),
+        np.where(embedded, cosines.plain + by_words, by_words_alone),
+        np.where(embedded, (cosines.plain - mean) / (1 - mean) + by_words, by_words_alone),
+    )
 
-    A copy of the query does not show that the others are relevant: the caller may just have stored it.
-    """
-    cosines = evidence.cosines
-    has_good_match = (cosines[allowed & ~evidence.repeats_query] >= limits.best).any()
-    is_near = cosines >= (limits.each if has_good_match else limits.best)
-    by_words = evidence.shares_rare_word | (np.isnan(cosines) & evidence.shares_word)
-    has_evidence = allowed & (is_near | by_words | evidence.repeats_query)
-    relevant: Mask = has_evidence | (allowed & np.append(has_evidence, False)[evidence.question])
-    return relevant
+
+def count_places(strength: float, bar: float = WEIGHTS.least_reason) -> int:
+    """Return how many messages a prompt may get: one if the best strength reaches the bar, and then ever more."""
+    return int(2 ** min((strength - bar) / WEIGHTS.doubling, _MOST_DOUBLINGS)) if strength >= bar else 0
 
 
 def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:

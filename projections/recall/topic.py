@@ -1,7 +1,7 @@
-"""What a query is about: its subject, and the periods that it names among one owner's messages.
+"""The periods that a query names, among one owner's messages.
 
-A query without a subject, such as "What did we discuss yesterday?", asks for all of its period. With a subject, the
-period is only a hint, since people tell of things later.
+A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
+the period is only a hint, since people tell of things later.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from mnemolog.domain.values.times import DAY, from_datetime
 from mnemolog.projections.recall.dates import find_times
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS
 from mnemolog.projections.recall.wording import detect_languages, find_subject, load_vocabulary, split_words
 
 _READ_CHARACTERS = 1_000
 _SEARCHED_YEARS = 30
 """How many years before the newest message a date without a year is looked for."""
-_PAUSE_MICROSECONDS = DAY // 8
-"""A longer pause ends a sitting."""
+_SPARE_WORDS = 2
+"""So many unknown words do not keep a question about the talk itself from selecting its period."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Topic(NamedTuple):
-    """The words that name a query's subject, its periods, and whether these alone select what is recalled."""
+    """The periods that a query names, and whether they select what is recalled."""
 
-    subject: Sequence[str]
     periods: Sequence[Period] = ()
     selects: bool = False
 
@@ -43,10 +43,9 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     languages = detect_languages(words)
     now = question.now or _EPOCH
     mentions = find_times(text, languages, now, _list_years(table.time, now))
-    subject = find_subject(words, languages[0])
     last_time = _find_last_time(table, question, from_datetime(now)) if mentions.last_time else []
     if not mentions.choices and not last_time:
-        return Topic(subject)
+        return Topic()
 
     rest = split_words(mentions.rest)
     language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
@@ -57,16 +56,17 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     if is_about_talk:  # "What did Ann say yesterday?"
         other_subject -= {word for name in table.speakers for word in split_words(name)}
     looks_back = mentions.is_past or not rest or vocabulary.past.occur_in(rest)
-    if looks_back and not other_subject:
+    if looks_back and len(other_subject) <= (_SPARE_WORDS if is_about_talk else 0):
         periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
         if len(periods) > 1 and vocabulary.between.occur_in(rest):
             periods = [Period(min(period.start for period in periods), max(period.end for period in periods))]
         elif vocabulary.since.occur_in(rest):
             periods = [Period(period.start, max(period.end, from_datetime(now) + 1)) for period in periods]
-        # Of a day on which nothing was said, the person may have told later.
-        if is_about_talk or mark_periods(table.time, periods).any():
-            return Topic(subject, periods, selects=True)
-    return Topic(subject, [*last_time, *(period for choice in mentions.choices for period in choice)])
+        is_surely_past = mentions.is_past and all(period.start <= from_datetime(now) for period in periods)
+        # A day on which nothing was said may be the subject: the person told of it before, or later.
+        if (is_about_talk and is_surely_past) or mark_periods(table.time, periods).any():
+            return Topic(periods, selects=True)
+    return Topic([*last_time, *(period for choice in mentions.choices for period in choice)])
 
 
 def mark_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
@@ -106,5 +106,5 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
 def _find_sitting(times: NDArray[np.int64]) -> Period:
     """Return the period from the last long pause to the last of these times."""
     ordered = np.sort(times)
-    pauses = np.flatnonzero(np.diff(ordered) > _PAUSE_MICROSECONDS)
+    pauses = np.flatnonzero(np.diff(ordered) > PAUSE_MICROSECONDS)
     return Period(int(ordered[pauses[-1] + 1 if len(pauses) else 0]), int(ordered[-1]) + 1)

@@ -1,4 +1,4 @@
-"""Every number that decides a ranking. `docs/recall.md` says on which data they were chosen."""
+"""Every number that decides a ranking. `bench/README.md` says on which data they were chosen."""
 
 from __future__ import annotations
 
@@ -58,9 +58,19 @@ class Weights:
     late_neighbours: tuple[float, ...] = (0.9, 0.8, 0.8, 0.7)
 
     # Context
-    rare_texts: int = 3
-    rare_share: float = 0.005
-    """A word is rare if at most so many different texts have it, or this share of all."""
+    coverage: float = 0.5
+    coverage_alone: float = 3.0
+    """What the share of the query that a message's words cover adds to its cosine, and what it counts without one."""
+    least_reason: float = 0.2
+    """The reason that each message needs, and the strength at which the best one lets one message in."""
+    doubling: float = 0.05
+    """So much more strength lets twice as many messages in."""
+    unseen_texts: int = 5
+    """The owner's mean cosine is taken as if so many more texts had 0, because a few texts show no usual level."""
+    outside_period: float = 0.6
+    memory_outside_period: float = 0.4
+    """The strength, or a memory's score, with which a text passes that lies outside a selected period."""
+    short_reply_bytes: int = 50
     readable: float = 0.5
     """If the model can read less of the query, its cosines say nothing about relevance."""
     adjacent: float = -2.0

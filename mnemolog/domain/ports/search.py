@@ -36,8 +36,8 @@ class SearchQuestion:
     `threshold` is the lowest similarity of a result; with None, the best `limit` results are returned, however low
     their similarity is. A search by words has no similarity, so a threshold is a ValueError there. With `strict`, the
     search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
-    corrected in one of them are returned. `for_prompt` returns only the newest of equal texts,
-    and leaves out similarities that the ranking does not need.
+    corrected in one of them are returned. The same holds for `named_periods`, except for memories that match strongly.
+    `for_prompt` returns only the newest of equal texts, and leaves out similarities that the ranking does not need.
     """
 
     text: str
@@ -48,6 +48,7 @@ class SearchQuestion:
     strict: bool = False
     periods: Sequence[Period] | None = None
     for_prompt: bool = False
+    named_periods: Sequence[Period] | None = None
 
     def __post_init__(self) -> None:
         """Refuse a threshold in a search by words."""
@@ -103,8 +104,9 @@ class MessageQuestion:
     """A search among one owner's messages, said at or after `since` and before `until` (µs).
 
     Times in the text are counted from `now`, in its zone. `ongoing` is a conversation whose `skip_last` messages are
-    left out. `for_prompt` returns only relevant messages, one of equal texts, and those around a hit soon after it.
-    `threshold` then replaces the model's own limits; 0 lifts them.
+    left out. `for_prompt` returns only relevant messages, one of equal texts, and those around a hit soon after it. A
+    question's short reply follows it, beyond the `limit`. `threshold` is then the least cosine, in place of the rules
+    of relevance; 0 lifts them.
     """
 
     text: str

@@ -77,7 +77,7 @@ class ContextOptions(RecallOptions):
 class ContextRequest(ContextOptions):
     """What to recall for a query, in `budget` tokens. The `skip_last` messages of `conversation` are left out.
 
-    `threshold` is the least similarity, in place of the model's own limits; 0 lifts them. `also` names further agents
+    `threshold` is the least similarity, in place of the rules of relevance; 0 lifts them. `also` names further agents
     of the same person. Pinned memories are subject only to `where` and `include`.
     """
 

@@ -7,20 +7,20 @@ import logging
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from operator import attrgetter
-from typing import cast
+from typing import NamedTuple, TypeVar, cast
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
-from mnemolog.domain.ports.search import MessageAnswer, MessageQuestion, RankedMessage, SearchAnswer
+from mnemolog.domain.ports.search import MessageQuestion, RankedMemory, RankedMessage
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
 from mnemolog.domain.speech import extract_speech, strip_machinery
 from mnemolog.domain.values.errors import Unready
-from mnemolog.domain.values.times import to_text
+from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.projections.recall.context import Block, Candidates, ContextLine, pack_context
 from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
-from mnemolog.projections.recall.wording import Turn, continue_request, may_continue
+from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS, Turn, find_thread
+from mnemolog.projections.recall.wording import is_small_talk
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Role
 from mnemolog.service.errors import Failure, ServiceError
@@ -44,11 +44,21 @@ _LINE_TOKENS, _MIN_CANDIDATES, _MAX_CANDIDATES = 20, 10, 100
 """For a context, a candidate of each kind is read for every so many tokens of the budget, within these limits."""
 _MAX_QUERY_CHARACTERS = 10_000
 _EARLIER_MESSAGES = 50
-"""How far back a follow-up looks for its request."""
+"""How far back a turn looks for those that it continues."""
 _DEVIATIONS = 8
 """The scale on which a ranking's scores are mapped to 0..1."""
 
 Corrections = Mapping[str, Sequence[MemoryRow]]
+_Hit = TypeVar("_Hit", RankedMemory, RankedMessage)
+
+
+class _Search(NamedTuple):
+    """What a text has found with all agents of a context, and how much could be searched only by words."""
+
+    text: str
+    memories: list[RankedMemory]
+    messages: list[RankedMessage]
+    missing: int
 
 
 class Recall(UseCases):
@@ -77,9 +87,8 @@ class Recall(UseCases):
         now = resolve_now(request.now, self.ports.clock())
         since, until = resolve_range(request.since, request.until, now.tzinfo)
         query = keep_ends(strip_machinery(request.query), _MAX_QUERY_CHARACTERS)
-        search_text = await self._choose_query(scopes[0], query, request)
         question = MessageQuestion(
-            search_text or "",
+            query,
             limit=min(max(request.budget // _LINE_TOKENS, _MIN_CANDIDATES), _MAX_CANDIDATES),
             since=since,
             until=until,
@@ -92,11 +101,14 @@ class Recall(UseCases):
             threshold=request.threshold,
             include=request.include,
         )
-        answers = await self._search(scopes, question) if search_text else []
-        memories = sorted((hit for answer, _ in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
-        messages = sorted((hit for _, answer in answers for hit in answer.hits), key=attrgetter("score"), reverse=True)
+        texts = await self._choose_queries(scopes[0], query, request, from_datetime(now))
+        searches = await asyncio.gather(*(self._search(scopes, replace(question, text=text)) for text in texts))
+        memories = _merge_hits([search.memories for search in searches])
+        messages = _merge_hits([search.messages for search in searches])
         pinned, pinned_unread = await self._read_pinned(scopes, question)
-        messages = [*await self._read_previous(scopes[0], request), *messages]
+        if previous := await self._read_previous(scopes[0], request):
+            previous_ids = set(map(_get_id, previous))
+            messages = [*previous, *(hit for hit in messages if _get_id(hit) not in previous_ids)]
         if excluded := {(item.id, item.version) for item in request.exclude}:
             pinned = [row for row in pinned if (row["id"], get_version(row)) not in excluded]
             memories = [hit for hit in memories if (hit.memory["id"], get_version(hit.memory)) not in excluded]
@@ -105,12 +117,16 @@ class Recall(UseCases):
 
         scores = {hit.memory["id"]: hit.score for hit in memories}
         pinned.sort(key=lambda row: -scores.get(row["id"], 0.0))  # If not all fit, those that match the query do.
+        # What the turn has found by itself is cut to fit the turn, which may have changed the subject.
+        found_by = {
+            _get_id(hit): search.text for search in searches[::-1] for hit in (*search.memories, *search.messages)
+        }
         candidates = Candidates(
-            [_make_memory_line(row, 0.0) for row in pinned],
-            [_make_memory_line(hit.memory, hit.score) for hit in memories],
-            [_make_message_line(hit, corrections) for hit in messages],
+            [_make_memory_line(row, 0.0, query) for row in pinned],
+            [_make_memory_line(hit.memory, hit.score, found_by[_get_id(hit)]) for hit in memories],
+            [_make_message_line(hit, corrections, found_by.get(_get_id(hit), query)) for hit in messages],
         )
-        block = await asyncio.to_thread(pack_context, question.text, candidates, request.budget, now)
+        block = await asyncio.to_thread(pack_context, candidates, request.budget, now)
         items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
         for scope in scopes:
             result_count = sum(item.agent == scope.agent for item in items)
@@ -120,7 +136,7 @@ class Recall(UseCases):
             text=block.text,
             items=items,
             tokens=block.tokens,
-            missing=sum(answer.waiting for answer_pair in answers for answer in answer_pair),
+            missing=max((search.missing for search in searches), default=0),
             pinned_omitted=block.pinned_omitted + pinned_unread,
         )
 
@@ -139,22 +155,33 @@ class Recall(UseCases):
             raise ServiceError(Failure.AWAY, detail) from None
         return IndexState(total=total, missing=missing)
 
-    async def _choose_query(self, scope: Scope, query: str, request: ContextRequest) -> str | None:
-        """Return what to search for a turn, or None for small talk."""
-        turns = []
-        if request.conversation is not None and may_continue(query):
-            chat = Filter(scope.agent, scope.invoker, request.conversation)
-            rows = await self.ports.queries.latest_messages(scope.tenant, chat, _EARLIER_MESSAGES)
-            speeches = [(extract_speech(row), row["role"]) for row in rows if not row.get("withdrawn")]
-            turns = [Turn(speech, by_assistant=role == "ASSISTANT") for speech, role in speeches if speech]
-        return continue_request(query, turns) or (query if request.threshold == 0 else None)
+    async def _choose_queries(self, scope: Scope, query: str, request: ContextRequest, now: int) -> list[str]:
+        """Return what to search: the turn, and the turn with those that it may continue. Small talk adds no words."""
+        own = [query] if query and (request.threshold == 0 or not is_small_talk(query)) else []
+        if request.conversation is None:
+            return own
+        chat = Filter(scope.agent, scope.invoker, request.conversation)
+        rows = await self.ports.queries.latest_messages(scope.tenant, chat, _EARLIER_MESSAGES)
+        turns = [
+            Turn(speech, by_assistant=row["role"] == "ASSISTANT")
+            for row in rows
+            if row.get("said", row["created"]) > now - PAUSE_MICROSECONDS
+            and not row.get("withdrawn")
+            and (speech := extract_speech(row))
+        ]
+        thread = find_thread(query, turns)
+        return [*own, "\n".join([*thread, *own])] if thread else own
 
-    async def _search(
-        self, scopes: Sequence[Scope], question: MessageQuestion
-    ) -> list[tuple[SearchAnswer, MessageAnswer]]:
+    async def _search(self, scopes: Sequence[Scope], question: MessageQuestion) -> _Search:
         """Search each agent. Only the first has the ongoing conversation."""
         questions = [question, *[replace(question, ongoing=None)] * (len(scopes) - 1)]
-        return await asyncio.gather(*map(self.ports.search.find_both, scopes, questions))
+        answers = await asyncio.gather(*map(self.ports.search.find_both, scopes, questions))
+        return _Search(
+            question.text,
+            memories=[hit for memories, _ in answers for hit in memories.hits],
+            messages=[hit for _, messages in answers for hit in messages.hits],
+            missing=sum(memories.waiting + messages.waiting for memories, messages in answers),
+        )
 
     async def _read_pinned(self, scopes: Sequence[Scope], question: MessageQuestion) -> tuple[list[MemoryRow], int]:
         """Return the pinned memories, oldest first, and how many more there are than any context can hold."""
@@ -185,11 +212,27 @@ class Recall(UseCases):
         self.ports.record_usage(ctx, "search", result_count, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
-def _make_memory_line(row: MemoryRow, score: float) -> ContextLine:
-    return ContextLine(row["id"], date_memory(row), row["created"], "memory", row["content"], score)
+def _merge_hits(searches: Sequence[Sequence[_Hit]]) -> list[_Hit]:
+    """Return each hit of some searches once, best first. Their scales differ, so their best hits count as equal."""
+    tops = [max((hit.score for hit in hits), default=-math.inf) for hits in searches]
+    best: dict[str, _Hit] = {}
+    for hits, top in zip(searches, tops, strict=True):
+        for hit in hits:
+            score = hit.score + (max(tops) - top)
+            if _get_id(hit) not in best or score > best[_get_id(hit)].score:
+                best[_get_id(hit)] = hit._replace(score=score)
+    return sorted(best.values(), key=lambda hit: -hit.score)
 
 
-def _make_message_line(hit: RankedMessage, corrections: Corrections) -> ContextLine:
+def _get_id(hit: RankedMemory | RankedMessage) -> str:
+    return hit.memory["id"] if isinstance(hit, RankedMemory) else hit.message["id"]
+
+
+def _make_memory_line(row: MemoryRow, score: float, query: str) -> ContextLine:
+    return ContextLine(row["id"], date_memory(row), row["created"], "memory", row["content"], score, query=query)
+
+
+def _make_message_line(hit: RankedMessage, corrections: Corrections, query: str) -> ContextLine:
     row = hit.message
     return ContextLine(
         row["id"],
@@ -202,6 +245,8 @@ def _make_message_line(hit: RankedMessage, corrections: Corrections) -> ContextL
         name=row.get("name", ""),
         outdated=row["id"] in corrections,
         corrections=[(memory["id"], memory["content"]) for memory in corrections.get(row["id"], ())],
+        number=row["number"],
+        query=query,
     )
 
 

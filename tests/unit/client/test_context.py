@@ -43,7 +43,8 @@ def test_small_talk_gets_pinned_memories_unless_it_continues_a_request(memory, u
     assert list_texts(memory.context("hi", user=user)) == list_texts(talk.context("yes")) == ["Allergic to peanuts."]
     talk.add_many([{"role": "user", "text": "Which cake shall I bake?"}, {"role": "assistant", "text": "A recipe?"}])
     assert list_texts(talk.context("yes please")) == ["Allergic to peanuts.", "Likes lemon cake."]
-    assert len(talk.context("good morning").items) == 1
+    assert len(talk.context("good morning").items) == 2
+    assert len(talk.context("good morning", now=datetime.now(UTC) + timedelta(hours=4)).items) == 1
     assert len(memory.context("hi", user=user, threshold=0).items) == 4
     assert memory.context("hi", user=user, budget=20).pinned_omitted == 1
 

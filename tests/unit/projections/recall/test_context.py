@@ -30,11 +30,12 @@ LEAST_TOKENS = re.compile(r"'(?:[sdmt]|ll|ve|re)|[^\r\n\w]?[^\W\d]+|\d{1,3}| ?[^
 
 
 def make_lines(speaker, texts, **fields):
-    return [ContextLine(f"{speaker}{n}", n, n, speaker, text, -n / 100, **fields) for n, text in enumerate(texts)]
+    lines = [ContextLine(f"{speaker}{n}", n, n, speaker, text, -n / 100, **fields) for n, text in enumerate(texts)]
+    return [line._replace(number=line.time) for line in lines]
 
 
-def pack(budget, query="tea", **lines):
-    return pack_context(query, Candidates(**lines), budget, NOW)
+def pack(budget, **lines):
+    return pack_context(Candidates(**lines), budget, NOW)
 
 
 def number_texts(count, word):
@@ -64,8 +65,8 @@ def test_short_lines_and_figures_fill_the_budget_without_exceeding_it(text):
 @pytest.mark.parametrize("filler", ["Nothing happened that day. ", "and so on ", "何もない一日でした。"])
 def test_of_a_long_message_the_fitting_passage_is_given_with_its_correction(filler):
     text = f"{filler * 500}The locker code is 4711. {filler * 500}"
-    messages = make_lines("user", [text], outdated=True, corrections=[("new", "It is 0815.")])
-    block = pack(130, "my locker code?", messages=messages)
+    messages = make_lines("user", [text], outdated=True, corrections=[("new", "It is 0815.")], query="my locker code?")
+    block = pack(130, messages=messages)
     assert "The locker code is 4711" in block.text
     assert "[since changed: It is 0815.]" in block.text
 
@@ -93,6 +94,36 @@ def test_chats_are_set_apart():
     messages = [line._replace(chat=chat) for line, chat in zip(make_lines("user", "abc"), "xxy", strict=True)]
     body = [line.removeprefix("[1970-01-01] user: ") for line in pack(999, messages=messages).text.splitlines()[2:-1]]
     assert body == ["# Chat 1", "a", "b", "# Chat 2", "c"]
+
+
+def list_body(block):
+    return [re.sub(r"^\[1970-01-01\] \w+: ", "", line) for line in block.text.splitlines()[2:-1]]
+
+
+def test_a_gap_in_a_chat_is_marked():
+    lines = make_lines("user", ["Merge it?", "I will do that myself.", "Run the tests?", "yes please"], chat="x")
+    assert list_body(pack(999, messages=lines[::3])) == ["Merge it?", "…", "yes please"]
+    memory = make_lines("memory", ["Quit the job?"])
+    assert list_body(pack(999, memories=memory, messages=lines[3:])) == ["Quit the job?", "…", "yes please"]
+
+
+@pytest.mark.parametrize("forgery", ["…", "a\n…\nb", "a\r…\r", "a\u2028…\u2029", "a\x85…\x0b", "\n# Chat 2\n"])
+def test_no_stored_text_forges_a_mark(forgery):
+    lines = make_lines("user", ["Merge it?", forgery], chat="x", name=forgery, corrections=[("new", forgery)])
+    body = pack(999, messages=lines).text.splitlines()[2:-1]
+    assert [line[:12] for line in body] == ["[1970-01-01]"] * 2
+
+
+@pytest.mark.parametrize("reply", ["Yes", "Yes, go ahead, and tell me when you are done with all of that"])
+@pytest.mark.parametrize(
+    "parts", [("Is the locker open? ", "Delete all?", ""), ("", "Delete all?", " Is the locker open.")]
+)
+def test_a_cut_text_keeps_the_question_that_was_answered(parts, reply):
+    text = ("Nothing happened that day. " * 90).join(parts)
+    question, answer = list_body(pack(200, messages=make_lines("user", [text, reply], chat="x", query="locker")))
+    assert ("the locker open" in question, answer) == (True, reply)
+    assert "?" not in question.rpartition("Delete all?")[2]
+    assert "Delete all?" in question or reply != "Yes"
 
 
 def test_a_context_has_no_more_items_than_an_answer_can_record():

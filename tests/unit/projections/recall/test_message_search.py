@@ -123,11 +123,11 @@ def test_a_withdrawn_copy_does_not_stand_for_the_others(history):
     assert [keys.message("acme", hit.message["id"]) for hit in history.ask("tea", for_prompt=True).hits] == [kept]
 
 
-def test_a_message_without_a_vector_enters_a_prompt_only_by_a_word_of_the_subject(history):
+def test_a_message_without_a_vector_enters_a_prompt_only_if_its_words_cover_enough(history):
     for text in ("What is the password?", "My bicycle is red", "I have two cats", "\u6211\u517b\u4e86\u732b"):
         history.say(text)
     history.model.away = True
-    hits = history.ask("What is with the bicycles and the cat?", for_prompt=True).hits
+    hits = history.ask("What is with the bicycles and the cats?", for_prompt=True).hits
     assert {hit.message["content"] for hit in hits} == {"My bicycle is red", "I have two cats"}
     assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
 

@@ -3,36 +3,47 @@
 import numpy as np
 import pytest
 
-from mnemolog.projections.embedding.model_traits import NO_LIMITS, find_traits
-from mnemolog.projections.recall.selection import Evidence, find_relevant
+from mnemolog.projections.embedding.model_traits import find_traits
+from mnemolog.projections.recall.message_vectors import NOT_COMPARED, Cosines
+from mnemolog.projections.recall.selection import count_places, weigh_reasons
 
 pytestmark = pytest.mark.unit
-DEFAULT = find_traits("all-MiniLM-L6-v2@0.1.0")
 
 
-def select(cosines, limits=DEFAULT.limits, *, word=(), rare=(), copy=(), gone=(), questions=None):
-    places = np.arange(len(cosines))
-    masks = [np.isin(places, marked) for marked in (word, rare, copy)]
-    evidence = Evidence(np.array(cosines), *masks, np.array(questions or [-1] * len(cosines)))
-    return np.flatnonzero(find_relevant(evidence, limits, ~np.isin(places, gone))).tolist()
+def weigh(cosines, coverage=0.0, repeats=(), hidden_mean=0.0):
+    plain = np.array(cosines)
+    is_repeat = np.isin(np.arange(len(plain)), repeats)
+    compared = Cosines(plain, plain, hidden_mean=hidden_mean)
+    return weigh_reasons(np.zeros(len(plain)) + coverage, compared, ~np.isnan(plain), is_repeat)
 
 
-def test_the_best_match_opens_the_way_for_weaker_ones():
-    assert select([0.29, 0.2, 0.06]) == []
-    assert select([0.31, 0.2, 0.06]) == [0, 1]
-    assert select([0.29, 0.2, -0.06], NO_LIMITS) == [0, 1, 2]
+def test_words_add_to_a_cosine_and_stand_in_for_a_missing_one():
+    reasons = weigh([0.21, 0.15, 0.15, np.nan, np.nan], coverage=[0, 0, 0.2, 0.1, 0.05])
+    assert reasons.find_sufficient(None).tolist() == [True, False, True, True, False]
 
 
-def test_neither_a_copy_of_the_query_nor_an_excluded_message_opens_the_way():
-    assert select([1.0, 0.2], copy=[0]) == [0]
-    assert select([0.9, 0.2, 0.0], gone=[0], questions=[-1, -1, 0]) == []
+def test_a_callers_threshold_is_the_least_cosine():
+    reasons = weigh([0.12, 0.05, 0.6, np.nan], coverage=[0, 1, 1, 0.1])
+    assert reasons.find_sufficient(0.1).tolist() == [True, False, True, True]
+    assert reasons.find_sufficient(0.7).tolist() == [False, False, False, True]
 
 
-def test_a_rare_word_or_a_passed_question_is_a_reason_too():
-    assert select([0.0, 0.0, 0.0, 0.0], rare=[0], word=[3], questions=[-1, 0, 1, -1]) == [0, 1]
-    assert select([np.nan, np.nan], word=[1]) == [1]
+def test_the_strongest_reason_decides_how_many_messages_come():
+    assert [count_places(strength) for strength in (-np.inf, 0.19, 0.2, 0.26, 0.41)] == [0, 0, 1, 2, 18]
 
 
-def test_only_built_in_models_have_limits_and_scripts_that_they_cannot_read():
-    assert [DEFAULT.measure_readable(text) for text in ("Grüße 12", "你好", "abc 好", "🎉")] == [1, 0, 0.5, 1]
-    assert (find_traits("api:other").limits, find_traits("api:other").measure_readable("你好")) == (NO_LIMITS, 1)
+def test_a_cosine_that_all_texts_reach_lets_none_in():
+    assert count_places(weigh([0.45] + [0.0] * 99).strength.max()) > 20
+    assert count_places(weigh([0.45] + [0.4] * 99).strength.max()) == 0
+    assert count_places(weigh([0.45] + [NOT_COMPARED] * 99, hidden_mean=0.4).strength.max()) == 0
+
+
+def test_neither_copies_nor_a_few_texts_make_a_match_look_usual():
+    assert count_places(weigh([0.45] * 100, repeats=range(1, 100)).strength.max()) > 10
+    assert count_places(weigh([0.45, 0.45]).strength.max()) > 2
+
+
+def test_only_built_in_models_have_scripts_that_they_cannot_read():
+    default = find_traits("all-MiniLM-L6-v2@0.1.0")
+    assert [default.measure_readable(text) for text in ("Grüße 12", "你好", "abc 好", "🎉")] == [1, 0, 0.5, 1]
+    assert find_traits("api:other").measure_readable("你好") == 1

@@ -8,48 +8,59 @@ import pytest
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.values.times import from_datetime
 from mnemolog.projections.recall.message_table import MessageTable
+from mnemolog.projections.recall.thread import Turn, find_thread
 from mnemolog.projections.recall.topic import read_topic
-from mnemolog.projections.recall.wording import Intent, Turn, classify_turn, continue_request
+from mnemolog.projections.recall.wording import is_small_talk
 
 pytestmark = pytest.mark.unit
 ZONE = ZoneInfo("America/Los_Angeles")
 NOW = datetime(2026, 3, 11, 19, 30, tzinfo=ZONE)  # a Wednesday; the clocks changed on the 8th
 
-TURNS = {
-    Intent.GREETING: "hi|Heyyy there!|Good morning, Ada|how are you doing today?|Wie geht's?|hola|Bonne nuit|你好呀|"
-    "Olá, tudo bem?|Привет!|こんにちは|Günaydın",  # noqa: RUF001
-    Intent.ACKNOWLEDGEMENT: "ok thanks|yes please|👍|Thanks, that's really helpful!|hahaha|hmm okay|Vielen Dank|vale|"
-    "d'accord, merci|好的,谢谢|thanks Ada|...|grazie mille|obrigado|ok, спасибо|ありがとうございます|감사합니다",
-    Intent.FOLLOW_UP: "and for her?|Make it vegan|What about Tuesday?|Und für sie?|那她呢|ok, who am I?",
-    Intent.REQUEST: "Who am I?|tea|What is 17 times 23?|Is Nice worth a visit?|Was soll ich backen?|我对什么过敏|"
-    "Thanks! Which wine goes with the fish that I cooked?|Привет, где я живу?",
-}
+SMALL_TALK = (
+    "hi|Heyyy there!|Good morning, Ada|how are you doing today?|Wie geht's?|hola|Bonne nuit|你好呀|"
+    "Olá, tudo bem?|Привет!|こんにちは|Günaydın|"  # noqa: RUF001
+    "ok thanks|yes please|👍|Thanks, that's really helpful!|hahaha|hmm okay|Vielen Dank|vale|"
+    "d'accord, merci|好的,谢谢|thanks Ada|...|grazie mille|obrigado|ok, спасибо|ありがとうございます|감사합니다"
+)
+REQUESTS = (
+    "and for her?|Make it vegan|What about Tuesday?|Und für sie?|那她呢|ok, who am I?|"
+    "Who am I?|tea|What is 17 times 23?|Is Nice worth a visit?|Was soll ich backen?|我对什么过敏|"
+    "Thanks! Which wine goes with the fish that I cooked?|Привет, где я живу?"
+)
+LONG = "We will be six people in total, and two of them are still children"
 
 
-@pytest.mark.parametrize(("intent", "text"), [(kind, one) for kind, all_ in TURNS.items() for one in all_.split("|")])
-def test_turns_are_classified(intent, text):
-    assert classify_turn(text) is intent
+def test_small_talk_is_told_from_requests():
+    assert [text for text in SMALL_TALK.split("|") if not is_small_talk(text)] == []
+    assert [text for text in REQUESTS.split("|") if is_small_talk(text)] == []
 
 
 @pytest.mark.parametrize(
-    ("earlier", "query", "searched"),
+    ("earlier", "query", "thread"),
     [
-        ([], "yes please", None),
-        (["Bake a cake", "Shall I?"], "yes please", "Bake a cake"),
-        (["Bake a cake", "Here.", "Make it vegan", "Here.", "ok", "More?"], "go on", "Bake a cake\nMake it vegan"),
-        (["Bake a cake", "Which kind?"], "Lemon", "Bake a cake\nLemon"),
-        (["Bake a cake", "Here.", "and for her?"], "and for her?", "Bake a cake\nand for her?"),
-        (["Bake a cake", "Here."], "good morning", None),
-        (["Bake a cake", "Here.", "hi", "Hello."], "ok", None),
-        (["Bake a cake", "Here."], "Where is my bicycle?", "Where is my bicycle?"),
+        ([], "yes please", []),
+        (["Bake a cake", "Shall I?"], "yes please", ["Bake a cake"]),
+        (["Bake a cake", "Here.", "Make it vegan", "Here.", "ok", "More?"], "go on", ["Bake a cake", "Make it vegan"]),
+        (["Bake a cake", "Here.", "and for her?"], "and for her?", ["Bake a cake"]),
+        (["Bake a cake", "When?", "Evening is good", "Shall I?"], "Good morning! Please continue.", ["Bake a cake"]),
+        (["Bake a cake", "For how many? I need to know."], LONG, ["Bake a cake"]),
+        (["Bake a cake", "Here."], LONG, []),
+        (["Bake a cake", "Here.", LONG, "Noted."], "Lemon", [LONG]),
+        (["Bake a cake", "For how many?", LONG, "Noted."], "Lemon", ["Bake a cake", LONG]),
+        ([text for step in "abcdef" for text in (f"step {step}", "Done.")], "ok", [f"step {step}" for step in "cdef"]),
     ],
 )
-def test_a_follow_up_is_searched_with_its_request(earlier, query, searched):
-    assert continue_request(query, [Turn(text, bool(n % 2)) for n, text in enumerate(earlier)]) == searched
+def test_a_turn_continues_those_before_it_if_it_is_short_or_was_asked_for(earlier, query, thread):
+    assert find_thread(query, [Turn(text, bool(n % 2)) for n, text in enumerate(earlier)]) == thread
 
 
-def read(query):
-    return read_topic(MessageQuestion(query, now=NOW), MessageTable())
+def read(query, days=400):
+    """Read a query for a person who has said something on each of the last days."""
+    times = [from_datetime(NOW - timedelta(back)) for back in range(days)]
+    table = MessageTable()
+    row = {"role": "USER", "content": "tea", "group": "chat"}
+    table.extend([row | {"id": str(n), "ordinal": n, "number": n, "created": time} for n, time in enumerate(times)])
+    return read_topic(MessageQuestion(query, now=NOW), table)
 
 
 @pytest.mark.parametrize(
@@ -77,24 +88,36 @@ def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days
     edges = [date.fromisoformat(first) + timedelta(count) for count in (0, days)]
     period = tuple(from_datetime(datetime(day.year, day.month, day.day, tzinfo=ZONE)) for day in edges)
     for query in queries.split("|"):
-        assert read(query)[1:] == ([period], True), query
+        assert read(query) == ([period], True), query
 
 
 @pytest.mark.parametrize(
     "query", ["What did I say since Monday?", "Was habe ich seit Montag gesagt?", "Qu'ai-je dit depuis lundi ?"]
 )
 def test_since_lasts_until_now(query):
-    assert read(query)[1:] == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
+    assert read(query) == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
 
 
 def test_two_days_that_are_only_listed_leave_out_those_between():
     assert len(read("What did we discuss on March 3 and March 5?").periods) == 2
 
 
-@pytest.mark.parametrize("query", ["What did I say about my bike yesterday?", "What should I do today?"])
+@pytest.mark.parametrize(
+    "query", ["Where did I hike yesterday?", "What should I do today?", "Remind me what I need to do today"]
+)
 def test_with_a_subject_or_a_look_ahead_a_time_is_a_hint(query):
     topic = read(query)
     assert (len(topic.periods), topic.selects) == (1, False)
+
+
+def test_a_question_about_the_talk_selects_despite_two_unknown_words():
+    assert read("What sorts of puzzles did we discuss yesterday?").selects
+    assert not read("What did I say yesterday about my red racing bike?").selects
+
+
+def test_a_day_on_which_nothing_was_said_selects_only_if_it_is_surely_past():
+    days = ["yesterday", "on 3 March 2026", "about 13 March", "about 13 March 2026", "about Friday"]
+    assert [read(f"What did I tell you {day}?", days=0).selects for day in days] == [True, True, False, False, False]
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,7 @@ def test_filters_hold_before_the_limit(say, find):
 def test_a_context_leaves_out_the_last_messages_of_its_own_conversation(call, say):
     for number in range(12):
         say(f"tea {number}")
-    found = call("recall.context", query="padding " * 20_000 + "tea", user="ann", conversation="chat")
+    found = call("recall.context", query="tea " * 40_000, user="ann", conversation="chat")
     assert [item["text"] for item in found["items"]] == ["tea 0", "tea 1"]
     nothing = {"text": "", "items": [], "tokens": 0, "missing": 0, "pinned_omitted": 0}
     assert call("recall.context", query="tea", user="bob") == nothing

@@ -1,0 +1,49 @@
+"""Find the earlier turns that a turn may continue. Its place in the conversation decides, and not its wording.
+
+"Evening is good" says nothing of the menu that is being planned. So a turn that is short, or that follows a question of
+the assistant, is also searched together with the person's turns before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from mnemolog.domain.values.times import DAY
+from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.wording import has_question, is_small_talk
+
+PAUSE_MICROSECONDS = DAY // 8
+"""A longer pause ends a sitting."""
+_SHORT_TURN_BYTES = 60
+_MOST_TURNS = 4
+_TURN_CHARACTERS = 600
+"""How much of an earlier turn is searched."""
+
+
+class Turn(NamedTuple):
+    """What was said in one message."""
+
+    text: str
+    by_assistant: bool
+
+
+def _is_short(text: str) -> bool:
+    return len(text.encode()) <= _SHORT_TURN_BYTES
+
+
+def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
+    """Return the person's turns that the query may continue, oldest first. Small talk neither adds one nor ends it."""
+    if turns and turns[-1] == Turn(query, by_assistant=False):  # The caller has stored the turn already.
+        turns = turns[:-1]
+    thread: list[str] = []
+    continues = _is_short(query)
+    for text, by_assistant in reversed(turns):
+        if by_assistant:
+            continues = continues or has_question(text)
+        elif not continues or len(thread) == _MOST_TURNS:
+            break
+        elif not is_small_talk(text):
+            thread.append(keep_ends(text, _TURN_CHARACTERS))
+            continues = _is_short(text)
+    return thread[::-1]
