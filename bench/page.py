@@ -9,7 +9,7 @@ from typing import Any
 
 from bench.systems import OURS
 from bench.tables import format_number, format_table
-from bench.turns.table import format_turns
+from bench.turns.table import format_own_times
 
 PAGE = Path(__file__).parent.with_name("docs") / "speed.md"
 _WORK = {
@@ -37,15 +37,12 @@ def update_tables(page: str, results: Mapping[str, Any]) -> str:
     """Return the page with new tables between its marks."""
     tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
     if turns := results.get("turns"):
-        tables["turns"] = f"{format_turns(turns['figures'], turns['release'])}\n{_describe_machine(turns['machine'])}"
+        tables["turns"] = f"{format_own_times(turns['figures'])}\n{_describe_machine(turns['machine'])}"
     return re.sub(r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda at: f"{at[1]}\n\n{tables[at[2]]}\n{at[3]}", page)
 
 
 def _describe_machine(machine: Mapping[str, Any]) -> str:
-    return (
-        f"Measured on {machine['day']} with Python {machine['python']} on {machine['cores']} cores"
-        f" ({machine['processor']}). The load at the start was {machine['load at the start']}.\n"
-    )
+    return f"The machine has {machine['cores']} cores ({machine['processor']}) and Python {machine['python']}.\n"
 
 
 def format_peers(results: Mapping[str, Any], clock: str) -> str:
@@ -71,8 +68,5 @@ def format_peers(results: Mapping[str, Any], clock: str) -> str:
 
 
 def _format_servers(results: Mapping[str, Any]) -> str:
-    rows = [
-        [title, format_number(results[part]["figures"][name]), f"`{part}`", results[part]["machine"]["day"]]
-        for part, title, name in _SERVERS
-    ]
-    return format_table(["What", "Figure", "Part", "Measured"], rows)
+    rows = [[title, format_number(results[part]["figures"][name]), f"`{part}`"] for part, title, name in _SERVERS]
+    return format_table(["What", "Figure", "Part"], rows)

@@ -1,4 +1,4 @@
-"""The tables of a comparison with a release."""
+"""The tables of turns: beside a release for the terminal, and our own times for the manual."""
 
 from __future__ import annotations
 
@@ -20,6 +20,21 @@ def format_turns(figures: Figures, release: str) -> str:
     return "\n".join(filter(None, tables))
 
 
+def format_own_times(figures: Figures) -> str:
+    """Return the tables for the manual, which compares with no earlier release."""
+    tables = []
+    if warm := _select_sizes(figures, "warm turn"):
+        rows = [_format_times(title, _select_sizes(figures, work)) for work, title in _MESSAGE_WORK.items()]
+        rows.insert(1, _format_embedding(warm))
+        tables.append(format_table(["One person's messages", *warm], rows))
+    if searches := _select_sizes(figures, "search"):
+        tables.append(format_table(["One person's memories", *searches], [_format_times("A search", searches)]))
+    if "gateway" in figures:
+        peak = f"{figures['gateway'][OURS]['MiB']:,.0f}"
+        tables.append(format_table(["One person's chats", "50 MB"], [["**A gateway's peak**, MiB", peak]]))
+    return "\n".join(tables)
+
+
 def _select_sizes(figures: Figures, work: str) -> Figures:
     """Return the costs of one kind of work, by size."""
     sizes = [name.rpartition(" ") for name in figures]
@@ -32,6 +47,11 @@ def _format_times(title: str, sizes: Figures) -> list[str]:
         f"**{title}**, ms waited (CPU)",
         *(f"{format_number(cost['wall'])} ({format_number(cost['cpu'])})" for cost in costs),
     ]
+
+
+def _format_embedding(sizes: Figures) -> list[str]:
+    times = (format_number(size[OURS]["after"]) for size in sizes.values())
+    return ["**Embedding the turn**, in the background, CPU ms", *times]
 
 
 def _format_ratios(title: str, sizes: Figures, name: str, unit: str = "cpu") -> list[str]:
@@ -53,8 +73,7 @@ def _format_messages(figures: Figures, release: str) -> str:
         else:
             rows.append(_format_ratios(release, sizes, "release"))
         if work == "warm turn":
-            background = [format_number(size[OURS]["after"]) for size in sizes.values()]
-            rows.append(["**Embedding the turn**, in the background, CPU ms", *background])
+            rows.append(_format_embedding(sizes))
             rows.append(_format_ratios(release, sizes, "release", "after"))
     return format_table(["One person's messages", *warm], rows)
 
