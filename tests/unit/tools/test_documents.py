@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from mnemolog.cli.main import parser
+from mnemolog.settings.settings import MEANINGS
+from tools import processing, settings_reference
 from tools.documents import main
 
 pytestmark = pytest.mark.unit
@@ -54,3 +56,14 @@ def test_commands_that_pages_tell_to_type_are_commands() -> None:
     commands = parser()
     for line in typed:
         commands.parse_args(shlex.split(line, comments=True))
+
+
+def test_each_setting_is_in_one_table() -> None:
+    names = re.findall(r"^\| `MNEMOLOG_(\w+)`", settings_reference.render_page(), re.MULTILINE)
+    assert sorted(map(str.lower, names)) == sorted(MEANINGS)
+
+
+def test_a_personal_field_without_plain_words_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(processing._FIELD_WORDS, "title")
+    with pytest.raises(ValueError, match="no words for title"):
+        processing.page()

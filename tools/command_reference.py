@@ -1,0 +1,61 @@
+"""Generate the page of all commands, with a line for each. Their options are left to `--help`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+
+from mnemolog.cli.main import parser
+from mnemolog.cli.terminal.grouped_help import _GROUPS
+
+_INTRODUCTION = """\
+# Commands
+
+This page is generated from the code, and has a line for each command. `mnemolog COMMAND --help` lists its options.
+
+Most commands share these options:
+
+- `--data DIR` names the data folder. The default is `MNEMOLOG_DATA`, or else `./mnemolog-data`.
+- `--to URL` and `--token TOKEN` use a [server](server.md) instead.
+  The defaults are `MNEMOLOG_URL` and `MNEMOLOG_TOKEN`.
+- `--user` and `--agent` say whose data it is.
+  `--tenant` is needed only if a folder has several [tenants](folders.md#tenants).
+- `--config FILE` reads [settings](configuration.md) from a file.
+- `--json` prints the result for programs.
+
+The exit code is 0 for success, 1 if something was refused or has failed, 2 for a wrong command line or setting,
+and 130 after Ctrl-C.
+"""
+
+
+def render_page() -> str:
+    """Return the page, with the commands in the groups of `mnemolog --help`."""
+    commands = dict(_list_subcommands(parser()))
+    groups = {title: names.split() for title, names in _GROUPS.items()}
+    groups["others"] = [name for name in commands if not any(name in names for names in groups.values())]
+    sections = [
+        f"\n## {title[0].upper()}{title[1:]}\n\n| Command | What it does |\n|---|---|\n"
+        + "".join(row for name in names for row in _format_rows(name, commands[name]))
+        for title, names in groups.items()
+        if names
+    ]
+    return _INTRODUCTION + "".join(sections)
+
+
+def _list_subcommands(command: argparse.ArgumentParser) -> list[tuple[str, argparse.ArgumentParser]]:
+    return [
+        subcommand
+        for action in command._actions  # noqa: SLF001 -- argparse offers no other way to walk its parsers
+        if isinstance(action, argparse._SubParsersAction)  # noqa: SLF001 -- the same
+        for subcommand in action.choices.items()
+    ]
+
+
+def _format_rows(name: str, command: argparse.ArgumentParser) -> Iterator[str]:
+    """Yield a row for the command, or for each of its subcommands if it has any."""
+    subcommands = _list_subcommands(command)
+    if not subcommands:
+        summary = " ".join((command.description or "").partition("\n\n")[0].split())
+        yield f"| `{name}` | {summary} |\n"
+    for child, subcommand in subcommands:
+        yield from _format_rows(f"{name} {child}", subcommand)
