@@ -11,7 +11,7 @@ validation:
 theme:
   name: material
   font: false # nothing is fetched from elsewhere
-  features: [navigation.sections, content.code.copy, toc.follow]
+  features: [content.code.copy, toc.follow]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
@@ -26,60 +26,72 @@ markdown_extensions:
   - pymdownx.superfences
 nav:
   - Overview: index.md
-  - Start:
+  - Getting started:
       - A chat that remembers: tutorial.md
       - Concepts: concepts.md
       - Python client: client.md
-      - curl and TypeScript: http.md
-      - MCP and frameworks: integrations.md
-      - Claude Code and Codex: coding-agents.md
-      - SDKs of SAP and DataRobot: sdks.md
+      - Examples: examples.md
+  - Building a product:
       - A web application: web-application.md
       - Testing your program: testing.md
-      - Coming from mem0 or chromadb: coming-from.md
-      - Examples: examples.md
-  - Guides:
+      - curl and TypeScript: http.md
       - Recall: recall.md
-      - Learning: learning.md
       - Corrections: corrections.md
-      - Importing: importing.md
-      - Data folders: folders.md
+      - Learning: learning.md
       - Embedding models: models.md
-      - The console: console.md
-      - Retention and erasure: erasure.md
+  - Agents:
+      - MCP and frameworks: integrations.md
+      - Claude Code and Codex: coding-agents.md
+  - Bringing your data:
+      - Coming from mem0 or chromadb: coming-from.md
+      - Importing: importing.md
+  - Privacy and audit:
       - A privacy request: privacy-requests.md
-      - Auditing: audit.md
-  - Kafka:
-      - Publishing: publishing.md
-      - Consuming: consuming.md
-      - Servers: servers.md
-      - Capacity and growth: growing.md
-  - Operating:
-      - From a folder to a server: server.md
-      - Deploying: deploying.md
-      - Operations: operations.md
+      - Erasing data: erasure.md
+      - Retention: retention.md
+      - Audit: audit.md
+      - Record of processing: processing.md
+  - Running a folder:
+      - Data folders: folders.md
+      - The console: console.md
       - Backup: backup.md
       - Upgrading: upgrading.md
       - Repair: repair.md
+  - Running a server:
+      - From a folder to a server: server.md
+      - Deploying: deploying.md
       - Identity providers: identity.md
       - Security: security.md
+  - Kafka for programs:
+      - Publishing: publishing.md
+      - Consuming: consuming.md
+      - Schemas: schemas.md
+  - Kafka for operators:
+      - Kafka, Redis and Qdrant: servers.md
+      - Capacity and growth: growing.md
+      - Operations: operations.md
+      - Security on Kafka: kafka-security.md
+      - Erasure on Kafka: kafka-erasure.md
+      - Backup and audit on Kafka: kafka-backup.md
+  - SAP and DataRobot:
+      - Their SDKs: sdks.md
+      - The life of sessions: sessions.md
   - Reference:
       - Python: python.md
-      - Configuration: configuration.md
-      - Command line: cli.md
+      - Commands: cli.md
+      - Settings: configuration.md
       - Routes: routes.md
       - Metrics: metrics.md
-      - Schemas: schemas.md
-      - Glossary: glossary.md
-      - Records of processing: processing.md
-      - The format of proofs: audit-format.md
+      - Limits: limits.md
       - Speed: speed.md
-      - Benchmarks: benchmarks.md
+      - The format of proofs: audit-format.md
+      - Glossary: glossary.md
+      - Changes: changelog.md
   - How it works:
       - Design: flow.md
       - Guarantees: guarantees.md
       - Decisions: adr/index.md
+      - Benchmarks: benchmarks.md
       - Contributing: contributing.md
-      - Changes: changelog.md
 not_in_nav: |
   adr/0*.md

@@ -12,5 +12,5 @@ with tempfile.TemporaryDirectory() as folder:
     for _ in range(2):
         output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, text=True)  # noqa: S603 -- our own
         sys.stdout.write(output)
-        if "Ann prefers dark mode." not in output:
+        if "My daughter is called Mia." not in output:
             sys.exit("The program has not found what it has stored.")

@@ -39,6 +39,12 @@ def run_program(program, **names):
     return names
 
 
+def matches(shown, printed):
+    """Tell whether a page shows this output. An id or the day of writing may differ, and "…" stands for anything."""
+    parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
+    return re.fullmatch(".*".join(map(re.escape, parts)), printed, re.DOTALL)
+
+
 def join_lines(script):
     """Return the commands of a block of shell, one for each line, without empty lines and comments."""
     lines = script.replace("\\\n", " ").splitlines()

@@ -1,4 +1,4 @@
-"""docs/audit.md as typed, on the folder that the README's first program makes."""
+"""docs/audit.md as typed, in an empty directory."""
 
 import re
 import shlex
@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from mnemolog import Memory
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
 
@@ -18,8 +17,6 @@ PAGE = Path(__file__).parents[3] / "docs" / "audit.md"
 def test_every_command_of_the_page_runs_and_tells_its_story(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    with Memory("./memory") as memory:
-        memory.add("Ann prefers dark mode.", user="ann", key="display")
     variables, outputs = {}, {}
     for line in "".join(re.findall(r"```sh\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)).splitlines():
         assignment = re.fullmatch(r"(\w+)=\$\((.*)\)", line)

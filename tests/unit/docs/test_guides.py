@@ -15,7 +15,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
-from tests.support.examples import join_lines, read_programs, run_program
+from tests.support.examples import join_lines, matches, read_programs, run_program
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -110,15 +110,11 @@ def run_page(tmp_path, monkeypatch, capsys):
             printed = capsys.readouterr().out
             if key := re.search(r"signed by (\w{64})", printed):
                 monkeypatch.setenv("KEY", key[1])
+            for name, value in re.findall(r"^(MNEMOLOG_AUTHORIT\w+)=(\w+)$", printed, re.MULTILINE):
+                monkeypatch.setenv(name, value)
             assert shown is None or matches(shown, printed), f"{code}\nprints:\n{printed}"
 
     return run
-
-
-def matches(shown, printed):
-    """Tell whether a page shows this output. An id or the day of writing may differ, and "…" stands for anything."""
-    parts = re.split(r"(?:\w{8}-)?…|(?:\w+day, )?2026-12-26", shown)
-    return re.fullmatch(".*".join(map(re.escape, parts)), printed, re.DOTALL)
 
 
 @pytest.mark.parametrize("page", sorted(set(PAGES) - {"coming-from.md", "privacy-requests.md", "upgrading.md"}))
@@ -139,8 +135,9 @@ def test_after_a_privacy_request_only_the_copies_have_the_texts(run_page, tmp_pa
     assert not re.search(r"\bann\b", Path("receipt.json").read_text("utf-8"))
 
 
-def test_a_folder_of_the_last_release_is_upgraded(run_page):
-    with tarfile.open(ROOT / "tests" / "golden" / "backups" / "e4da470.tar.xz") as archive:
+@pytest.mark.parametrize("release", ["e4da470", "38f171e3"])
+def test_a_folder_of_an_earlier_release_is_upgraded(run_page, release):
+    with tarfile.open(ROOT / "tests" / "golden" / "backups" / f"{release}.tar.xz") as archive:
         archive.extractall(filter="data")
     Path("folder").rename("memory")
     run_page("upgrading.md", readme=False)

@@ -15,6 +15,7 @@ from mcp.client.client import Client
 from mcp.client.stdio import stdio_client
 
 from mnemolog import Memory
+from tests.support.examples import matches, read_programs, run_program
 
 pytestmark = pytest.mark.unit
 README = (Path(__file__).parents[3] / "README.md").read_text("utf-8")
@@ -47,10 +48,12 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_PORT", "0")  # 8080 may be taken
     subprocess.run(find_command("models"), check=True)
-    exec("\n".join(re.findall(r"```python\n(.*?)```", README, re.DOTALL)), {})  # noqa: S102 -- it is our own
-    fact, _, context = capsys.readouterr().out.partition("\n")
-    assert fact == "Ann prefers dark mode."
-    assert "My daughter is called Mia." in context
+    for program in read_programs("../README.md"):
+        run_program(program)
+    prompt, undo, _ = read_programs("../README.md", "text")
+    fact = "Ann prefers dark mode."
+    printed = capsys.readouterr().out
+    assert matches(f"{prompt}{undo}{fact}\n", printed), printed
     assert "My daughter is called Mia." in subprocess.check_output(find_command("search"), text=True)
     with start_command("console") as console:
         link = next(line for line in console if line.startswith("http")).strip()
