@@ -141,6 +141,22 @@ ROUTES: Mapping[str, Route] = {
         errors=(404,),
         example={"user": "ann", "answer": "How about a risotto?", "given": []},
     ),
+    "turns.regenerate": Route(
+        "POST",
+        "/conversations/{name}/turns/{id}/regenerate",
+        "conversations_regenerate_turn",
+        "Get the messages for a model again, by the id of an answer or of its question",
+        errors=(404,),
+        example={"user": "ann", "budget": 1000},
+    ),
+    "turns.replace_answer": Route(
+        "PUT",
+        "/conversations/{name}/turns/{id}/answer",
+        "conversations_replace_answer",
+        "Store another answer to a question, and then erase the earlier one",
+        errors=(404,),
+        example={"user": "ann", "answer": "How about a curry?", "given": [], "replaces": []},
+    ),
     "conversations.messages": Route(
         "GET",
         "/conversations/{name}/messages",

@@ -706,6 +706,7 @@ class AsyncConversation:
         self,
         question: turns.Content,
         *,
+        instructions: str | None = None,
         budget: int = 1_000,
         recent: int = 10,
         name: str | None = None,
@@ -722,22 +723,54 @@ class AsyncConversation:
     ) -> turns.AsyncTurn:
         """Store the person's question, and return the turn. Send its `messages` to a model, then call its `finish`.
 
-        The turn's messages are the context, the recent messages of this conversation, and the question.
+        The turn's messages are one system message with the context, the recent messages, and the question.
 
         - `question` is a text, or a list of content parts.
+        - `instructions` are the program's own. They begin the system message, and are not stored.
         - `budget` is the most tokens that the context may have.
         - `recent` is the number of earlier messages of this conversation that the model gets.
         - `name` is the speaker's name. `name` and `metadata` are stored with the question.
         - `idempotency_key` makes the turn safe to repeat. For a day, a turn with the same value stores neither the
-          question nor the answer again.
+          question nor the answer again, and has the stored answer in `turn.answer`.
 
         The other arguments are those of `Memory.context`.
         """
         filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
         options = {"budget": budget, "recent": recent, "prefer_user": prefer_user, "also": also, "now": now}
         fields = {"name": self.name, "speaker": name, "title": self._title, "metadata": metadata, **self._owner}
-        turn = await self._send(turns.begin(question, idempotency_key, **fields, **options, **filters))
-        return turns.AsyncTurn(turn, self.finish_turn)
+        request = turns.begin(question, idempotency_key, instructions=instructions, **fields, **options, **filters)
+        return turns.AsyncTurn(await self._send(request), self.finish_turn)
+
+    async def regenerate(  # noqa: PLR0913 -- what can be asked for, by name
+        self,
+        id: Name,  # noqa: A002
+        *,
+        instructions: str | None = None,
+        budget: int = 1_000,
+        recent: int = 10,
+        idempotency_key: str | None = None,
+        prefer_user: bool = True,
+        threshold: float | None = None,
+        where: Mapping[str, Any] | None = None,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        include: Iterable[recall.Included] | None = None,
+        also: Iterable[Name] | None = None,
+        now: datetime | str | None = None,
+    ) -> turns.AsyncTurn:
+        """Return a turn that asks a stored question again. Its `finish` stores the new answer, then erases the old one.
+
+        - `id` is that of the answer, or of its question.
+        - `idempotency_key` makes the call safe to repeat: a repeat has the new answer in `turn.answer`. Each
+          regeneration needs a value of its own.
+
+        The other arguments are those of `begin_turn`. Raises NotFound if the question was erased or undone.
+        """
+        filters = {"threshold": threshold, "where": where, "since": since, "until": until, "include": include}
+        options = {"budget": budget, "recent": recent, "prefer_user": prefer_user, "also": also, "now": now}
+        fields = {"name": self.name, "instructions": instructions, **self._owner}
+        request = turns.regenerate(id, idempotency_key, **fields, **options, **filters)
+        return turns.AsyncTurn(await self._send(request), self.finish_turn)
 
     async def finish_turn(
         self,

@@ -82,6 +82,7 @@ class ExportedMessage(_Record):
     name: Name | None = None
     title: Name | None = None
     given: Annotated[list[message.Given], Field(max_length=message.GIVEN_LIMIT)] | None = None
+    question: Id | None = None
     read: Reading | None = None
     withdrawn: bool = False
     undo: Id | None = None

@@ -34,6 +34,7 @@ def view(fact: Fact) -> Sequence[Op]:
     match fact.payload:
         case MessageAdded() as added:
             row = make_row(identifier, added, fact.time) | {"ordinal": fact.ordinal, "source": fact.source.packed}
+            row |= {"command": fact.command} if added.question else {}
             group = keys.by_name("messages", tenant, "group", added.group, added.agent, added.invoker)
             ops = [
                 Put(key, row),
@@ -92,5 +93,5 @@ def make_row(identifier: str, added: MessageAdded, time: int) -> Json:
         "created": time,
         "number": added.number,
         **map_original_time("said", added.created),
-        **added.model_dump(include={"name", "title", "given", "learner"}, exclude_none=True),
+        **added.model_dump(include={"name", "title", "given", "learner", "question"}, exclude_none=True),
     }

@@ -150,7 +150,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
                 named = ids | {"id": ids.get("messages" if "messages" in path else "memories", "")}
                 if path.endswith("/retire"):  # it and `restore` expect the first versions of a memory
                     ids["memories"] = named["id"] = http.post("/memories", {"user": "ann", "text": "x"}).json()["id"]
-                named |= {"id": ids["question"]} if path.endswith("/answer") else {}
+                named |= {"id": ids["question"]} if "/turns/{id}" in path else {}
                 answer = http.send(method.upper(), path.format(**named), content["application/json"]["example"])
                 assert answer.is_success, (method, path, answer.text)
                 made = answer.json()

@@ -127,7 +127,7 @@ def test_messages_may_have_the_form_of_model_apis(memory):
     assert talk.add("assistant", None, idempotency_key="l") == talk.add("assistant", "", idempotency_key="l")
     assert list_texts(talk) == ["What is this?\n[image]", "", "", "Be brief.", "A cat.", ""]
     prompt = talk.begin_turn("Thanks", include="memories").messages
-    assert [message["content"] for message in prompt] == ["What is this?\n[image]", "Be brief.", "A cat.", "Thanks"]
+    assert [message["content"] for message in prompt] == ["Be brief.", "What is this?\n[image]", "A cat.", "Thanks"]
     with pytest.raises(Invalid, match="not both"):
         talk.add_many([{"role": "user", "text": "a", "content": "b"}])
 

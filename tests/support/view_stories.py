@@ -35,6 +35,7 @@ BY_ID = {
     "send": lambda view, of: view.send(requests.delete_message(of.answer.id)),
     "Conversation.delete_message": lambda view, of: view.conversation("chat").delete_message(of.answer.id),
     "Conversation.finish_turn": lambda view, of: view.conversation("chat").finish_turn(of.turn, "Here."),
+    "Conversation.regenerate": lambda view, of: view.conversation("chat").regenerate(of.answer.id).finish("Here."),
 }
 """Another person's id is missing."""
 BY_USER = {

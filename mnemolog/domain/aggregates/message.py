@@ -91,6 +91,7 @@ class NewMessage(Part):
     `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
     from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
     `learner`: the writer's own language model, which is the only one that may learn from it unasked.
+    `question`: the message that it answers.
     """
 
     role: MessageRole
@@ -101,6 +102,7 @@ class NewMessage(Part):
     title: Name | None = None
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
     learner: OwnLearner | None = None
+    question: Id | None = None
 
 
 class AddMessage(Command):
@@ -159,6 +161,7 @@ class MessageAdded(Payload):
     given: list[Given] | None = None
     learn: bool = False
     learner: str | None = None
+    question: str | None = None
 
 
 class MessageRead(Payload):

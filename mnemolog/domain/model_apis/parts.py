@@ -52,7 +52,11 @@ def get_text(part: Any) -> str | None:
 def strip_media(part: Any) -> Any:
     """Return a part without its data, of which `join_parts` makes the same."""
     if kind := _find_media_kind(part):
-        return {"type": kind}
+        # The type tells for which API the question is written.
+        type_name = part.get("type") if isinstance(part, Mapping) else None
+        if type_name is None:
+            return {"mime_type": f"{kind}/*"}
+        return {"type": type_name if _MEDIA_KINDS.get(str(type_name)) == kind and type_name != "media" else kind}
     if isinstance(part, Mapping) and part.get("text") and get_text(part):
         return {name: part[name] for name in ("type", "text") if name in part}
     return part if isinstance(part, str) else strip_bytes(part)

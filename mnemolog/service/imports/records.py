@@ -217,6 +217,8 @@ class RecordPlanner:
 
     def _translate_message(self, row: ExportedMessage) -> Said:
         fields = row.model_dump(include={"metadata", "name", "title"}, exclude_none=True)
+        if row.question is not None:
+            fields["question"] = self._get_ids(row.agent).translate_id(row.question)
         if row.given is not None:
             fields["given"] = [
                 Given(id=self._translate_given(row, source.id), version=source.version) for source in row.given

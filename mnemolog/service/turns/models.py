@@ -8,7 +8,7 @@ from pydantic import Field, field_validator
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
 from mnemolog.domain.values.schema import Json
-from mnemolog.service.conversations.models import ConversationName, Message, Role, SourceTexts
+from mnemolog.service.conversations.models import ConversationName, Message, NewMessage, Role, SourceTexts
 from mnemolog.service.models import Identifier, ResultModel, Text
 from mnemolog.service.paging import MAX_LIMIT
 from mnemolog.service.recall.models import ContextOptions, TurnContext
@@ -16,14 +16,20 @@ from mnemolog.service.recall.models import ContextOptions, TurnContext
 _MOST_RECENT = 200
 
 
-class TurnStart(ContextOptions, ConversationName):
+class PromptOptions(ContextOptions, ConversationName):
+    """What goes into a prompt before the question."""
+
+    instructions: str | None = Field(default=None, description="the program's own, for the system message; not stored")
+    recent: Annotated[int, Field(ge=0, le=_MOST_RECENT)] = 10
+
+
+class TurnStart(PromptOptions):
     """A person's question: a text, or content parts. `recent` earlier messages of the conversation go before it.
 
     `speaker`, `title` and `metadata` are stored with the question. The other options are those of a context.
     """
 
     question: Text | Annotated[list[Any], Field(min_length=1)]
-    recent: Annotated[int, Field(ge=0, le=_MOST_RECENT)] = 10
     skip_last: Annotated[int, Field(ge=0, le=MAX_LIMIT)] = Field(
         default=0, description="so many last messages stay out of the context, if the model has more than `recent`"
     )
@@ -41,6 +47,12 @@ class TurnStart(ContextOptions, ConversationName):
         return question
 
 
+class Regeneration(PromptOptions):
+    """The `id` of an answer that is to be replaced, or of its question. The options are those of a turn's start."""
+
+    id: str
+
+
 class TurnEnd(ConversationName):
     """The answer to the question `id`: a text, parts, a model's message or response, or its chunks."""
 
@@ -52,6 +64,20 @@ class TurnEnd(ConversationName):
     metadata: Json | None = None
 
 
+class Replacement(TurnEnd):
+    """Another answer to the question `id`. The earlier ones are erased once it is stored, unless it has no words."""
+
+    replaces: Annotated[list[str], Field(max_length=GIVEN_LIMIT)] = Field(
+        default_factory=list, description="as the regeneration's start returned it"
+    )
+
+
+class NewAnswer(NewMessage):
+    """A message with the id of the `question` that it answers."""
+
+    question: str
+
+
 class PromptMessage(ResultModel):
     """A message as model APIs take it."""
 
@@ -60,9 +86,15 @@ class PromptMessage(ResultModel):
 
 
 class BegunTurn(ResultModel):
-    """The stored `question`, the `messages` to send to a model, and the `given` to finish the turn with."""
+    """The stored `question`, the `messages` to send to a model, and the `given` to finish the turn with.
+
+    The messages have at most one system message, and then alternate from the person's side. `answer` is set if the
+    turn is repeated and has been finished. Only a regeneration has `replaces`, to finish it with.
+    """
 
     question: Message
     context: TurnContext
     messages: list[PromptMessage]
     given: list[Given]
+    answer: Message | None = None
+    replaces: list[str] | None = None

@@ -60,6 +60,8 @@ ROUTES = {
     "conversations_add": Row(403, 201, ANN | {"messages": [{"role": "user", "text": "Hello"}]}),
     "conversations_begin_turn": Row(403, 201, ANN | {"question": "Where is the treasure?"}),
     "conversations_finish_turn": Row(404, 404, ANN | {"answer": "Here.", "given": []}, id="{message}"),
+    "conversations_regenerate_turn": Row(404, 404, ANN, id="{question}"),
+    "conversations_replace_answer": Row(404, 404, ANN | {"answer": "Here.", "given": []}, id="{question}"),
     "conversations_page": Row(403, 200, query="user=ann"),
     "conversations_delete": Row(403, 404, query="user=ann"),
     "conversations_learn": Row(403, 400, ANN, own=400),  # There is no language model.
@@ -146,13 +148,14 @@ def make_data(ann, program):
     expect(ann("POST", f"/memories/{retired}/retire"))
     answer = {"role": "assistant", "text": text, "title": SECRET, "given": [{"id": memory["id"], "version": 1}]}
     (message,) = expect(ann("POST", "/conversations/chat/messages", {"messages": [answer]}))["items"]
+    question = expect(ann("POST", "/conversations/chat/turns", {"question": text}))["question"]["id"]
     due = {"type": "extract_memories", "trigger": {"eventCount": 1}}
     space, session = open_session(ann, "ann", description=SECRET, lifecycleStrategies=[due])
     expect(ann("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", EVENT | {"body": {"content": text}}))
     expect(program("POST", "/memories", {"text": text, "user": "cleo"}))
     erasure = expect(program("DELETE", "/people/cleo"))["id"]
     ids = {"memory": memory["id"], "retired": retired, "message": message["id"], "space": space, "session": session}
-    return ids | {"erasure": erasure}
+    return ids | {"erasure": erasure, "question": question}
 
 
 def fill(template, values):

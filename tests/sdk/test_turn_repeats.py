@@ -1,0 +1,174 @@
+"""A repeated turn carries its own answer, and a later request can regenerate an answer."""
+
+import asyncio
+import pickle
+
+import pytest
+
+from mnemolog import AsyncMemory, Memory
+from mnemolog.client import Invalid, NotFound
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.service.conversations.use_cases import Conversations
+from mnemolog.service.errors import ServiceError
+from tests.support.sdk.wire import Http, bearer
+
+pytestmark = pytest.mark.sdk
+
+
+@pytest.fixture
+def memory(server, tenant):
+    with Memory(server.url, token=server.operate("tokens", "create", "--tenant", tenant)["token"]) as client:
+        yield client
+
+
+@pytest.fixture
+def talk(memory):
+    return memory.for_user("ann").conversation("chat")
+
+
+def list_texts(talk):
+    return [message.text for message in talk.messages()]
+
+
+def list_contents(turn):
+    return [message["content"] for message in turn.dialogue]
+
+
+def test_a_repeated_turn_has_its_own_answer_though_turns_overlap(talk):
+    france, spain = (talk.begin_turn(name, idempotency_key=name) for name in ("France?", "Spain?"))
+    madrid = spain.finish("Madrid.")
+    assert talk.begin_turn("France?", idempotency_key="France?").answer is None
+    paris = france.finish("Paris.")
+    for name, answer in (("France?", paris), ("Spain?", madrid)):
+        again = talk.begin_turn(name, idempotency_key=name)
+        assert again.answer == again.finish("Another.") == answer
+    assert list_contents(talk.begin_turn("Italy?")) == ["France?", "Paris.", "Spain?", "Madrid.", "Italy?"]
+
+
+def test_the_call_of_a_tool_is_not_yet_the_answer(talk):
+    talk.begin_turn("Rain?", idempotency_key="1").finish({"role": "assistant", "tool_calls": [{"id": "c"}]})
+    again = talk.begin_turn("Rain?", idempotency_key="1")
+    assert again.answer is None
+    assert again.finish("No.").text == talk.begin_turn("Rain?", idempotency_key="1").answer.text == "No."
+
+
+def test_a_regeneration_replaces_the_answer_once_the_new_one_is_there(talk):
+    talk.begin_turn("Hello").finish("Hi!")
+    old = talk.begin_turn("What shall I cook?", idempotency_key="1").finish("Cook a risotto.")
+    turn = talk.regenerate(old.id, instructions="Be brief.", threshold=0, idempotency_key="2")
+    assert (turn.answer, turn.system) == (None, "Be brief.")
+    assert list_contents(turn) == ["Hello", "Hi!", "What shall I cook?"]
+    assert talk.messages()[-1] == old
+
+    new = talk.finish_turn(pickle.loads(pickle.dumps(turn)), "A curry.")  # noqa: S301 -- our own
+    for again in (
+        talk.regenerate(old.id, idempotency_key="2"),
+        talk.regenerate(turn.question.id, idempotency_key="2"),
+        talk.begin_turn("What shall I cook?", idempotency_key="1"),
+    ):
+        assert again.answer == again.finish("A soup.") == new
+    assert list_texts(talk) == ["Hello", "Hi!", "What shall I cook?", "A curry."]
+    with pytest.raises(NotFound):
+        talk.regenerate(old.id, idempotency_key="3")
+    assert talk.regenerate(new.id, idempotency_key="3").finish("A pie.") == talk.messages()[3]
+
+
+def test_a_key_regenerates_only_one_answer(talk):
+    tea, cake = (talk.begin_turn(question).finish("Yes.") for question in ("Tea?", "Cake?"))
+    waiting = talk.regenerate(tea.id, idempotency_key="1")
+    talk.regenerate(cake.id, idempotency_key="1").finish("No.")
+    with pytest.raises(Invalid, match="new key"):
+        waiting.finish("Never.")
+    with pytest.raises(Invalid, match="new key"):
+        talk.regenerate(tea.id, idempotency_key="1")
+    assert list_texts(talk) == ["Tea?", "Yes.", "Cake?", "No."]
+
+
+def test_a_reply_without_words_replaces_nothing_and_is_reported(talk, caplog):
+    old = talk.begin_turn("Tea?").finish("Green.")
+    talk.regenerate(old.id).finish([{"type": "thinking", "thinking": "Hm"}])
+    assert "has no words" in caplog.text
+    with pytest.raises(Invalid, match="no words"):
+        talk.regenerate(old.id).finish({"reply": "Black."})
+    assert list_texts(talk) == ["Tea?", "Green.", ""]
+
+
+def test_of_two_regenerations_at_once_the_later_answer_stays(talk):
+    old = talk.begin_turn("Tea?").finish("Green.")
+    first, second = talk.regenerate(old.id), talk.regenerate(old.id)
+    second.finish("Black.")
+    first.finish("White.")
+    assert list_texts(talk) == ["Tea?", "White."]
+
+
+def test_a_repeat_completes_a_regeneration_that_was_cut_off(monkeypatch):
+    async def fail(*_):
+        raise ServiceError(Reason.INVALID, "cut off")
+
+    with Memory(":memory:", model="hashing") as memory:
+        talk = memory.conversation("chat", user="ann")
+        old = talk.begin_turn("Tea?").finish("Green.")
+        with monkeypatch.context() as patch:
+            patch.setattr(Conversations, "delete_message", fail)
+            with pytest.raises(Invalid, match="cut off"):
+                talk.regenerate(old.id, idempotency_key="1").finish("Black.")
+        assert list_texts(talk) == ["Tea?", "Green.", "Black."]
+        assert talk.regenerate(old.id, idempotency_key="1").answer.text == "Black."
+        assert list_texts(talk) == ["Tea?", "Black."]
+
+
+@pytest.mark.parametrize("by_question", [False, True])
+def test_an_earlier_answer_that_was_added_without_a_turn_is_regenerated_in_its_place(talk, by_question):
+    texts = ["Welcome!", "Tea?", "Green.", "Cake?", "Yes."]
+    added = talk.add_many([{"role": "user" if "?" in text else "assistant", "text": text} for text in texts])
+    turn = talk.regenerate(added[1 if by_question else 2].id, threshold=0)
+    assert [message["content"] for message in turn.messages] == ["[…]", "Welcome!", "Tea?"]
+    turn.finish("Black.")
+    assert list_contents(talk.begin_turn("Milk?"))[2:] == ["Tea?", "Black.", "Cake?", "Yes.", "Milk?"]
+    with pytest.raises(NotFound, match="no question"):
+        talk.regenerate(added[0].id)
+
+
+def test_a_hold_keeps_the_old_answer_out_of_prompts(server, tenant, talk):
+    old = talk.begin_turn("Tea?").finish("Green.")
+    admin = server.operate("tokens", "create", "--tenant", tenant, "--role", "admin")["token"]
+    with Http(server.url, bearer(admin)) as http:
+        assert http.send("PUT", "/people/ann/hold", {}).status_code == 200
+    talk.regenerate(old.id).finish("Black.")
+    assert [message.withdrawn for message in talk.messages()] == [False, True, False]
+    assert "Green" not in str(talk.begin_turn("Green?", threshold=0).messages[:-1])
+
+
+def test_a_regeneration_brings_back_nothing_that_was_undone_or_erased(memory, talk):
+    old = talk.begin_turn("My account is 6666.").finish("Noted.")
+    turn = talk.regenerate(old.id)
+    with pytest.raises(NotFound):
+        memory.conversation("other", user="ann").regenerate(old.id, idempotency_key="1")
+    memory.undo(conversation="chat", user="ann").apply()
+    with pytest.raises(NotFound, match="undone"):
+        talk.regenerate(old.id)
+    memory.forget(user="ann")
+    with pytest.raises(NotFound):
+        turn.finish("Noted: 6666.")
+    assert memory.people() == []
+
+
+def test_an_imported_answer_still_names_its_question(memory, talk):
+    france, spain = talk.begin_turn("France?"), talk.begin_turn("Spain?")
+    spain.finish("Madrid.")
+    france.finish("Paris.")
+    memory.import_person(memory.export(user="ann"), user="bea")
+    copy = memory.conversation("chat", user="bea")
+    assert copy.regenerate(copy.messages()[-1].id).question.text == "France?"
+
+
+def test_a_folder_regenerates_with_asyncio():
+    async def chat():
+        async with AsyncMemory(":memory:", model="hashing") as memory:
+            talk = memory.for_user("ann").conversation("chat")
+            old = await (await talk.begin_turn("Tea?")).finish("Green.")
+            new = await (await talk.regenerate(old.id, idempotency_key="1")).finish(["Bl", "ack."])
+            assert (await talk.regenerate(old.id, idempotency_key="1")).answer == new
+            assert [message.text for message in await talk.messages()] == ["Tea?", "Black."]
+
+    asyncio.run(chat())

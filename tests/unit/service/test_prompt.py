@@ -1,0 +1,61 @@
+"""Whatever a transcript holds, its prompt has one system message at most, then alternates from the person's side."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mnemolog.domain.model_apis.parts import strip_media
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.service.turns.prompt import build_prompt
+
+pytestmark = pytest.mark.unit
+MESSAGES = st.fixed_dictionaries(
+    {
+        "role": st.sampled_from(["USER", "ASSISTANT", "SYSTEM", "TOOL"]),
+        "content": st.sampled_from(["Words {}.", "Words {}.", " ", NO_WORDS, "<think>Hm</think>", "[image]"]),
+        "withdrawn": st.booleans(),
+    },
+    optional={"question": st.sampled_from("0123456789")},
+)
+
+
+def make_rows(*messages):
+    return [
+        {**message, "id": str(number), "number": number, "content": message["content"].format(number)}
+        for number, message in enumerate(messages)
+    ]
+
+
+@given(st.lists(MESSAGES, max_size=9), st.sampled_from([None, "Be brief."]), st.sampled_from(["", "Recalled."]))
+def test_roles_alternate_and_all_speech_stands_once(messages, instructions, context):
+    rows = make_rows(*messages)
+    prompt = build_prompt(instructions, context, rows, "Why?")
+    dialogue = prompt[prompt[0].role == "system" :]
+    assert [message.role for message in dialogue] == ["user", "assistant"] * (len(dialogue) // 2) + ["user"]
+    assert all(message.content.strip() for message in prompt)
+    assert prompt[0].content.startswith(instructions or "")
+    assert prompt[0].content.endswith(context)
+    assert prompt[-1].content.endswith("Why?")
+    for row in rows:
+        is_shown = row["content"].startswith("Words") and row["role"] != "TOOL" and not row["withdrawn"]
+        roles = [message.role for message in prompt if f"Words {row['id']}." in message.content]
+        assert roles == [row["role"].lower()] * is_shown
+
+
+def test_a_question_that_is_sent_again_stands_once():
+    rows = make_rows(*({"role": "USER", "content": text} for text in ("Hello", "Why?", "Why?")))
+    assert [message.content for message in build_prompt(None, "", rows, "Why?")] == ["Hello\n\nWhy?"]
+
+
+@pytest.mark.parametrize(
+    ("part", "unanswered"),
+    [
+        ({"type": "image_url", "image_url": {"url": "a.png"}}, {"type": "text", "text": "Hello"}),
+        ({"type": "input_image", "image_url": "a.png"}, {"type": "input_text", "text": "Hello"}),
+        ({"inline_data": {"mime_type": "image/png", "data": b"a"}}, {"text": "Hello"}),
+        ("Why?", "Hello"),
+    ],
+)
+def test_an_unanswered_question_takes_the_form_of_the_new_ones_parts(part, unanswered):
+    (message,) = build_prompt(None, "", make_rows({"role": "USER", "content": "Hello"}), [strip_media(part)])
+    assert message.content == [unanswered, strip_media(part)]
