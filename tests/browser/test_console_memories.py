@@ -10,10 +10,12 @@ from datetime import UTC, datetime
 import pytest
 
 from mnemolog import Memory
+from mnemolog.client import requests
 from mnemolog.integrations.openai_agents import MnemologSession
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- pytest collects them here
 from tests.support.models import serving
+from tests.support.waiting import until
 
 # ruff: noqa: F811 -- arguments name the imported fixtures
 
@@ -259,3 +261,44 @@ def test_an_author_is_undone_only_as_far_as_previewed(tab, house, memory):
     tab.see("3 versions")
     assert list_texts(memory, "vera") == ["Account 111.", "Earlier.", "Put right.", "After the preview."]
     assert list_texts(memory, "walt") == ["Of another person."]
+
+
+def test_what_explains_an_answer_comes_first(tab, memory):
+    habits = ("supports Benfica", "drinks oat milk", "works night shifts", "has a cat called Tom", "drives a Skoda")
+    entries = [memory.add(f"The user {habit}.", user="carla") for habit in habits]
+    address = memory.add("Carla's address is Hauptstr. 5, Berlin.", user="carla")
+    talk = memory.conversation("order", user="carla")
+    talk.add("user", "Where will my order be sent?")
+    talk.add("assistant", "It goes to Hauptstr. 5, Berlin.", given=[*entries, address])
+    memory.update(entries[-1].id, text="The user rides a bicycle.")
+    moved = memory.update(address.id, text="Carla's address is Rua Augusta 12, Lisbon.")
+    talk.add("assistant", "Bonjour.", given=[moved])
+    visit(tab, "talk/carla/assistant/order")
+    tab.click("Why did it say that?")
+    order = (
+        "seems to repeat",
+        "Shared words",
+        "Lisbon",
+        "Changed since the answer",
+        "bicycle",
+        "Also given",
+        "Benfica",
+    )
+    assert re.search(".*".join(order), read_pane(tab, "Recorded."), re.DOTALL)
+    tab.click("Hauptstr", "aside a")
+    order = ("History", "Version 2", "Answers that were given it", "It goes to", "version 1", "Bonjour", "version 2")
+    assert re.search(".*".join(order), read_pane(tab, "History"), re.DOTALL)
+
+
+def test_an_erased_person_is_listed_once(tab, memory, house):
+    for agent in ("assistant", "shop"):
+        memory.add("Likes tea.", user="gone", agent=agent)
+    memory.forget(user="gone")
+    with Memory(house.server.url, token=house.token("auditor")) as auditor:
+        list_erasures = requests.make_request("audit.erasures", lambda body: [item["kind"] for item in body["items"]])
+        until(lambda: auditor.send(list_erasures).count("owner") >= 2)
+        kinds = auditor.send(list_erasures)
+    visit(tab, "erasures")
+    assert (tab.text().count("A person"), "One agent" in tab.text()) == (kinds.count("person"), False)
+    tab.click("By agent")
+    tab.see("One agent")

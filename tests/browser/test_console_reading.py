@@ -86,12 +86,12 @@ def test_what_an_answer_was_given_has_speaker_date_and_conversation(tab, memory)
     visit(tab, "talk/wes/assistant/t-3")
     tab.click("Why did it say that?")
     tab.see("I have noted 1111.")
-    assert [origin.replace(",", "") for origin in read_texts(tab, "aside .origin")] == [
+    assert {origin.replace(",", "") for origin in read_texts(tab, "aside .origin")} == {
         "wes · Tue 5 Mar 2024 12:00 · in “Moving”",
         "assistant · Tue 5 Mar 2024 12:00 · in “Moving”",
         f"{MARKUP} · Tue 5 Mar 2024 12:00 · in “t-2” of wes with shop",
         "Memory",
-    ]
+    }
 
 
 def test_an_erasure_links_the_conversations_in_which_a_speaker_stays(tab, memory):

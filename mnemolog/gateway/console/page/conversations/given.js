@@ -6,6 +6,7 @@ import { h, renderSection, userText } from "../frame/dom.js";
 import { formatActor, formatMoment, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, makeLink, showPane } from "../frame/frame.js";
+import { renderSharedWords } from "../memories/echoes.js";
 import { linkToMemory } from "../memories/labels.js";
 import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
 
@@ -19,29 +20,43 @@ export function showGiven(owner, answer) {
 }
 
 async function loadGiven(owner, answer) {
-  const { source, query, items } = await request(`messages/${answer.id}/given`);
-  const rows = items.map((item) => renderItem(owner, item));
+  const path = `messages/${answer.id}`;
+  const [{ source, query, items }, repeats] = await Promise.all([request(`${path}/given`), request(`${path}/repeats`)]);
   const href = makeLink(["person", owner.user, owner.agent], { at: Date.parse(answer.created) });
   return [
-    source === "recorded" ? renderRecord(rows) : renderGuess(rows, query),
+    source === "recorded" ? renderRecord(owner, items, repeats.items) : renderGuess(owner, items, query),
     hasRight("auditor") && h("a.button", { href }, "All memories at that time"),
   ];
 }
 
-function renderRecord(rows) {
+const hasChanged = ({ status, text, current_text: current }) =>
+  status !== "unchanged" && (status !== "changed" || text !== current);
+
+const putChangedFirst = (items) => [...items.filter(hasChanged), ...items.filter((item) => !hasChanged(item))];
+
+/** What explains an answer comes first: the items that it repeats, then those that have changed since. */
+function renderRecord(owner, items, repeats) {
+  const byId = new Map(items.map((item) => [item.id, item]));
+  const repeated = repeats.filter(({ id }) => byId.has(id)).map(({ id, words }) => ({ ...byId.get(id), words }));
+  const others = items.filter((item) => !repeated.some(({ id }) => id === item.id));
+  const unchanged = others.filter((item) => !hasChanged(item));
+  const render = (group) => group.map((item) => renderItem(owner, item));
   return [
     h(
       "p.note.good",
       h("b", "Recorded. "),
-      rows.length
+      items.length
         ? "The agent stored this list with its answer. It shows what the model was given, not what it used."
         : "The agent was given no memories or earlier messages for this answer.",
     ),
-    renderSection("Given to the model", rows),
+    renderSection("The answer seems to repeat", render(putChangedFirst(repeated))),
+    renderSection("Changed since the answer", render(others.filter(hasChanged))),
+    renderSection(unchanged.length < items.length ? "Also given to the model" : "Given to the model", render(unchanged)),
   ];
 }
 
-function renderGuess(rows, query) {
+function renderGuess(owner, items, query) {
+  const rows = putChangedFirst(items).map((item) => renderItem(owner, item));
   return [
     h(
       "p.note.then",
@@ -82,6 +97,7 @@ function renderItem(owner, item) {
     kind === "memory"
       ? h("a", { href: linkToMemory(target) }, userText(shorten(text ?? `Unknown version ${item.version}`, 240)))
       : h("a", { href: linkToMessage(target) }, userText(cutExcerpt(text))),
+    renderSharedWords(item.words ?? []),
     text &&
       current &&
       text !== current &&

@@ -15,11 +15,11 @@ export const nameConversation = ({ title, first_line: firstLine, name }) =>
   title || (firstLine ? stripMarkdown(firstLine) : name);
 export const cutExcerpt = (text) => stripMarkdown(shorten(text, 240));
 
-export function renderQuote(message) {
+export function renderQuote(message, note = null) {
   return h(
     "li.hit",
     h("a", { href: linkToMessage(message) }, userText(cutExcerpt(message.text))),
-    h("p.quiet.small", formatMoment(message.created)),
+    h("p.quiet.small", formatMoment(message.created), note && ` · ${note}`),
   );
 }
 

@@ -39,7 +39,21 @@ export async function showErasures() {
       request("v1/admin/retentionConfig"),
     ]);
   if (location.hash !== at) return;
-  const list = h("ul.checks", found.items.map(renderErasure));
+  // Erasing a person also erases each agent's data, and the log does not say which of these erasures belong together.
+  const people = h("ul.checks"),
+    parts = h("ul.checks");
+  const partsArea = h(
+    "details",
+    { hidden: true, open: !found.items.some(({ kind }) => kind === "person") },
+    h("summary", "By agent"),
+    h("p.quiet.small", "Each of these erased one agent’s data of a person, alone or as a step of erasing the person."),
+    parts,
+  );
+  function append(erasures) {
+    for (const erasure of erasures) (erasure.kind === "person" ? people : parts).append(renderErasure(erasure));
+    partsArea.hidden = !parts.hasChildNodes();
+  }
+  append(found.items);
   let next = found.next;
   const more = h(
     "button.little",
@@ -47,7 +61,7 @@ export async function showErasures() {
       hidden: next === null,
       onclick: async () => {
         const page = await request("audit/erasures", { query: { before: next } });
-        list.append(...page.items.map(renderErasure));
+        append(page.items);
         next = page.next;
         more.hidden = next === null;
       },
@@ -83,7 +97,7 @@ export async function showErasures() {
         "section",
         h("h2", "Erased"),
         h("p.quiet.small", "The log records when an erasure happened and who asked for it, but not whose data it was."),
-        found.items.length ? list : h("p.quiet.small", "Nobody has been erased yet."),
+        found.items.length ? [people, partsArea] : h("p.quiet.small", "Nobody has been erased yet."),
         more,
       ),
       h(

@@ -1,4 +1,4 @@
-/* One memory: where it came from, what it replaced, which answers were given it, and its versions. */
+/* One memory: where it came from, what it replaced, its versions, and which answers were given it. */
 
 import { linkToMessage, renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
@@ -12,7 +12,7 @@ import { eraseMemory } from "./erase.js";
 import { linkToMemory, RETIRED } from "./labels.js";
 import { undoWriter } from "./undo.js";
 
-const ANSWERS = 20;
+const ANSWERS = 10;
 
 export function showMemory(owner, id) {
   route.id = id;
@@ -30,7 +30,7 @@ async function loadDetails(owner, id) {
   const [origin, history, answers] = await Promise.all([
     request(`${path}/origin`),
     request(`${path}/history`),
-    loadAnswers(path),
+    loadAnswers(id),
   ]);
   const { memory, model, sources, replaced, successor } = origin;
   const { user, agent } = memory;
@@ -47,12 +47,11 @@ async function loadDetails(owner, id) {
       h("button.little.danger", { onclick: () => eraseMemory(origin) }, "Erase…"),
     ),
     renderSection("Learned from", [
-      ...sources.map(renderQuote),
+      ...sources.map((source) => renderQuote(source)),
       erased > 0 && h("li.hit.quiet", `${plural(erased, "message")}, erased since`),
     ]),
     renderSection("Replaces", replaced.map(renderOther)),
     renderSection("Replaced by", [successor && renderOther(successor)]),
-    renderSection("Answers that were given it", answers.length ? answers : [h("li.quiet.small", "None recorded.")]),
     h("h3", "History"),
     h(
       "ol.story",
@@ -60,6 +59,7 @@ async function loadDetails(owner, id) {
         .map((version, n) => renderVersion({ ...owner, user, agent }, version, history.items[n - 1]))
         .reverse(),
     ),
+    renderSection("Answers that were given it", answers.length ? answers : [h("li.quiet.small", "None recorded.")]),
     renderProperties([
       ["Created", formatTime(memory.created, "full")],
       ["Expires", memory.expires && formatTime(memory.expires, "full")],
@@ -83,11 +83,13 @@ async function loadDetails(owner, id) {
   ];
 }
 
-async function loadAnswers(path, after = null) {
-  const { items, next } = await request(`${path}/answers`, { query: { limit: ANSWERS, after } });
-  const rows = items.map(renderQuote);
+async function loadAnswers(id, after = null) {
+  const path = `memories/${encodeURIComponent(id)}/answers`;
+  const { items, next } = await request(path, { query: { limit: ANSWERS, after } });
+  const findVersion = ({ given }) => given.find((source) => source.id === id.toLowerCase()).version;
+  const rows = items.map((answer) => renderQuote(answer, `given version ${findVersion(answer)}`));
   const onclick = () =>
-    loadAnswers(path, next).then(
+    loadAnswers(id, next).then(
       (further) => more.replaceWith(...further),
       (error) => showToast(error.message),
     );
@@ -106,6 +108,7 @@ function renderVersion(owner, version, previous) {
     time &&
     h(
       "div.who",
+      h("span.quiet", `Version ${version.version}`),
       h("b", { title: actor }, userText(formatActor(actor, owner.person))),
       hasRight("auditor")
         ? h("button.link", { onclick: travel, title: "Show the memories at this time" }, formatMoment(time))

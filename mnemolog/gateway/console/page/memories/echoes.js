@@ -5,6 +5,9 @@ import { h, userText } from "../frame/dom.js";
 export const renderWarnings = (warnings) =>
   warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(warning)));
 
+export const renderSharedWords = (words) =>
+  words.length > 0 && h("p.quiet.small", "Shared words:", words.map((word) => [" ", h("span.chip", userText(word))]));
+
 /** Return an answer with a box and its shared words. The box keeps the answer's id in the set `chosen`, or out. */
 export function renderChoice({ id, words }, content, chosen, onChoose = () => {}) {
   const onchange = ({ target }) => {
@@ -15,6 +18,6 @@ export function renderChoice({ id, words }, content, chosen, onChoose = () => {}
   return h(
     "li.hit",
     h("label", h("input", { type: "checkbox", checked: chosen.has(id), onchange }), " ", content),
-    words.length > 0 && h("p.quiet.small", "Shared words:", words.map((word) => [" ", h("span.chip", userText(word))])),
+    renderSharedWords(words),
   );
 }

@@ -164,7 +164,7 @@ function renderLeftovers({ changes, conflicts, answers }) {
     renderItems("Conflicts, which stay as they are", conflicts),
     renderSection(
       `${echoes.size ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
-      others.map(renderQuote),
+      others.map((answer) => renderQuote(answer)),
     ),
   ];
 }

@@ -1,0 +1,60 @@
+"""Find which of the things that an answer was given it repeats, by the rule that finds the echoes of an undo."""
+
+from __future__ import annotations
+
+import asyncio
+
+from mnemolog.domain.ports.queries import MessageRow, get_version
+from mnemolog.domain.reversal import list_texts
+from mnemolog.domain.speech import strip_machinery
+from mnemolog.projections.words.repeats import Reply, Statement, list_statements
+from mnemolog.projections.words.telling import spell_words
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import Repeat
+from mnemolog.service.corrections.echoes import read_habits
+from mnemolog.service.ports import Ports
+
+_COMPARED_CHARACTERS = 20_000
+_SHOWN_WORDS = 20
+
+
+async def find_repeats(ports: Ports, ctx: Context, answer: MessageRow) -> list[Repeat]:
+    """Return the likeliest first. What is erased, or hidden from the caller, is not compared."""
+    statements, since = await _read_statements(ports, ctx, answer)
+    if not statements:
+        return []
+    question = await ports.provenance.find_question(ctx.tenant, answer)
+    question_text = strip_machinery(question["content"][:_COMPARED_CHARACTERS]) if question else ""
+    text = answer["content"][:_COMPARED_CHARACTERS]
+    reply = Reply(text, question_text, answer["invoker"])
+    habits = await read_habits(ports, ctx.tenant, (answer["agent"], answer["invoker"]), since, statements)
+    scored: list[tuple[float, Repeat]] = []
+    for identifier, source_statements in statements.items():
+        await asyncio.sleep(0)  # Comparing never gives way to other callers by itself.
+        if matches := list(reply.find_matches(source_statements, habits)):
+            words = spell_words({word for match in matches for word in match.words}, text)[:_SHOWN_WORDS]
+            scored.append((max(match.score for match in matches), Repeat(id=identifier, words=words)))
+    return [repeat for _, repeat in sorted(scored, key=lambda pair: -pair[0])]
+
+
+async def _read_statements(ports: Ports, ctx: Context, answer: MessageRow) -> tuple[dict[str, list[Statement]], int]:
+    """Return what each source said when the answer was given it, and the time of the oldest source."""
+    versions = {source["id"]: source["version"] for source in answer.get("given", ())}
+    messages = [
+        row for row in await ports.provenance.read_messages(ctx.tenant, versions) if ctx.principal.sees(row["invoker"])
+    ]
+    memories = [
+        row for row in await ports.provenance.read_memories(ctx.tenant, versions) if ctx.principal.sees(row["invoker"])
+    ]
+    statements = {
+        row["id"]: list_statements(row["content"][:_COMPARED_CHARACTERS], by_assistant=row["role"] != "USER")
+        for row in messages
+    }
+    texts = {row["id"]: row["content"] for row in memories}
+    rewritten = [row["id"] for row in memories if get_version(row) > versions[row["id"]]]
+    for identifier, facts in (await ports.audits.read_memories(ctx.tenant, rewritten) if rewritten else {}).items():
+        texts[identifier] = list_texts(facts).get(versions[identifier], "")
+    statements |= {identifier: list_statements(text[:_COMPARED_CHARACTERS]) for identifier, text in texts.items()}
+    return statements, min(
+        [answer["created"], *(row["created"] for row in messages), *(row["created"] for row in memories)]
+    )
