@@ -17,6 +17,7 @@ USER_PREFIX = "/for-user"
 """Goes before the path of a narrowed request. A server that would ignore the header has no such path."""
 USER_ARGUMENT = "for_user"
 """Narrows a call on a folder, which has no headers."""
+_EXAMPLE_ID = "019a9c3e-5f10-7a41-8b2c-0d4e6f708192"
 
 
 class Route(NamedTuple):
@@ -49,7 +50,7 @@ ROUTES: Mapping[str, Route] = {
         "POST",
         "/memories/batch",
         "memories_add_many",
-        "Keep many texts, each by itself; conflicts are named in `problems`",
+        "Add many memories; `problems` names those that were refused",
         example={
             "memories": [{"text": "Ann prefers dark mode.", "user": "ann"}, {"text": "Ann is vegan.", "user": "ann"}]
         },
@@ -58,13 +59,13 @@ ROUTES: Mapping[str, Route] = {
         "POST",
         "/memories",
         "memories_add",
-        "Keep a text; under a key, in place of what is there (200)",
+        "Add a memory, or replace the one with the same `key` (200)",
         status=201,
         replaced=200,
         errors=(409,),
         example={"text": "Ann prefers dark mode.", "user": "ann", "key": "display", "metadata": {"topic": "ui"}},
     ),
-    "memories.page": Route("GET", "/memories", "memories_page", "List memories by time of creation"),
+    "memories.page": Route("GET", "/memories", "memories_page", "List memories, the oldest or the newest first"),
     "memories.count": Route("GET", "/memories/count", "memories_count", "Count the memories that a list would have"),
     "memories.search": Route(
         "POST",
@@ -139,7 +140,7 @@ ROUTES: Mapping[str, Route] = {
         "Store the answer to a question, with what it was given",
         status=201,
         errors=(404,),
-        example={"user": "ann", "answer": "How about a risotto?", "given": []},
+        example={"user": "ann", "answer": "How about a risotto?", "given": [{"id": _EXAMPLE_ID, "version": 1}]},
     ),
     "turns.regenerate": Route(
         "POST",
@@ -161,7 +162,16 @@ ROUTES: Mapping[str, Route] = {
         "GET",
         "/conversations/{name}/messages",
         "conversations_page",
-        "List the messages of a conversation in their order",
+        "List the messages of a conversation, the oldest or the newest first",
+    ),
+    "conversations.rename": Route(
+        "PATCH",
+        "/conversations/{name}",
+        "conversations_rename",
+        "Give a conversation a new title",
+        status=204,
+        errors=(404,),
+        example={"user": "ann", "title": "Dinner for Friday"},
     ),
     "conversations.delete": Route(
         "DELETE", "/conversations/{name}", "conversations_delete", "Erase a conversation", status=204, errors=(404, 409)
@@ -220,7 +230,7 @@ ROUTES: Mapping[str, Route] = {
         "memories_apply_erasure",
         "Erase the memories and messages of a plan, by their ids; it may be repeated",
         errors=(409,),
-        example={"user": "ann", "ids": ["019a9c3e-5f10-7a41-8b2c-0d4e6f708192"]},
+        example={"user": "ann", "ids": [_EXAMPLE_ID]},
     ),
     "recall.search_messages": Route(
         "POST",
@@ -271,25 +281,32 @@ ROUTES: Mapping[str, Route] = {
         "Show what an answer was given, and what has changed since",
         errors=(404,),
     ),
+    "conversations.repeats": Route(
+        "GET",
+        "/messages/{id}/repeats",
+        "conversations_repeats",
+        "List what an answer seems to repeat of all that it was given",
+        errors=(404,),
+    ),
     "audit.history": Route(
         "GET",
         "/audit/history",
         "audit_show_history",
-        "What happened to a stream, to an owner's, or by a command: when, who, what changed",
+        "Show who changed what and when: for one thing, one person, or one command",
         stream=PROGRESS,
     ),
     "audit.state": Route(
         "GET",
         "/audit/state",
         "audit_show_state",
-        "A stream, an owner's or all of the tenant's state as it was, and what was erased since",
+        "Show one thing, one person's data or all data at an earlier time",
         stream=PROGRESS,
     ),
     "audit.search": Route(
         "POST",
         "/audit/search",
         "audit_search_past",
-        "Search by meaning within one agent and invoker as it was, and what was erased since",
+        "Search an agent's memories of a person as they were at an earlier time",
         reads=True,
         example={
             "agentID": "planner",
@@ -304,48 +321,48 @@ ROUTES: Mapping[str, Route] = {
         "GET",
         "/audit/usage",
         "audit_show_usage",
-        "Who read what, when and how often: records of an hour each, the newest in order of time",
+        "List who has read what, hour by hour",
     ),
     "audit.changes": Route(
         "GET",
         "/audit/changes",
         "audit_list_changes",
-        "What happens to the tenant's data, newest first; live for who accepts `text/event-stream`",
+        "List changes, newest first, or follow them as `text/event-stream`",
         stream=EVENTS,
     ),
     "audit.overview": Route(
         "GET",
         "/audit/overview",
         "audit_show_overview",
-        "Whether all is well, how much the tenant has, and what the next nightly sweep would take",
+        "Show the server's health, the amounts of data, and what the next nightly sweep would erase",
     ),
     "audit.erasures": Route(
         "GET",
         "/audit/erasures",
         "audit_list_erasures",
-        "What is hidden and waits for its erasure, and the erasures of people, newest first, without names",
+        "List erasures without names, newest first, and what still waits to be erased",
     ),
     "audit.erasure": Route(
         "GET",
         "/audit/erasures/{id}",
         "audit_show_erasure",
-        "How far an erasure is: hiding, taking what is left, overwriting files, gone",
+        "Show the progress of an erasure",
         errors=(404,),
     ),
     "audit.receipt": Route(
         "GET",
         "/audit/erasures/{id}/receipt",
         "audit_show_receipt",
-        "The signed proof that a person, a memory or another thing was erased; `left` counts what is there",
+        "Get the signed proof that a person, a memory or another thing was erased",
         errors=(404,),
     ),
     "credentials.principals": Route(
         "GET",
         "/audit/principals",
         "audit_list_principals",
-        "Who is who: the valid clients and tokens, by the names that histories call them",
+        "List the valid clients and tokens, by the names that histories use for them",
     ),
-    "people.page": Route("GET", "/people", "people_list", "The people of whom anything is kept, by name, and how much"),
+    "people.page": Route("GET", "/people", "people_list", "List the people about whom there is data, and how much"),
     "people.get": Route(
         "GET",
         "/people/{user}",
@@ -379,7 +396,7 @@ ROUTES: Mapping[str, Route] = {
         "PUT",
         "/people/{user}/hold",
         "people_hold",
-        "Keep all of a person from being deleted, by anybody and by retention, until it is released",
+        "Place a legal hold, which keeps a person's data from being deleted",
         errors=(404,),
         example={"reason": "case 2026-17"},
     ),
@@ -390,7 +407,7 @@ ROUTES: Mapping[str, Route] = {
         "DELETE",
         "/people/{user}",
         "people_erase",
-        "Erase all of a person: what agents keep, memory spaces, sessions, what they said; revoke their credentials",
+        "Erase all data about a person, and revoke their credentials",
         status=202,
         errors=(404, 409),
     ),

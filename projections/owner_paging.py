@@ -110,14 +110,18 @@ class OwnedRows:
     tenant: str
     sources: Sequence[Source]
     hidden: ErasedBelow
+    newest_first: bool = False
 
     async def page(self, skip: int, limit: int | None, after: Place | None = None) -> Sequence[Row]:
         """Return rows by time of creation, then key."""
         if self.hidden:
             end = None if limit is None else skip + limit
-            entries = _merge(await gather(self._read_visible(source, end, after) for source in self.sources), skip, end)
+            pages = await gather(self._read_visible(source, end, after) for source in self.sources)
+            entries = _merge(pages, skip, end, newest_first=self.newest_first)
         else:
-            entries = await merge_pages(self.store, self.sources, skip=skip, limit=limit, after=after)
+            entries = await merge_pages(
+                self.store, self.sources, skip=skip, limit=limit, after=after, newest_first=self.newest_first
+            )
         return [row for _, _, row in entries]
 
     async def latest(self, limit: int) -> Sequence[Row]:
@@ -145,7 +149,7 @@ class OwnedRows:
         self, source: Source, limit: int | None, after: Place | None = None
     ) -> Sequence[IndexEntry]:
         """Return at least `limit` entries that no erasure hides, or all."""
-        if source.owner in self.hidden:
+        if source.owner in self.hidden and not self.newest_first:
             first_visible = (await self.hidden_until(source), "")
             after = max(first_visible, after or first_visible)
         entries = list[IndexEntry]()
@@ -154,12 +158,20 @@ class OwnedRows:
         unwanted: dict[str, int] = {}
         while limit is None or len(entries) < limit:
             page = await self.store.page(
-                partition, name, limit=size, matches=matches, after=after, unwanted=list(unwanted.items())
+                partition,
+                name,
+                limit=size,
+                matches=matches,
+                after=after,
+                newest_first=self.newest_first,
+                unwanted=list(unwanted.items()),
             )
             entries += [entry for entry in page if is_visible(entry[2], self.hidden)]
             if len(page) < size:
                 break
             last_row = page[-1][2]
+            if self.newest_first and source.owner is not None and not is_visible(last_row, self.hidden):
+                break  # The owner's older rows are hidden, too.
             owner_index = keys.by_owner(self.what, self.tenant, last_row["agent"], last_row["invoker"])
             if (
                 not is_visible(last_row, self.hidden)
@@ -227,7 +239,7 @@ async def select_owned(store: Store, partitions: int, kind: str, tenant: str, ro
         sources = [_make_source(partition, kind, tenant, agent, invoker) for partition in searched_partitions]
     if other_matches := match_fields(role=row_filter.role) + row_filter.contains + build_matches(row_filter.where):
         sources = [source._replace(matches=source.matches + other_matches) for source in sources]
-    return OwnedRows(store, partitions, kind, tenant, sources, hidden)
+    return OwnedRows(store, partitions, kind, tenant, sources, hidden, row_filter.newest_first)
 
 
 def _make_source(partition: int, kind: str, tenant: str, agent: str | None, invoker: str | None) -> Source:

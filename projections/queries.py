@@ -32,6 +32,7 @@ from mnemolog.domain.ports.queries import (
 )
 from mnemolog.domain.ports.retention import Category
 from mnemolog.domain.ports.storage import Row, Store
+from mnemolog.domain.renaming import is_renaming
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.records import Position
@@ -95,22 +96,19 @@ class StoreQueries:
     ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first."""
         conversations = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
-        return [
-            conversation._replace(
-                title=await self.title(
-                    tenant, conversation.last["agent"], conversation.last["invoker"], conversation.last["group"]
-                )
-            )
-            for conversation in conversations
-        ]
+        return [await self._add_title(tenant, conversation) for conversation in conversations]
 
     async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
-        """Return the title that a conversation was given last, or None."""
+        """Return the title that a conversation was given last, or None. A renaming that was undone does not count."""
         partition = self._find_slot_partition(slot_of(tenant, agent, invoker))
         index = names.titles(tenant, agent, invoker, group)
-        page = await self._store.page(partition, index, limit=1, newest_first=True)
-        row = await self.message(tenant, page[0][2]["id"]) if page else None  # None while its owner is being erased
-        return row["title"] if row else None
+        after = None
+        while page := await self._store.page(partition, index, limit=1, newest_first=True, after=after):
+            row = await self.message(tenant, page[0][2]["id"])  # None while its owner is being erased
+            if row is None or not (row.get("withdrawn") and is_renaming(row)):
+                return row["title"] if row else None
+            after = page[0][:2]
+        return None
 
     async def count_messages(self, tenant: str, wanted: Filter) -> int:
         """Count messages."""
@@ -278,6 +276,15 @@ class StoreQueries:
         return checkpoint is not None and checkpoint.position >= position
 
     # ---- inside ------------------------------------------------------------------------------------------------------
+
+    async def _add_title(self, tenant: str, span: ConversationSpan) -> ConversationSpan:
+        """Return a conversation with its title, and without its renamings in the count of messages."""
+        agent, invoker, group = span.last["agent"], span.last["invoker"], span.last["group"]
+        partition = self._find_slot_partition(slot_of(tenant, agent, invoker))
+        renamings = await self._store.page(partition, names.renamings(tenant, agent, invoker, group))
+        # Those from before the first message are hidden by an erasure, and were not counted.
+        counted = sum(time >= span.first["created"] for time, _, _ in renamings)
+        return span._replace(title=await self.title(tenant, agent, invoker, group), messages=span.messages - counted)
 
     def _find_slot_partition(self, slot: int) -> int:
         return partition_of(slot, self._partitions)

@@ -47,9 +47,8 @@ class SelectedMemories:
             return await self._read_page(skip, limit, after)
         end = None if limit is None else skip + limit
         if self.wanted.pinned and self.wanted.invoker is not None:
-            rows = await self._read_pinned(self.wanted.invoker)
-            return [row for row in rows if after is None or self._place(row) > after][skip:end]
-        rows = []
+            return self._sort(await self._read_pinned(self.wanted.invoker), after)[skip:end]
+        rows: list[Row] = []
         while (end is None or len(rows) < end) and (batch := await self._read_page(0, _STEP_ROWS, after)):
             rows += [row for row in batch if row.get("pinned", False) == self.wanted.pinned]
             after = self._place(batch[-1])
@@ -65,7 +64,7 @@ class SelectedMemories:
             return []
         hidden = await erased_owners(self.store, sorted({source.partition for source in sources}), self.tenant)
         rows = [row for _, _, row in entries if is_visible(row, hidden)]
-        return sorted((row for row in rows if self.wanted.retired != is_current(row, self.now)), key=self._place)
+        return [row for row in rows if self.wanted.retired != is_current(row, self.now)]
 
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
         selection = await self._select("memories")
@@ -81,8 +80,14 @@ class SelectedMemories:
             return [row for row in rows if is_current(row, self.now)][skip:end]
         rows = await (self._find_overdue(selection) if self.wanted.retired else selection.page(0, end, after))
         retired = await (await self._select("retired")).page(0, end, after)
-        by_place = {self._place(row): row for row in (*rows, *retired)}
-        return [by_place[place] for place in sorted(by_place) if after is None or place > after][skip:end]
+        return self._sort([*rows, *retired], after)[skip:end]
+
+    def _sort(self, rows: Sequence[Row], after: Place | None) -> list[Row]:
+        """Return the rows that follow a place, each once and in the order of the list."""
+        by_place = {self._place(row): row for row in rows}
+        newest_first = self.wanted.newest_first
+        places = [place for place in by_place if after is None or (place < after if newest_first else place > after)]
+        return [by_place[place] for place in sorted(places, reverse=newest_first)]
 
     async def count(self) -> int:
         """Count the rows."""

@@ -10,11 +10,12 @@ import argparse
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from bench.echoes.histories import History, Probe, build_histories
 from bench.echoes.sources import REPOSITORIES
 from mnemolog import Memory
+from mnemolog.client import Role
 
 
 def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Probe, set[int], set[int]]]:
@@ -25,7 +26,9 @@ def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Pr
             stored.append(memory.add(row.text, user=user, conversation=row.conversation))
         else:
             given = [stored[number] for number in row.given] or None
-            stored.append(memory.conversation(row.conversation, user=user).add(row.role, row.text, given=given))
+            stored.append(
+                memory.conversation(row.conversation, user=user).add(cast("Role", row.role), row.text, given=given)
+            )
     numbers = {item.id: number for number, item in enumerate(stored)}
     for probe in history.probes:
         if probe.correction == "undo":

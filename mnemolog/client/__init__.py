@@ -52,9 +52,11 @@ from mnemolog.client.models import (
     Message,
     Page,
     Person,
+    Role,
     SpokenIn,
     Version,
 )
+from mnemolog.client.options import NewMemory
 from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
@@ -97,6 +99,7 @@ __all__ = [
     "MessageHit",
     "MessageHits",
     "MnemologError",
+    "NewMemory",
     "NotAllowed",
     "NotFound",
     "Origin",
@@ -104,6 +107,7 @@ __all__ = [
     "Person",
     "RetentionPolicy",
     "RetentionPreview",
+    "Role",
     "SpokenIn",
     "TooLarge",
     "Turn",

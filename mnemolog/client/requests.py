@@ -14,20 +14,29 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from http import HTTPStatus
 from numbers import Integral
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar, Unpack
 from urllib.parse import quote, urlencode
 
 from mnemolog.api import ROUTES, USER_ARGUMENT, USER_HEADER, USER_PREFIX
 from mnemolog.client import models
 from mnemolog.client.errors import Conflict, Invalid, NotAllowed, NotFound, TooLarge, UnknownRoute
 from mnemolog.client.models import ConversationSummary, Entry, Forgotten, Hits, Json, Message, Page, Person, Version
+from mnemolog.client.options import (
+    MemoryFields,
+    MemoryFilter,
+    MemoryListing,
+    MemorySearch,
+    MessageListing,
+    NewMemory,
+    Order,
+    Owner,
+)
+from mnemolog.client.options import Name as Name  # noqa: PLC0414 -- programs import it from here
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.rules import COMMAND_LIMIT
 
 T = TypeVar("T")
-Name = str | int | uuid.UUID
-"""An id or a name. It is stored as text, so 42 and "42" are the same."""
-Whose = Mapping[str, Name | None]
+Whose = Owner | Mapping[str, Name | None]
 """A user and an agent; a person's token needs no user."""
 _FIRST_FAILING_STATUS = 300
 _RETRY_STATUSES = frozenset({429, 502, 503, 504})
@@ -44,18 +53,7 @@ _BATCH_MEMORIES, _BATCH_BYTES = 100, 1 << 20
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
 """How long the messages of one request may be; the rest of a command is for names."""
 _NAME_ARGUMENTS = frozenset({"user", "agent", "key", "name", "conversation", "id", "about"})
-_MEMORY_FIELDS = (
-    "text",
-    "user",
-    "agent",
-    "key",
-    "metadata",
-    "expected",
-    "created",
-    "expires",
-    "conversation",
-    "pinned",
-)
+_MEMORY_FIELDS = tuple(NewMemory.__annotations__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,6 +250,11 @@ def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: A
     return ClientRequest(route.method, path, read, body, query, operation=operation, arguments=arguments)
 
 
+def omit_default_order(order: Order) -> Order | None:
+    """Return None for the usual order. Servers up to 0.2.0 know only that one, and refuse the argument."""
+    return None if order == "oldest" else order
+
+
 def _format_query(value: object) -> str:
     if isinstance(value, str):
         return value
@@ -285,7 +288,7 @@ def _require_mapping(noun: str, item: object) -> Json:
 
 
 def add(
-    text: str, metadata: Mapping[str, Any] | None, *, idempotency_key: str | None = None, **fields: Any
+    text: str, metadata: Mapping[str, Any] | None, *, idempotency_key: str | None = None, **fields: Unpack[MemoryFields]
 ) -> ClientRequest[Entry]:
     """Add a memory."""
     request = make_request("memories.add", models.entry, text=text, metadata=metadata, **fields)
@@ -323,7 +326,7 @@ def _parse_added(body: Json) -> AddedMany:
 
 
 def search(
-    query: str, where: Mapping[str, Any] | None, *, as_of: str | date | None, **options: Any
+    query: str, where: Mapping[str, Any] | None, *, as_of: str | date | None, **options: Unpack[MemorySearch]
 ) -> ClientRequest[Hits]:
     """Search memories."""
     return make_request("memories.search", models.hits, query=query, where=where, as_of=as_of, **options)
@@ -334,12 +337,12 @@ def get(identifier: Name) -> ClientRequest[Entry]:
     return make_request("memories.get", models.entry, id=identifier)
 
 
-def page(where: Mapping[str, Any] | None, **options: Any) -> ClientRequest[Page[Entry]]:
+def page(where: Mapping[str, Any] | None, **options: Unpack[MemoryListing]) -> ClientRequest[Page[Entry]]:
     """Return a page of memories."""
     return make_request("memories.page", models.page(models.entry), where=where, **options)
 
 
-def count(where: Mapping[str, Any] | None, **conditions: Any) -> ClientRequest[int]:
+def count(where: Mapping[str, Any] | None, **conditions: Unpack[MemoryFilter]) -> ClientRequest[int]:
     """Count memories."""
     return make_request("memories.count", lambda body: int(body["count"]), where=where, **conditions)
 
@@ -353,8 +356,9 @@ def update(
     pinned: bool | None = None,
 ) -> ClientRequest[Entry]:
     """Change a memory."""
-    change = {"text": text, "metadata": metadata, "pinned": pinned}
-    return make_request("memories.update", models.entry, id=identifier, expected=expected, **change)
+    return make_request(
+        "memories.update", models.entry, id=identifier, expected=expected, text=text, metadata=metadata, pinned=pinned
+    )
 
 
 def retire(identifier: Name, expected: int | None = None) -> ClientRequest[Entry]:
@@ -393,9 +397,11 @@ def forget(user: Name, idempotency_key: str | None = None) -> ClientRequest[Forg
 # ---- conversations ---------------------------------------------------------------------------------------------------
 
 
-def conversations(after: str | None, **owner: Name | None) -> ClientRequest[Page[ConversationSummary]]:
+def conversations(
+    after: str | None, *, limit: int = PAGE, **owner: Unpack[Owner]
+) -> ClientRequest[Page[ConversationSummary]]:
     """Return a page of conversations."""
-    return make_request("conversations.page", models.page(models.conversation), **owner, limit=PAGE, after=after)
+    return make_request("conversations.page", models.page(models.conversation), **owner, limit=limit, after=after)
 
 
 def say(
@@ -424,19 +430,26 @@ def split_messages(messages: Sequence[Mapping[str, Any]]) -> list[list[Json]]:
     )
 
 
-def messages(name: Name, whose: Whose, **options: Any) -> ClientRequest[Page[Message]]:
+def messages(name: Name, whose: Whose, **options: Unpack[MessageListing]) -> ClientRequest[Page[Message]]:
     """Return messages of a conversation."""
     return make_request("conversations.messages", models.page(models.message), name=name, **whose, **options)
 
 
-def messages_after(name: Name, whose: Whose, after: str | None, **options: Any) -> ClientRequest[Page[Message]]:
+def messages_after(
+    name: Name, whose: Whose, after: str | None, *, withdrawn: bool | None = None, order: Order | None = None
+) -> ClientRequest[Page[Message]]:
     """Return a page of a conversation's messages."""
-    return messages(name, whose, limit=PAGE, after=after, **options)
+    return messages(name, whose, limit=PAGE, after=after, withdrawn=withdrawn, order=order)
 
 
 def get_message(identifier: Name) -> ClientRequest[Message]:
     """Return a message."""
     return make_request("conversations.get_message", models.message, id=identifier)
+
+
+def rename(name: Name, whose: Whose, title: str) -> ClientRequest[None]:
+    """Give a conversation a new title. Servers up to 0.2.0 lack the route."""
+    return make_request("conversations.rename", models.nothing, name=name, title=title, **whose)
 
 
 def end(name: Name, whose: Whose) -> ClientRequest[None]:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
 from types import EllipsisType
-from typing import TypeVar
+from typing import TypedDict, TypeVar, Unpack
 
 from mnemolog.client.models import Json
 from mnemolog.client.requests import ClientRequest
@@ -17,6 +16,12 @@ _JSON_NAMES = {"memory_days": "memoryDays", "message_days": "messageDays", "usag
 T = TypeVar("T")
 Days = int | EllipsisType | None
 """A number of days, None for ever, or `...` for as it is set."""
+
+
+class _Limits(TypedDict, total=False):
+    memory_days: Days
+    message_days: Days
+    usage_log_days: Days
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,17 +52,17 @@ def get_policy() -> ClientRequest[RetentionPolicy]:
     return ClientRequest("GET", _PATH, _parse_policy, operation="retention.get")
 
 
-def set_policy(**days: Days) -> ClientRequest[RetentionPolicy]:
+def set_policy(**days: Unpack[_Limits]) -> ClientRequest[RetentionPolicy]:
     """Change the policy."""
     return _add_days(ClientRequest("PATCH", _PATH, _parse_policy, operation="retention.update"), days)
 
 
-def preview_policy(**days: Days) -> ClientRequest[RetentionPreview]:
+def preview_policy(**days: Unpack[_Limits]) -> ClientRequest[RetentionPreview]:
     """Count what a policy would delete."""
     return _add_days(ClientRequest("POST", f"{_PATH}/preview", _parse_preview, operation="retention.preview"), days)
 
 
-def _add_days(request: ClientRequest[T], days: Mapping[str, Days]) -> ClientRequest[T]:
+def _add_days(request: ClientRequest[T], days: _Limits) -> ClientRequest[T]:
     arguments: Json = {name: value for name, value in days.items() if value is not ...}
     return replace(request, arguments=arguments, body={_JSON_NAMES[name]: value for name, value in arguments.items()})
 

@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import Any
 
 from mnemolog.domain.ports.audit import Earlier
+from mnemolog.domain.renaming import is_renaming
 
 
 def changeable(copy: Mapping[str, Any]) -> Collection[str]:
@@ -86,7 +87,8 @@ def _format_by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[
         for row in agent_rows:
             speaker = f"{row['role'].lower()}: " if "role" in row else ""
             state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
-            yield f"- {_format_day(row)}  {speaker}{row['content']}" + (f" ({state})" if state else "")
+            text = f"renamed to “{row['title']}”" if "role" in row and is_renaming(row) else row["content"]
+            yield f"- {_format_day(row)}  {speaker}{text}" + (f" ({state})" if state else "")
             for old in _list_earlier_values(row, "content"):
                 yield f"  until {_format_day(old, 'until')}: {old['content']}"
         yield ""

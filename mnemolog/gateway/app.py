@@ -26,7 +26,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.gateway import health, openapi, parsing
+from mnemolog.gateway import api_page, health, openapi, parsing
 from mnemolog.gateway.auth.authentication import AuthScheme, authenticate
 from mnemolog.gateway.call import (
     Call,
@@ -130,7 +130,7 @@ def operations() -> tuple[Operation, ...]:
 
     async def show_page(call: Call) -> Response:
         del call
-        return HTMLResponse(openapi.page(describe_routes()), headers=health.CLOSED)
+        return HTMLResponse(api_page.render_page(describe_routes()), headers=health.CLOSED)
 
     def make_open_operation(
         path: str, operation_id: str, handle: Handler, summary: str, answer_type: type | None = None

@@ -1,25 +1,31 @@
-"""Build the OpenAPI 3.1 document and its HTML page from the table of operations.
-
-The page loads no scripts or fonts.
-"""
+"""Build the OpenAPI 3.1 document from the table of operations."""
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Sequence
-from html import escape
 from typing import Any
 
+from mnemolog.api import USER_HEADER, USER_PREFIX
 from mnemolog.gateway.datarobot.formats import Detail
 from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
 from mnemolog.gateway.openapi_examples import EXAMPLES
+from mnemolog.gateway.openapi_prompts import ANSWER, PROMPT_MESSAGE
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import PROBLEM, speaks_datarobot, speaks_native
 from mnemolog.gateway.sap.formats import Error
 from mnemolog.service.errors import ProblemDetails
 
+_DESCRIPTION = f"""\
+Memory for AI agents. Send an API token as `Authorization: Bearer TOKEN`, and bodies as JSON.
+
+To keep a request to one person, put `{USER_PREFIX}` before the path of any route, and send the person's name \
+in the header `{USER_HEADER.title()}`, percent-encoded. The request then needs no `user`, \
+and other people's ids get 404.
+
+A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}
+_OWN_SCHEMAS = {"PromptMessage": PROMPT_MESSAGE}
 _PATH_PARAMETER = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a repeat of this write safe for 24 hours", _TEXT, "header")
@@ -68,23 +74,11 @@ def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
         "info": {
             "title": "mnemolog",
             "version": version,
-            "description": "An event-sourced memory service for AI agents, on the wire formats of two published SDKs.",
+            "description": _DESCRIPTION,
         },
         "paths": paths,
         "components": {"schemas": schemas, "securitySchemes": security},
     }
-
-
-def page(described: dict[str, Any]) -> str:
-    """Return the document as an HTML page."""
-    sections = []
-    for path, methods in described["paths"].items():
-        for method, operation in methods.items():
-            sections.append(_format_section(path, method.upper(), operation))
-    title = f"{described['info']['title']} {described['info']['version']}"
-    return _PAGE.format(
-        title=escape(title), about=escape(described["info"]["description"]), sections="\n".join(sections)
-    )
 
 
 def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
@@ -94,6 +88,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
     parameters = [{"name": name, "in": "path", "required": True, "schema": _TEXT} for name in path_names]
     parameters += [
         {"name": parameter.name, "in": parameter.place, "description": parameter.about, "schema": parameter.schema}
+        | ({"required": True} if parameter.required else {})
         for parameter in declared_parameters
     ]
     description: dict[str, Any] = {
@@ -115,6 +110,8 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         description["requestBody"] = {"content": content}
     elif operation.body is not None:
         body = dict(operation.body)
+        if "answer" in body.get("properties", ()):
+            body["properties"] = body["properties"] | {"answer": ANSWER}
         schemas |= _lift_refs(body.pop("$defs", {}))
         content = {"schema": _lift_refs(body), "example": operation.example}
         description["requestBody"] = {"content": {"application/json": content}}
@@ -128,7 +125,7 @@ def _add_result(model: type, schemas: dict[str, Any]) -> str:
     """Add the schemas of a result to the components, and return its name."""
     name, components = describe_result(model)
     for title, schema in components.items():
-        component = schema | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
+        component = _OWN_SCHEMAS.get(title, schema) | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
         if schemas.setdefault(title, component) != component:
             message = f"two schemas are named {title}; give one of the models another title"
             raise ValueError(message)
@@ -180,46 +177,3 @@ def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[s
 def _lift_refs(schema: Any) -> Any:
     """Return a schema whose references point to the document's components."""
     return replace_refs(schema, lambda ref: {"$ref": ref.replace("#/$defs/", COMPONENTS)})
-
-
-def _format_section(path: str, method: str, operation: dict[str, Any]) -> str:
-    lines = [
-        f"<h2><code>{method} {escape(path)}</code></h2>",
-        f"<p>{escape(operation['summary'])}</p>",
-    ]
-    if operation["parameters"]:
-        rows = "".join(
-            f"<tr><td><code>{escape(parameter['name'])}</code><td>{parameter['in']}"
-            f"<td>{escape(parameter.get('description', ''))}"
-            for parameter in operation["parameters"]
-        )
-        lines.append(f"<table>{rows}</table>")
-    for content in operation.get("requestBody", {}).get("content", {}).values():
-        example = content["example"]
-        text = example if isinstance(example, str) else json.dumps(example, ensure_ascii=False, indent=2)
-        lines.append(f"<pre>{escape(text)}</pre>")
-    answers = ", ".join(
-        f"{status} {escape(response['description'])}" for status, response in operation["responses"].items()
-    )
-    lines.append(f"<p class=answers>{answers}</p>")
-    return "\n".join(lines)
-
-
-_PAGE = """<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width">
-<title>{title}</title>
-<style>
-body {{ font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem }}
-h2 {{ font-size: 1rem; margin-top: 2.5rem; border-top: 1px solid #8886; padding-top: 1rem }}
-pre {{ background: #8882; padding: .75rem; overflow-x: auto }}
-td {{ padding: 0 1rem 0 0; vertical-align: top }}
-.answers {{ color: #888 }}
-:root {{ color-scheme: light dark }}
-</style>
-<h1>{title}</h1>
-<p>{about} The same as data: <a href="/openapi.json">openapi.json</a>.</p>
-{sections}
-</html>
-"""

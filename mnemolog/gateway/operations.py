@@ -24,6 +24,7 @@ class Parameter(NamedTuple):
     about: str
     schema: Mapping[str, Any]
     place: Literal["query", "header"] = "query"
+    required: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, Literal, NamedTuple, TypeVar
 
 from pydantic import Field
 
@@ -23,6 +23,7 @@ ROWS_AT_ONCE = 64
 """How many rows are read before their size is looked at; each may have a megabyte."""
 Limit = Annotated[int, Field(ge=1, le=MAX_LIMIT, description="how many at most")]
 Cursor = Annotated[str | None, Field(description="`next` of the previous page")]
+Order = Annotated[Literal["oldest", "newest"], Field(description="which come first, by the time of storing")]
 Row = TypeVar("Row", MemoryRow, MessageRow)
 ReadRows = Callable[[str, Filter, int, int | None, PageEnd | None], Awaitable[Sequence[Row]]]
 _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
@@ -50,17 +51,26 @@ def measure_row(row: MemoryRow | MessageRow) -> int:
 
 
 async def read_page(
-    read: ReadRows[Row], tenant: str, row_filter: Filter, limit: int, cursor: str | None
+    read: ReadRows[Row],
+    tenant: str,
+    row_filter: Filter,
+    limit: int,
+    cursor: str | None,
+    *,
+    keep: Callable[[Row], bool] = bool,
 ) -> tuple[list[Row], str | None]:
-    """Return the rows of a page, and the cursor of the next one if there are more."""
+    """Return the rows of a page, and the cursor of the next one if there are more. Only rows to `keep` count."""
     rows: list[Row] = []
     after = parse_cursor(cursor)
-    size = 0
+    size = skipped = 0
     while True:
-        # One row more than the limit shows whether there is a next page.
-        count = min(limit + 1 - len(rows), ROWS_AT_ONCE)
+        # One row more than the limit shows whether there is a next page. Where rows are skipped, more will be.
+        count = min(limit + 1 - len(rows) + skipped, ROWS_AT_ONCE)
         batch = await read(tenant, row_filter, 0, count, after)
         for row in batch:
+            if not keep(row):
+                skipped += 1
+                continue
             size += measure_row(row)
             # The first row is taken whatever its size, or paging could never get past it.
             if len(rows) == limit or (rows and size > PAGE_BYTES):
@@ -68,7 +78,7 @@ async def read_page(
             rows.append(row)
         if len(batch) < count:
             return rows, None
-        after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+        after = PageEnd(batch[-1]["created"], batch[-1]["id"])
 
 
 async def iterate_rows(read: ReadRows[Row], tenant: str, row_filter: Filter) -> AsyncIterator[Row]:

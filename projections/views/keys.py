@@ -82,6 +82,11 @@ def titles(tenant: str, agent: str, invoker: str, group: str) -> str:
     return index("titles", tenant, agent, invoker, group)
 
 
+def renamings(tenant: str, agent: str, invoker: str, group: str) -> str:
+    """Return the index of a conversation's messages that carry nothing but a title."""
+    return index("renamings", tenant, agent, invoker, group)
+
+
 def spoken_by(tenant: str, name: str) -> str:
     """Return how the indexes begin of what a speaker said, in any case of the name. There is one a conversation."""
     return prefix("speaker", tenant, name.casefold())

@@ -16,6 +16,7 @@ from mnemolog.domain.aggregates.message import (
     MessageWithdrawn,
     message_of,
 )
+from mnemolog.domain.renaming import is_renaming
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
@@ -45,8 +46,7 @@ def view(fact: Fact) -> Sequence[Op]:
                     fact.stream, "recent", keys.by_owner("conversations", tenant, added.agent, added.invoker), fact.time
                 ),
             ]
-            if added.title is not None:
-                ops.append(Rank(key, "title", keys.titles(tenant, added.agent, added.invoker, added.group), fact.time))
+            ops += _index_title(key, row, fact)
             if added.name and added.name != added.invoker and added.role in SPOKEN_ROLES:
                 speaker_index = keys.spoken_in(tenant, added.name, added.agent, added.invoker, added.group)
                 ops.append(Rank(key, "speaker", speaker_index, fact.time))
@@ -69,6 +69,12 @@ def view(fact: Fact) -> Sequence[Op]:
             ]
         case _:
             return []
+
+
+def _index_title(key: str, row: Json, fact: Fact) -> list[Op]:
+    conversation = fact.tenant, row["agent"], row["invoker"], row["group"]
+    ops: list[Op] = [Rank(key, "title", keys.titles(*conversation), fact.time)] if "title" in row else []
+    return [*ops, Rank(key, "renaming", keys.renamings(*conversation), fact.time)] if is_renaming(row) else ops
 
 
 def _record_reading(key: str, reading: MessageRead) -> list[Op]:

@@ -4,6 +4,7 @@ import asyncio
 import json
 import pickle
 import uuid
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -63,6 +64,7 @@ BY_USER = {
     ),
     "Conversation.context": lambda view, user: view.conversation("chat", user=user).context("The treasure?"),
     "Conversation.messages": lambda view, user: view.conversation("chat", user=user).messages(last=5),
+    "Conversation.rename": lambda view, user: view.conversation("chat", user=user).rename("Trees"),
     "Conversation.delete": lambda view, user: view.conversation("chat", user=user).delete(),
 }
 """Without a user, the call is about the view's person. Another user is refused."""
@@ -223,3 +225,111 @@ def test_a_conversation_erases_only_its_own_messages(memory, ann, bob):
     request = requests.delete_message_in("chat", {"user": ann.user}, ann.answer.id)
     assert [memory.send(request) for _ in "ab"] == [None, None]  # A request without an answer is repeated.
     assert talk.messages() == [ann.turn.question]
+
+
+# ---- what a chat application needs ----
+
+
+def read_pages(read):
+    pages = [read(after=None)]
+    while pages[-1].next is not None:
+        pages.append(read(after=pages[-1].next))
+    return pages
+
+
+@pytest.fixture
+def newcomer(memory):
+    return memory.for_user(uuid.uuid4())
+
+
+def test_newest_first_is_the_reverse_of_every_list_of_memories(newcomer):
+    entries = [newcomer.add(f"Note {n}", agent=f"a{n % 2}", pinned=n % 3 == 0, metadata={"n": n}) for n in range(8)]
+    for entry in entries[2:5]:
+        newcomer.retire(entry.id)
+    selections = [
+        {},
+        {"agent": "a1"},
+        {"retired": True},
+        {"pinned": True},
+        {"pinned": False},
+        {"where": {"n": {"$gt": 0}}},
+    ]
+    for selection in selections:
+        expected = newcomer.list(**selection)[::-1]
+        pages = read_pages(partial(newcomer.list, order="newest", limit=2, **selection))
+        assert len(expected) > 1
+        assert [entry for page in pages for entry in page] == expected, selection
+        assert list(newcomer.iterate(order="newest", **selection)) == expected
+    with pytest.raises(Invalid, match="order"):
+        newcomer.list(order="desc")
+
+
+def test_scrolling_back_is_not_disturbed_by_new_erased_or_hidden_messages(newcomer):
+    talk = newcomer.conversation("long")
+    talk.add_many([{"role": "user", "text": str(n)} for n in range(4)])
+    talk.rename("Numbers")
+    talk.add_many([{"role": "user", "text": str(n)} for n in range(4, 7)])
+    newest = talk.messages(order="newest", limit=2)
+    talk.add("user", "new")
+    talk.delete_message(newest[-1].id)
+    older = talk.messages(order="newest", limit=3, after=newest.next)
+    oldest = talk.messages(order="newest", limit=3, after=older.next)
+    assert ["".join(message.text for message in page) for page in (newest, older, oldest)] == ["65", "432", "10"]
+    assert oldest.next is None
+    assert talk.messages(order="newest") == talk.messages()[::-1]
+    assert talk.messages(last=4, order="newest") == talk.messages()[:-5:-1]
+    with pytest.raises(Invalid, match="last"):
+        talk.messages(last=2, limit=2)
+
+
+def test_conversations_come_in_pages(newcomer):
+    for name in "abcde":
+        newcomer.conversation(name).add("user", "Hello")
+    pages = read_pages(partial(newcomer.conversations, limit=2))
+    assert ["".join(summary.name for summary in page) for page in pages] == ["ed", "cb", "a"]
+
+
+def test_renaming_changes_the_title_and_nothing_that_was_said(newcomer):
+    talk = newcomer.conversation("chat", title="First")
+    with pytest.raises(NotFound):
+        talk.rename("Too early")
+    assert newcomer.conversations() == []
+    talk.begin_turn("Hello").finish("Hi")
+    before = talk.messages()
+    for title in ("Second", "Zebrafinch"):
+        talk.rename(title)
+    with pytest.raises(Invalid, match="title"):
+        talk.rename("")
+    assert talk.messages() == talk.messages(last=2) == before
+    assert [(summary.title, summary.messages) for summary in newcomer.conversations()] == [("Zebrafinch", 2)]
+    assert [message["content"] for message in talk.begin_turn("And?").messages] == ["Hello", "Hi", "And?"]
+    assert newcomer.conversations()[0].title == "Zebrafinch"
+    assert all(hit.role != "system" for hit in newcomer.search_messages("Zebrafinch"))
+
+
+def test_a_title_is_exported_undone_and_erased_like_a_message(memory, newcomer):
+    def list_titles(view=newcomer):
+        return [(summary.title, summary.messages) for summary in view.conversations()]
+
+    talk = newcomer.conversation("chat")
+    talk.add("user", "Hello", title="First")
+    talk.rename("Zebrafinch")
+    copy = memory.for_user(uuid.uuid4())
+    copy.import_person(newcomer.export(), user=copy.user)
+    assert (list_titles(copy), len(copy.conversation("chat").messages())) == ([("Zebrafinch", 1)], 1)
+
+    undo = newcomer.undo(conversation="chat").apply()
+    assert list_titles() == [("First", 1)]
+    newcomer.undo(of=undo.id).apply()
+    assert list_titles() == [("Zebrafinch", 1)]
+
+    newcomer.plan_erasure(containing="Zebrafinch").apply()
+    assert list_titles() == [("First", 1)]
+    copy.conversation("chat").delete()
+    assert "Zebrafinch" not in json.dumps([newcomer.export(), copy.export()])
+    talk.rename("Zebrafinch")
+    newcomer.forget()
+    with pytest.raises(NotFound):
+        talk.rename("Zebrafinch")
+    talk.add("user", "Hello again")
+    assert list_titles() == [(None, 1)]

@@ -32,7 +32,8 @@ BESIDE = {"producers", "projections", "workers"}
 """Folders at the top of the repository that are imported below `mnemolog`, where links lead to them."""
 
 REQUESTS = {
-    f"mnemolog.client.{name}" for name in ("decoding", "model_objects", "errors", "models", "recall", "requests")
+    f"mnemolog.client.{name}"
+    for name in ("decoding", "errors", "model_objects", "models", "options", "recall", "requests")
 }
 """The part of the client that only describes calls. It is a room of its own, which the tools of MCP use, too."""
 FEATURES = (

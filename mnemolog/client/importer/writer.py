@@ -15,13 +15,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from itertools import pairwise
-from typing import Any
+from typing import Any, cast
 
 from mnemolog.client.errors import Conflict, Invalid, NotFound
 from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
 from mnemolog.client.importer.owners import Owners
 from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.models import Entry, Message
+from mnemolog.client.options import NewMemory
 from mnemolog.client.person_import import Imported
 from mnemolog.client.synchronous import Memory
 from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
@@ -373,7 +374,7 @@ class _Writer:
                 stored = memory.list(user=row["user"], agent=row["agent"], key=row["key"], limit=1)
                 if [(entry.text, entry.metadata) for entry in stored] == [(row["text"], row["metadata"])]:
                     return
-            memory.add_many(batch)
+            memory.add_many(cast("list[NewMemory]", batch))
 
         self.report.new_memories += self._send(list(self._pending.values()), add_missing)
         self._pending.clear()

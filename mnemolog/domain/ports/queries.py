@@ -211,6 +211,7 @@ class Filter:
     `key` is the key of a memory, and `where` a condition on the metadata. `given`: only messages whose writers were
     given the memory or message with this id. `retired`: retired memories instead of current ones; None for both.
     `pinned`: only memories that are, or are not; a person's pinned ones are found without reading the others.
+    `newest_first` reverses the order of a list, and `after` then means older.
     """
 
     agent: str | None = None
@@ -223,6 +224,7 @@ class Filter:
     given: str | None = None
     retired: bool | None = False
     pinned: bool | None = None
+    newest_first: bool = False
 
 
 class PageEnd(NamedTuple):
@@ -263,7 +265,7 @@ ThingKind = Literal["memory", "message", "session", "space"]
 
 
 class ConversationSpan(NamedTuple):
-    """A conversation: its first and its newest message, and how many it has."""
+    """A conversation: its first and its newest message, and how many it has besides those that only rename it."""
 
     first: MessageRow
     last: MessageRow

@@ -21,6 +21,7 @@ from pydantic import BeforeValidator, Field
 from pydantic.json_schema import SkipJsonSchema
 
 from mnemolog.client import recall, requests
+from mnemolog.client.options import Owner
 from mnemolog.client.requests import ClientRequest
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.gateway.mcp.arguments import CarefulServer
@@ -69,7 +70,7 @@ class Connection:
     agent: str
 
     @property
-    def owner(self) -> dict[str, Any]:
+    def owner(self) -> Owner:
         """The arguments that name the owner in each call."""
         return {"agent": self.agent, "user": self.user}
 
@@ -179,9 +180,15 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
     ) -> FoundMessages:
         """Find what was said in earlier conversations with the person, also imported ones."""
         caller = find_caller(ctx)
-        raw_filters = {"conversation": conversation, "since": since, "until": until}
-        filters = {name: _parse_optional(value) for name, value in raw_filters.items()}
-        hits = await caller.send(recall.search_messages(query, limit=limit, **filters, **caller.owner))
+        request = recall.search_messages(
+            query,
+            limit=limit,
+            conversation=_parse_optional(conversation),
+            since=_parse_optional(since),
+            until=_parse_optional(until),
+            **caller.owner,
+        )
+        hits = await caller.send(request)
         return FoundMessages(messages=fit_results(FoundMessage, hits), missing=hits.missing)
 
     @mcp_server.tool(title="List memories", annotations=_READS)
@@ -194,8 +201,8 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
     ) -> Listed:
         """List all that is remembered."""
         caller = find_caller(ctx)
-        filters = {"after": _parse_optional(after), "pinned": pinned or None}
-        page = await caller.send(requests.page(None, limit=limit, **filters, **caller.owner))
+        request = requests.page(None, limit=limit, after=_parse_optional(after), pinned=pinned or None, **caller.owner)
+        page = await caller.send(request)
         return Listed(memories=fit_results(KeptMemory, page), next=page.next)
 
     @mcp_server.tool(title="Correct a memory", annotations=_CHANGES)

@@ -10,6 +10,7 @@ from mnemolog.api import EVENTS, ROUTES, Route
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
+from mnemolog.gateway.field_descriptions import add_descriptions
 from mnemolog.gateway.model_schemas import Schema, describe_request
 from mnemolog.gateway.native.streams import RESUME, STREAMS
 from mnemolog.gateway.near_misses import refuse_near_misses
@@ -19,6 +20,7 @@ from mnemolog.service.errors import invalid
 from mnemolog.service.models import dump_result
 from mnemolog.service.services import find_signature
 
+_CURSORS = ("after", "before")
 _JSON_TYPES = {
     "integer": "a whole number",
     "number": "a number",
@@ -33,8 +35,12 @@ def make_operation(name: str, route: Route) -> Operation:
     signature = find_signature(name)
     in_path = {field for field in signature.request.model_fields if f"{{{field}}}" in route.path}
     schema = describe_request(signature.request, without=in_path)
+    schema["properties"] = add_descriptions(schema["properties"])
     fields = {field: _simplify_schema(field_schema) for field, field_schema in schema["properties"].items()}
-    parameters = [] if route.has_body else [_make_parameter(*field) for field in fields.items()]
+    required = schema.get("required", ())
+    parameters = [
+        _make_parameter(*field, required=field[0] in required) for field in fields.items() if not route.has_body
+    ]
     if route.stream == EVENTS:
         parameters.append(RESUME)
 
@@ -93,10 +99,13 @@ def _simplify_schema(schema: Schema) -> Schema:
     return _simplify_schema(schema["anyOf"][0]) | rest if "anyOf" in schema else rest
 
 
-def _make_parameter(name: str, schema: Schema) -> Parameter:
+def _make_parameter(name: str, schema: Schema, *, required: bool) -> Parameter:
     plain = {key: value for key, value in schema.items() if key != "description"}
-    in_json = schema.get("type") in {"object", "array"}
-    return Parameter(name, schema.get("description", ""), {"type": "string"} if in_json else plain)
+    if schema.get("type") in {"object", "array"}:
+        plain = {"type": "string"}
+    elif name in _CURSORS:  # A typed client must be able to pass a page's `next` as it is; it leaves out a null.
+        plain = {"type": ["string", "null"]}
+    return Parameter(name, schema.get("description", ""), plain, required=required)
 
 
 def _parse_value(query: dict[str, list[str]], name: str, schema: Schema) -> Any:

@@ -25,7 +25,7 @@ from mnemolog.service.models import (
     User,
     parse_metadata,
 )
-from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
+from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit, Order
 
 Role = Literal["user", "assistant", "system", "tool"]
 
@@ -91,8 +91,15 @@ class MessageQuery(ConversationName):
 
     last: int | None = Field(default=None, ge=1, le=MAX_LIMIT, description="only the last messages, at most this many")
     withdrawn: bool = Field(default=True, description="false leaves out what an undo has withdrawn, as a prompt must")
+    order: Order = "oldest"
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
+
+
+class NewTitle(ConversationName):
+    """A conversation's new title."""
+
+    title: Identifier = Field(description="what lists show for the conversation from now on")
 
 
 class MessageId(RequestModel):
@@ -167,8 +174,21 @@ class MessagePage(ResultModel, title="Talk"):
     next: str | None
 
 
+class Repeat(ResultModel):
+    """A memory or a message that an answer seems to repeat, and the `words` that they share."""
+
+    id: str
+    words: list[str]
+
+
+class Repeats(ResultModel):
+    """What an answer seems to repeat of all that it was given, likeliest first."""
+
+    items: list[Repeat]
+
+
 class ConversationSummary(ResultModel, title="Conversation"):
-    """A conversation: how many messages it has, and when the first and the last were said.
+    """A conversation: how many messages it has, when it began, and when it last got a message or a new title.
 
     A conversation without a `title` has a `first_line`: up to 120 characters of the dialogue's beginning.
     """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 from typing import Final
@@ -10,6 +10,7 @@ from typing import Final
 from mnemolog.domain.aggregates import message
 from mnemolog.domain.erasure.message import LEARNED_AT_ONCE
 from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.renaming import is_renaming, make_renaming
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.first_line import find_first_line
@@ -26,7 +27,10 @@ from mnemolog.service.conversations.models import (
     MessagePage,
     MessageQuery,
     NewMessages,
+    NewTitle,
+    Repeats,
 )
+from mnemolog.service.conversations.repeats import find_repeats
 from mnemolog.service.errors import ServiceError, invalid_argument, not_found_error, rejection_error
 from mnemolog.service.models import make_part
 from mnemolog.service.ownership import delete_owned, normalize_id
@@ -80,16 +84,20 @@ class Conversations(UseCases):
     async def messages(self, ctx: Context, request: MessageQuery) -> MessagePage:
         """List the messages of a conversation in order: the last ones, or page by page."""
         row_filter = _make_filter(_make_target(ctx, request))
-        read = self.ports.queries.messages
+        newest_first = request.order == "newest"
+
+        def is_listed(row: MessageRow) -> bool:
+            return not is_renaming(row) and (request.withdrawn or not row.get("withdrawn"))
+
         if request.last is None:
-            rows, cursor = await read_page(read, ctx.tenant, row_filter, request.limit, request.after)
-            rows = [row for row in rows if request.withdrawn or not row.get("withdrawn")]
+            read, row_filter = self.ports.queries.messages, replace(row_filter, newest_first=newest_first)
+            rows, cursor = await read_page(read, ctx.tenant, row_filter, request.limit, request.after, keep=is_listed)
         elif request.model_fields_set & {"after", "limit"}:
             detail = "cannot be given with `after` or `limit`: it is a page of its own"
             raise invalid_argument(detail, "last")
         else:
-            rows = await self._read_last(ctx.tenant, row_filter, request.last, withdrawn=request.withdrawn)
-            cursor = None
+            rows = await self._read_last(ctx.tenant, row_filter, request.last, is_listed)
+            rows, cursor = rows[::-1] if newest_first else rows, None
         self.ports.record_usage(ctx, "list", len(rows), agent=row_filter.agent, invoker=row_filter.invoker)
         return MessagePage(items=[Message.from_row(row) for row in rows], next=cursor)
 
@@ -97,6 +105,24 @@ class Conversations(UseCases):
     async def get_message(self, ctx: Context, request: MessageId) -> Message:
         """Return a message."""
         return Message.from_row(await self.get_row(ctx, request.id))
+
+    @use_case()
+    async def repeats(self, ctx: Context, request: MessageId) -> Repeats:
+        """List what an answer seems to repeat of the memories and messages that it was given."""
+        return Repeats(items=await find_repeats(self.ports, ctx, await self.get_row(ctx, request.id)))
+
+    @use_case()
+    async def rename(self, ctx: Context, request: NewTitle) -> None:
+        """Give a conversation a new title. Its transcript stays as it is."""
+        target = _make_target(ctx, request)
+        if not await self.ports.queries.latest_messages(ctx.tenant, _make_filter(target), 1):
+            raise rejection_error(message.no_conversation())
+        rows = await self.add_rows(ctx, message.AddMessages(target=target, parts=(make_renaming(request.title),)))
+        if rows and rows[0]["number"] == 0:
+            # The conversation was erased after the check above, and a title must not open it again.
+            erasure = message.DeleteMessage(target=message.MessageTarget(message=rows[0]["id"]))
+            await self.ports.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), [erasure])
+            raise rejection_error(message.no_conversation())
 
     @use_case(erases=True)
     async def delete(self, ctx: Context, request: ConversationName) -> None:
@@ -171,12 +197,14 @@ class Conversations(UseCases):
             for new in added[start:]
         ]
 
-    async def _read_last(self, tenant: str, row_filter: Filter, last: int, *, withdrawn: bool) -> list[MessageRow]:
+    async def _read_last(
+        self, tenant: str, row_filter: Filter, last: int, keep: Callable[[MessageRow], bool]
+    ) -> list[MessageRow]:
         """Return the last messages. More than a page holds are refused, because fewer would pass for all."""
         step = min(ROWS_AT_ONCE, last)
         while True:
             latest = await self.ports.queries.latest_messages(tenant, row_filter, step)
-            rows = [row for row in latest if withdrawn or not row.get("withdrawn")][-last:]
+            rows = [*filter(keep, latest)][-last:]
             if sum(map(measure_row, rows)) > PAGE_BYTES:
                 detail = f"last: these messages have more than {PAGE_BYTES} bytes; ask for fewer, or page by page"
                 raise ServiceError(Reason.TOO_LARGE, detail)

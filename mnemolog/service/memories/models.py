@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, NotRequired, Self
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, Field, field_validator, model_validator
 from typing_extensions import TypedDict
 
 from mnemolog.domain.aggregates.memory import Why
@@ -26,7 +26,7 @@ from mnemolog.service.models import (
     User,
     parse_metadata,
 )
-from mnemolog.service.paging import DEFAULT_LIMIT, Cursor, Limit
+from mnemolog.service.paging import DEFAULT_LIMIT, Cursor, Limit, Order
 from mnemolog.service.recall_times import extend_day
 
 Key = Annotated[Identifier | None, Field(description="the caller's own name for the memory")]
@@ -49,6 +49,15 @@ class NewEntry(RequestModel):
     )
     conversation: Identifier | None = Field(default=None, description="in which it is written; its undo covers it")
     pinned: bool = Field(default=False, description="part of every context; under a key, left out keeps the pin")
+
+    @field_validator("text", mode="before")
+    @classmethod
+    def _refuse_messages(cls, text: object) -> object:
+        """Other memory libraries take a chat's messages here."""
+        if isinstance(text, list):
+            message = "must be one text; a chat's messages go into a conversation, and memories can be learned from it"
+            raise ValueError(message)  # noqa: TRY004 -- pydantic reports only this kind
+        return text
 
 
 class NewEntries(RequestModel):
@@ -98,6 +107,7 @@ class EntryFilter(RequestModel):
 class EntryQuery(EntryFilter):
     """Which memories to list."""
 
+    order: Order = "oldest"
     limit: Limit = DEFAULT_LIMIT
     after: Cursor = None
 

@@ -107,7 +107,7 @@ class Memories(UseCases):
     @use_case()
     async def page(self, ctx: Context, request: EntryQuery) -> Entries:
         """List memories by time of creation."""
-        row_filter = _make_filter(ctx, request)
+        row_filter = replace(_make_filter(ctx, request), newest_first=request.order == "newest")
         rows, cursor = await read_page(
             self.ports.queries.memories, ctx.tenant, row_filter, request.limit, request.after
         )

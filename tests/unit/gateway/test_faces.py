@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mnemolog.gateway.app import operations
+from mnemolog.gateway.model_schemas import describe_result
 from mnemolog.gateway.openapi_examples import EXAMPLES
 from tests.support.effort import scale_examples
 from tests.support.gateway_fakes import Server, World, id_in
@@ -339,6 +340,27 @@ def test_the_page_needs_nobody() -> None:
     assert all(operation.path in response.text for operation in operations())
     assert "<script" not in response.text
     assert not re.search(r'(src|href)="(http|//)', response.text)
+
+
+def test_the_page_has_an_index_and_the_fields_of_each_request_and_answer() -> None:
+    """Each route's own section has them, and each link on the page leads somewhere."""
+    server = Server()
+    page, document = server.send("GET", "/docs").text, server.send("GET", "/openapi.json").json()
+    sections = dict(re.findall(r'<section id="([^"]+)">(.*?)</section>', page, re.DOTALL))
+    for operation in operations():
+        answer = describe_result(operation.answer) if operation.answer else ("", {"": {}})
+        names = [
+            *(parameter.name for parameter in operation.parameters),
+            *(operation.body or {}).get("properties", ()),
+            *answer[1][answer[0]].get("properties", ()),
+        ]
+        assert [name for name in names if f"<td><code>{name}</code>" not in sections[operation.operation_id]] == []
+        assert f'href="#{operation.operation_id}"' in page
+    assert "<code>messages[].given[].version</code>" in sections["conversations_add"]
+    assert set(re.findall(r'href="#([^"]+)"', page)) <= set(re.findall(r' id="([^"]+)"', page))
+    assert "<code>/for-user</code>" in page
+    assert "<code>Mnemolog-User</code>" in page
+    assert '"given": []' not in json.dumps(document), "that would record that an answer was given nothing"
 
 
 # ---- a request without a client's help -------------------------------------------------------------------------------

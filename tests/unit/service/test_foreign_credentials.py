@@ -63,6 +63,7 @@ ROUTES = {
     "conversations_regenerate_turn": Row(404, 404, ANN, id="{question}"),
     "conversations_replace_answer": Row(404, 404, ANN | {"answer": "Here.", "given": []}, id="{question}"),
     "conversations_page": Row(403, 200, query="user=ann"),
+    "conversations_rename": Row(403, 404, ANN | {"title": "Hello"}),
     "conversations_delete": Row(403, 404, query="user=ann"),
     "conversations_learn": Row(403, 400, ANN, own=400),  # There is no language model.
     "conversations_estimate_learning": Row(403, 400, ANN, own=400),
@@ -72,6 +73,7 @@ ROUTES = {
     "conversations_delete_message": Row(404, 404, query="conversation=chat&user={caller}", id="{message}"),
     "conversations_index": Row(403, 200, ANN),
     "conversations_given": Row(404, 404, id="{message}"),
+    "conversations_repeats": Row(404, 404, id="{message}"),
     "people_list": Row(200, 200),
     "people_show": BY_ID,
     "people_export": BY_ID,

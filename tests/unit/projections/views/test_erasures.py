@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mnemolog.domain.codec import decode_command
-from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.ports.queries import Filter, PageEnd
 from mnemolog.domain.ports.storage import Match
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.projections.projector import project
@@ -81,6 +81,20 @@ def test_guarantee_7_an_erasure_hides_an_owner_in_every_read() -> None:
         assert await queries.count_memories("acme", Filter(invoker="bob")) == 1
 
     asyncio.run(reads())
+
+
+@pytest.mark.parametrize("owner", [{}, {"agent": "bot"}, {"invoker": "ann"}, {"agent": "bot", "invoker": "ann"}])
+def test_guarantee_7_a_list_from_the_newest_hides_what_is_being_erased(owner) -> None:
+    story = given(add_memory("bob 0", invoker="bob"), *(add_memory("hidden") for _ in range(5)))
+    story.when(erase_owner()).when(add_memory("ann 1")).when(add_memory("bob 2", invoker="bob")).when(
+        add_memory("ann 3")
+    )
+    queries = StoreQueries(views(story))
+    texts, after = [], None
+    while rows := asyncio.run(queries.memories("acme", Filter(**owner, newest_first=True), 0, 1, after)):
+        texts += [row["content"] for row in rows]
+        after = PageEnd(rows[-1]["created"], rows[-1]["id"])
+    assert texts == (["ann 3", "ann 1"] if "invoker" in owner else ["ann 3", "bob 2", "ann 1", "bob 0"])
 
 
 def test_what_is_hidden_waits_by_since_when_until_it_has_ended() -> None:

@@ -1,0 +1,129 @@
+"""The options of the clients' requests, declared so that a type checker notices a misspelt one."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterable, Mapping
+from datetime import date, datetime
+from typing import Any, Literal, Required, TypedDict
+
+Name = str | int | uuid.UUID
+"""An id or a name. It is stored as text, so 42 and "42" are the same."""
+Order = Literal["oldest", "newest"]
+Mode = Literal["both", "meaning", "words"]
+Included = Literal["memories", "messages"]
+Time = str | date | None
+Where = Mapping[str, Any] | None
+
+
+class Owner(TypedDict, total=False):
+    """A user and an agent. A person's token needs no user."""
+
+    user: Name | None
+    agent: Name | None
+
+
+class Paging(TypedDict, total=False):
+    """Which page of a list."""
+
+    limit: int | None
+    after: str | None
+    order: Order | None
+
+
+class MemoryFields(Owner, total=False):
+    """What a new memory may have beside its text and metadata."""
+
+    key: Name | None
+    expected: int | None
+    created: Time
+    expires: Time
+    conversation: Name | None
+    pinned: bool | None
+
+
+class NewMemory(MemoryFields, total=False):
+    """A memory for `add_many`. The keys are the arguments of `add`, and only `text` is required."""
+
+    text: Required[str]
+    metadata: Mapping[str, Any] | None
+
+
+class MemoryFilter(Owner, total=False):
+    """Which memories to list or count."""
+
+    key: Name | None
+    retired: bool | None
+    pinned: bool | None
+
+
+class MemoryListing(MemoryFilter, Paging, total=False):
+    """Which page of which memories."""
+
+
+class MemorySearch(Owner, total=False):
+    """How to search memories."""
+
+    limit: int
+    threshold: float | None
+    mode: Mode
+
+
+class MessageListing(Paging, total=False):
+    """Which messages of a conversation."""
+
+    last: int | None
+    withdrawn: bool | None
+
+
+class _Recall(Owner, total=False):
+    conversation: Name | None
+    since: Time
+    until: Time
+    prefer_user: bool
+    now: datetime | str | None
+
+
+class MessageSearch(_Recall, total=False):
+    """How to search messages."""
+
+    limit: int
+
+
+class ContextOptions(_Recall, total=False):
+    """How to recall a context."""
+
+    budget: int
+    skip_last: int
+    previous: int
+    threshold: float | None
+    where: Where
+    include: Iterable[Included] | None
+    also: Iterable[Name] | None
+
+
+class UndoSelection(Owner, total=False):
+    """What an undo takes back."""
+
+    writer: str | None
+    conversation: Name | None
+    since: Time
+    until: Time
+    of: str | None
+    keep_answers: bool | None
+
+
+class ErasureSelection(Owner, total=False):
+    """What a plan erases."""
+
+    about: Name | None
+    containing: str | None
+    where: Where
+
+
+class LearningOptions(TypedDict, total=False):
+    """What to learn from a conversation, and where to go on."""
+
+    failed: bool
+    instructions: str | None
+    after: str | None
