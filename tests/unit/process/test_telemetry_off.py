@@ -12,7 +12,7 @@ import pytest
 pytestmark = pytest.mark.unit
 _EMBED = """
 import sys
-from mnemolog.runtime.search import model
+from mnemolog.providers import embedding_model as model
 from mnemolog.settings.settings import Settings
 model._load_prepared = lambda settings: settings
 model.load_embedder(Settings())
