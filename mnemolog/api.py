@@ -156,7 +156,12 @@ ROUTES: Mapping[str, Route] = {
         "conversations_replace_answer",
         "Store another answer to a question, and then erase the earlier one",
         errors=(404,),
-        example={"user": "ann", "answer": "How about a curry?", "given": [], "replaces": []},
+        example={
+            "user": "ann",
+            "answer": "How about a curry?",
+            "given": [{"id": _EXAMPLE_ID, "version": 1}],
+            "replaces": ["019a9c3e-7b24-7c05-9d3e-1f5a6b7c8d90"],
+        },
     ),
     "conversations.messages": Route(
         "GET",

@@ -95,11 +95,21 @@ class ContextOptions(_Recall, total=False):
 
     budget: int
     skip_last: int
-    previous: int
     threshold: float | None
     where: Where
     include: Iterable[Included] | None
     also: Iterable[Name] | None
+
+
+class TurnOptions(ContextOptions, total=False):
+    """What the calls of a turn have beside their texts. `name` is the conversation's."""
+
+    name: Name
+    instructions: str | None
+    recent: int
+    speaker: str | None
+    title: str | None
+    metadata: Mapping[str, Any] | None
 
 
 class UndoSelection(Owner, total=False):
