@@ -30,6 +30,7 @@ SLOW = {
     r"tests/unit/.*\[minilm\b": "the default model on PyTorch, as everything that asks for the fixture `pytorch`",
     r"tests/unit/test_own_parsers.*\b20000\b": "the same accidents as before, many more of them",
     r"tests/unit/folder/repair/test_every_page.*(outside|wide|kept)": "dozens of repairs; one such test stays quick",
+    r"tests/unit/docs/test_first_guides.*\[server\]": "the manual's tests once more, on a server",
     r"tests/unit/client/test_types.*mypy": "runs the type checker",
     r"tests/unit/tools/test_site": "builds the whole site",
 }

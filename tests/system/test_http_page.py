@@ -1,5 +1,6 @@
 """`docs/http.md` as typed: curl, and a TypeScript program with types from `/openapi.json`."""
 
+import json
 import os
 import re
 import shutil
@@ -9,39 +10,60 @@ from pathlib import Path
 import pytest
 
 from mnemolog.process.server_process import ServerProcess, run_json
+from tests.support import models
 from tests.support.examples import fill_in, read_programs
 
 pytestmark = pytest.mark.system
-PAGE = (Path(__file__).parents[2] / "docs" / "http.md").read_text("utf-8")
+ROOT = Path(__file__).parents[2]
+*CURL, TYPESCRIPT = read_programs("http.md", "sh")
 
 
-@pytest.mark.skipif(not (shutil.which("npm") and shutil.which("curl")), reason="npm or curl is not on the path")
-def test_the_page_works_as_typed(tmp_path):
-    *commands, program = re.findall(r"```(?:sh|ts)\n(.*?)```", PAGE, re.DOTALL)
-    (tmp_path / "app.mts").write_text(program)
-    (tmp_path / "package.json").write_text("{}")
+@pytest.fixture
+def run_script(tmp_path):
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
-    try:
-        token = run_json("tokens", "create", "--tenant", "acme", "--data", str(server.wait_ready().data))["token"]
-        variables = os.environ | {"MNEMOLOG_URL": server.url, "MNEMOLOG_TOKEN": token, "npm_config_audit": "false"}
-        done = subprocess.run(
-            ["/bin/sh", "-ec", "".join(commands)],
-            cwd=tmp_path,
-            env=variables,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-    finally:
-        server.stop()
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert '"score"' in done.stdout
-    assert done.stdout.count("Ann likes tea.") >= 3  # added, found and listed
-    assert "My cat is called Tom.\\n" in done.stdout  # a line of the context
-    assert "did you mean `user`?" in done.stdout
-    assert "Ann prefers dark mode. ui\n" in done.stdout
-    assert done.stdout.count("Ann prefers dark mode.") == 2
-    assert done.stdout.endswith("[ 'ann' ]\n")
+
+    def run(script, **settings):
+        token = run_json("tokens", "create", "--data", str(server.wait_ready().data))["token"]
+        variables = os.environ | {"MNEMOLOG_URL": server.url, "MNEMOLOG_TOKEN": token, **settings}
+        command = ["/bin/sh", "-ec", script]
+        done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    yield run
+    server.stop()
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not on the path")
+def test_the_requests_work_as_typed(run_script, tmp_path):
+    (begin,) = [script for script in CURL if "-o turn.json" in script]
+    printed = run_script("".join([*CURL, begin]))
+    assert printed.count('"text":"Ann likes tea."') == 4  # added, found, listed, and listed for one person
+    assert '"title":"Buying tea"' in printed
+    assert re.search(r'"items":\[[^\]]*"Try an Assam\..*"Which tea shall I buy\?"', printed)
+    assert "did you mean `user`?" in printed
+    repeated = json.loads((tmp_path / "turn.json").read_text())
+    assert re.match(r"Be brief\.\n\n<recalled .*Ann likes tea\.", repeated["messages"][0]["content"], re.DOTALL)
+    assert (repeated["answer"]["text"], len(repeated["answer"]["given"])) == ("Try an Assam.", 1)
+
+
+@pytest.mark.skipif("TEST_TYPESCRIPT" not in os.environ, reason="TEST_TYPESCRIPT names no folder with the npm packages")
+def test_generated_types_pass_tsc_for_a_whole_turn_with_openais_package(run_script, tmp_path):
+    install, script = TYPESCRIPT.split("\n", 1)
+    assert install.removeprefix("npm install ") in (ROOT / ".ci" / "run").read_text("utf-8")
+    (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
+    (tmp_path / "package.json").write_text("{}")
+    (tmp_path / "app.mts").write_text(*read_programs("http.md", "ts"))
+    replies = iter(["You do.", "Yes, you like tea."])
+    with models.serving() as model:
+
+        def reply(request):
+            body = {"choices": [{"message": {"role": "assistant", "content": next(replies), "refusal": None}}]}
+            models.written(request, 200, json.dumps(body).encode(), **{"content-type": "application/json"})
+
+        model.says = reply
+        printed = run_script(script, OPENAI_BASE_URL=model.url, OPENAI_API_KEY="unused", MODEL="any")
+    assert printed.endswith(*read_programs("http.md", "text"))
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")

@@ -21,27 +21,12 @@ def test_every_program_of_the_page_runs(
     """In an empty folder, as a reader would try them; what names a server is only read."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    programs = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
-    for program in programs:
+    page = PAGE.read_text("utf-8")
+    for program, shown in re.findall(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", page, re.DOTALL):
         code = compile(program, str(PAGE), "exec")
         if "http://" not in program:
             exec(code, {"__name__": "__main__"})  # noqa: S102 -- the page's own
-    printed = capsys.readouterr().out.splitlines()
-    assert printed == [
-        "Ann prefers dark mode.",
-        "2 ['Ann eats everything.', 'Ann is vegetarian.']",
-        "this memory has version 2 now, and not version 1: read it again, then decide anew",
-        "[('Ticket 4711 is about invoices.', 4)]",
-        "65 50",
-        "Note 64",
-        "['On its way.', 'Thanks!']",
-        "changed Ann is vegetarian. Ann is vegan.",
-        "Ann is vegetarian.",
-        "['ann', 'bob']",
-        "['ann']",
-        "0",
-        "20",
-    ]
+            assert capsys.readouterr().out == shown, program
 
 
 def test_the_memory_of_a_web_application_is_opened_before_its_loop(tmp_path, monkeypatch):

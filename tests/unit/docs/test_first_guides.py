@@ -1,12 +1,18 @@
 """The guides whose programs need pytest or a language model run as they are printed."""
 
 import json
+import os
 import re
 import subprocess
 import sys
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
+from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support import models
 from tests.support.examples import read_programs, run_program
 
@@ -19,38 +25,81 @@ def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
 
 
-def test_the_test_on_the_page_passes(tmp_path):
-    (tmp_path / "test_page.py").write_text(*read_programs("testing.md"))
-    command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "-q", "test_page.py"]
-    assert "1 passed" in subprocess.run(command, capture_output=True, text=True, check=False).stdout
+@pytest.mark.parametrize("place", ["folder", "server"])
+def test_the_tests_of_the_web_application_pass(tmp_path, monkeypatch, place):
+    pytest.importorskip("openai")
+    pytest.importorskip("fastapi")
+    (tmp_path / "app.py").write_text(*read_programs("web-application.md"))
+    (tmp_path / "test_app.py").write_text(*read_programs("testing.md"))
+    typed, shown = read_programs("testing.md", "console")[place == "server"].splitlines()
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    with ExitStack() as stack:
+        if place == "server":
+            server = ServerProcess(tmp_path / "data")
+            stack.callback(server.stop)
+            monkeypatch.setenv(
+                "MNEMOLOG_TOKEN", run_json("tokens", "create", "--data", str(server.wait_ready().data))["token"]
+            )
+            monkeypatch.setenv("MNEMOLOG_URL", server.url)
+        done = subprocess.run(["/bin/sh", "-c", typed.removeprefix("$ ")], capture_output=True, text=True, check=False)
+        assert (done.returncode, shown in done.stdout) == (0, True), done.stdout + done.stderr
+        if place == "server":
+            with Memory() as memory:
+                assert "stranger" in [person.user for person in memory.people()]
 
 
-def test_the_web_application_recalls_repeats_and_forgets(monkeypatch):
+@pytest.fixture
+def model():
+    with models.serving() as model:
+        model.says = stream_reply
+        yield model
+
+
+def stream_reply(request, *, last='{"choices": [{"delta": {"content": "ed."}}]}'):
+    request.reply(f'data: {{"choices": [{{"delta": {{"content": "Not"}}}}]}}\n\ndata: {last}\n\n'.encode())
+
+
+@pytest.fixture
+def client(monkeypatch, model):
     pytest.importorskip("openai")
     testclient = pytest.importorskip("fastapi.testclient")
-    with models.serving() as model:
-        model.says = lambda request: request.reply(b'{"choices": [{"message": {"content": "Noted."}}]}')
-        for name, value in {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any"}.items():
-            monkeypatch.setenv(name, value)
-        names = run_program(*read_programs("web-application.md"))
-        (typed,) = read_programs("web-application.md", "sh")
-        with testclient.TestClient(names["app"], headers={"X-User": "ann"}) as client:
-            recalled = []
-            for path, user, body in re.findall(r"8000(\S+) -H 'X-User: (\w+)' \\\n +--json '(.*)'", typed):
-                headers = {"X-User": user, "Idempotency-Key": path}
-                first, _ = (client.post(path, json=json.loads(body), headers=headers) for _ in "ab")
-                recalled.append("My daughter is called Mia." in first.json()["recalled"])
-            assert recalled == [False, True, False]
-            assert [message["role"] for message in client.get(path).json()] == ["user", "assistant"]
-            assert client.get("/chats/monday", headers={"X-User": "bob"}).json() == []
-            message = f"{path}/messages/{client.get(path).json()[-1]['id']}"
-            assert [client.delete(message, headers={"X-User": name}).status_code for name in ("bob", "ann")] == [
-                404,
-                204,
-            ]
-            client.post(path, json={"question": "Hello"}, headers={"X-User": "joanna"})
-            assert [text in client.get("/me").text for text in ("called Mia", "joanna")] == [True, False]
-            assert [client.delete("/me").status_code for _ in "ab"] == [204, 204]
-            assert "joanna" not in client.get("/me").text + client.delete("/me").text
-            client.portal.call(names["memory"].close)
-            client.portal.call(names["model"].close)
+    for name, value in {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any"}.items():
+        monkeypatch.setenv(name, value)
+    app = run_program(*read_programs("web-application.md"))["app"]
+    with testclient.TestClient(app, headers={"X-User": "ann"}, raise_server_exceptions=False) as client:
+        yield client
+
+
+def read_chat(client, path):
+    return [message["text"] for message in reversed(client.get(path).json()["messages"])]
+
+
+def test_the_web_application_recalls_keeps_people_apart_and_forgets(client, model):
+    (typed,) = read_programs("web-application.md", "sh")
+    for path, user, body in re.findall(r"8000(\S+) -H 'X-User: (\w+)' \\\n +--json '(.*)'", typed):
+        assert client.post(path, json=json.loads(body), headers={"X-User": user}).text == "Noted."
+    assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True, False]
+    assert client.get("/chats/monday", headers={"X-User": "bob"}).json()["messages"] == []
+    message = f"{path}/messages/{client.get(path).json()['messages'][0]['id']}"
+    assert [client.delete(message, headers={"X-User": name}).status_code for name in ("bob", "ann")] == [404, 204]
+    client.post(path, json={"question": "Hello"}, headers={"X-User": "joanna"})
+    assert [text in client.get("/me").text for text in ("called Mia", "joanna")] == [True, False]
+    assert [client.delete("/me").status_code for _ in "ab"] == [204, 204]
+    assert "joanna" not in client.get("/me").text + client.delete("/me").text
+
+
+def test_a_stream_that_breaks_off_changes_no_answer_and_can_be_retried(client, model):
+    def post(path, *, fails, key):
+        model.says = partial(stream_reply, last='{"error": {"message": "overloaded"}}') if fails else stream_reply
+        return client.post(path, json={"question": "Hello"}, headers={"Idempotency-Key": key})
+
+    post("/chats/a", fails=True, key="1")
+    assert read_chat(client, "/chats/a") == ["Hello"]
+    post("/chats/a", fails=False, key="1")
+    before = client.get("/chats/a").json()
+    regenerate = f"/chats/a/messages/{before['messages'][0]['id']}/regenerate"
+    post(regenerate, fails=True, key="2")
+    assert client.get("/chats/a").json() == before
+    assert [post(regenerate, fails=False, key="2").text for _ in "ab"] == ["Noted.", "Noted."]
+    assert (read_chat(client, "/chats/a"), len(model.asked)) == (["Hello", "Noted."], 4)
