@@ -1,4 +1,4 @@
-"""Find a phrase in a text, whatever its case, its line breaks and its quotation marks."""
+"""Find a phrase in a text, whatever its case, its line breaks, its hyphens and its quotation marks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,11 @@ from mnemolog.domain.normal_forms import normalize_unicode
 from mnemolog.projections.words.terms import HAN
 
 _QUOTATION_MARK = re.compile("['`\u00ab\u00b4\u00bb\u02bc\u2018-\u201f\u2032\u2033\u2039\u203a\u300c-\u300f]")
+_HYPHEN = re.compile("[\u2010-\u2015\u2212]")
+_INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")
+_QUOTED_LINE = re.compile(r"(?<=[\r\n])(?:[ \t]*+>)++")
+"""Mail and Markdown put `>` before each line that they quote."""
+_BROKEN_WORD = re.compile(r"(?<=\w)[-\u00ad\u2010-\u2015][ \t]*+[\r\n]\s*+")
 _SPACES = re.compile(r"\s+")
 _UNSPACED = f'["\u3001\u3002\u3040-\u30ff{HAN}]'
 _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
@@ -24,28 +29,41 @@ class Phrase:
         escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
         escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
         self._folded = _fold_case(text)
-        self._loose = _fold_layout(self._folded)
+        self._readings = _list_readings(self._folded)
         self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
 
     def is_in(self, text: str) -> bool:
         """Tell whether a text contains the phrase."""
         folded = _fold_case(text)
-        return self._folded in folded or self._loose in _fold_layout(folded)
+        return self._folded in folded or self._is_loosely_in(folded)
 
     def is_in_json(self, text: str) -> bool:
         """Tell whether JSON contains the phrase, also in a string that is JSON in turn."""
         folded = _fold_case(text)
         if any(spelling in folded for spelling in self._in_json):
             return True
-        return self._loose in _fold_layout(_fold_case(_JSON_ESCAPE.sub(_decode_escape, text)))
+        return self._is_loosely_in(_fold_case(_JSON_ESCAPE.sub(_decode_escape, text)))
+
+    def _is_loosely_in(self, folded: str) -> bool:
+        return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
 
 
 def _fold_case(text: str) -> str:
-    return normalize_unicode("NFKC", text.replace("\u00b4", "'")).casefold()
+    """Turkish pairs its dotted and dotless i with other capitals than English does, so all four are one letter."""
+    folded = normalize_unicode("NFKC", text.replace("\u00b4", "'")).casefold()
+    return folded.replace("i\u0307", "i").replace("\u0131", "i")
+
+
+def _list_readings(text: str) -> set[str]:
+    """Return a text without its layout. A hyphen at the end of a line may belong to its word, or only break it."""
+    unquoted = _QUOTED_LINE.sub("", text)
+    readings = map(_fold_layout, {text, _BROKEN_WORD.sub("-", unquoted), _BROKEN_WORD.sub("", unquoted)})
+    return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.
 
 
 def _fold_layout(text: str) -> str:
-    return _OPTIONAL_SPACE.sub("", _SPACES.sub(" ", _QUOTATION_MARK.sub('"', text)))
+    plain = _QUOTATION_MARK.sub('"', _HYPHEN.sub("-", _INVISIBLE.sub("", text)))
+    return _OPTIONAL_SPACE.sub("", _SPACES.sub(" ", plain))
 
 
 def _decode_escape(escape: re.Match[str]) -> str:
