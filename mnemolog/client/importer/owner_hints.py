@@ -1,6 +1,7 @@
 """Find the fields that may say whose a record is, such as `owner` or `email`.
 
-They may as well name a book's author or a contact, so they decide nothing. `Owners` warns if they name several people.
+They may as well name a book's author or a contact, so they decide only if the caller picks a person by one of their
+names. Otherwise `Owners` warns if they name several people.
 """
 
 from __future__ import annotations

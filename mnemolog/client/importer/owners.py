@@ -1,7 +1,8 @@
 """Decide whose each item of an export is. Nobody gets what the export says is another's.
 
 An export that names one person may call them anything, so it is imported under the name that the caller gives. That it
-names no second person is only known at its end. Until then its items wait in a file without a name.
+names no second person is only known at its end. Until then its items wait in a file without a name. So do the items
+that only hint at their owner, until it is known which fields have the name that the caller has picked.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from typing import IO
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, Item, Problem
 from mnemolog.client.importer.person import ExportedPerson
@@ -31,6 +33,7 @@ class Owners:
         self._left_out = Counter[Account]()
         self._renamed: Account | None = None
         self._hinted_names: dict[str, dict[str, str]] = {}
+        self._owner_fields: set[str] = set()
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items, each with its person, but not those of somebody else."""
@@ -42,6 +45,10 @@ class Owners:
                 owner = Account(item.user) if item.user else item.account or _NOBODY
                 if owner != _NOBODY:
                     self._named_accounts.add(owner)
+                elif self._user and self._from_user and not isinstance(item, ExportedPerson) and item.owner_hints:
+                    self._owner_fields |= {field for field, name in item.owner_hints if self._is_picked(name)}
+                    spool.write(_pickle_item(item, owner))
+                    continue
                 if (person := self._user or item.user) and self._is_wanted(owner):
                     self._note_hints(item)
                     yield replace(item, user=person)
@@ -50,10 +57,10 @@ class Owners:
                 if self._find_only_person():
                     spool.write(_pickle_item(item, owner))
             self._renamed = self._find_only_person()
-            spool.seek(0)
-            for _ in range(self._left_out.pop(self._renamed) if self._renamed else 0):
-                item = pickle.load(spool)  # noqa: S301 -- written just above
-                yield item if isinstance(item, Problem) else replace(item, user=self._user)
+            if self._renamed:
+                del self._left_out[self._renamed]
+            if self._renamed or self._from_user:
+                yield from self._assign_waiting(spool)
 
     def list_problems(self) -> list[str]:
         """Return a sentence for each person whose items were left out."""
@@ -75,7 +82,7 @@ class Owners:
             spellings[name.casefold()].append(repr(name))
         notices = [
             f"{field!r} seems to name several people, such as {' and '.join(map(repr, names.values()))}, but all of"
-            f" these rows go to {self._user!r}: if it says whose a row is, rename it to `user`"
+            f" these rows go to {self._user!r}: if it says whose a row is, pick one of them with --from-user"
             for field, names in self._hinted_names.items()
             if len(names) > 1
         ]
@@ -87,6 +94,27 @@ class Owners:
         if self._renamed:
             notices.append(f"the export names only {_describe(self._renamed)}, who is imported as {self._user!r}")
         return notices
+
+    def _assign_waiting(self, spool: IO[bytes]) -> Iterator[Item]:
+        """Yield the items that have waited, unless their hints make them somebody else's."""
+        end = spool.tell()
+        spool.seek(0)
+        # If nothing in the export has the picked name, any field that hints at a person may be the one that was meant.
+        is_name_known = bool(self._owner_fields) or any(map(self._is_wanted, self._named_accounts))
+        while spool.tell() < end:
+            item = pickle.load(spool)  # noqa: S301 -- written by `assign`
+            if isinstance(item, Problem):
+                yield item
+                continue
+            hints = sorted(item.owner_hints) if self._from_user else []
+            names = [name for field, name in hints if field in self._owner_fields or not is_name_known]
+            if other_names := [name for name in names if not self._is_picked(name)]:
+                self._left_out[Account(other_names[0])] += 1
+            else:
+                yield replace(item, user=self._user)
+
+    def _is_picked(self, name: str) -> bool:
+        return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
     def _note_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
         """Keep two names for each field that hints at an owner, of the items that have none."""

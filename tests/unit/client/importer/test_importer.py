@@ -490,6 +490,21 @@ def test_a_column_that_seems_to_name_several_people_gets_a_notice(read, name, ex
 
 
 @pytest.mark.parametrize(
+    ("export", "texts"),
+    [
+        (b"memory,owner\nI have gout,zed\nI run,Ann\n", ["I run"]),
+        (b"memory,owner,email\nI run,ann,a@x.org\nI have gout,zed,z@x.org\n", ["I run"]),
+        (b"memory,owner,created_by\nI have gout,zed,ann\nI run,ann,ann\n", ["I run"]),
+        (b"memory,owner\nI have gout,zed\n", []),
+    ],
+)
+def test_from_user_picks_a_person_by_any_column_that_has_the_name(memory, user, read, export, texts):
+    report = import_items(memory, read(export, "notes.csv"), user=user, from_user="ann")
+    assert [entry.text for entry in memory.list(user=user)] == texts
+    assert report.problems[-1].startswith("left out 1 of user 'zed'")
+
+
+@pytest.mark.parametrize(
     "export",
     [
         b"owner,memory\nann,I run\nAnn,I swim\n,I row\n",
