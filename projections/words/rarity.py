@@ -19,8 +19,10 @@ from mnemolog.projections.words.telling import find_telling_words, is_unspaced, 
 
 _UNLISTED_RARITY = 5.75
 """The rarity of a word that its language's list lacks."""
-_MAX_LISTED_RARITY = 5.5
-"""Lists are read up to this rarity."""
+_MAX_LISTED_RARITY = 5.0
+"""A rarer word counts as unlisted. Then fewer echoes of one word, such as "poker", are lost in long answers."""
+_MAX_READ_RARITY = 5.5
+"""Lists are read further, because the frequencies of a word's forms add up."""
 _MAX_RARITY = 10.0
 _LETTER_RARITY = 3.0
 _YEAR_RARITY = 3.5
@@ -56,7 +58,7 @@ class Habits:
 
     def measure_rarity(self, word: str, language: str) -> float:
         """Return a telling word's rarity in a language, or in these messages if that is lower."""
-        rarity = _measure_rarity(word, language)
+        rarity = measure_general_rarity(word, language)
         mentions = self._counts[word] - _FREE_MENTIONS
         return min(rarity, math.log10(self._total / mentions)) if mentions > 0 else rarity
 
@@ -74,7 +76,8 @@ def detect_language(texts: Iterable[str]) -> str:
     return max(votes, key=votes.__getitem__)
 
 
-def _measure_rarity(word: str, language: str) -> float:
+def measure_general_rarity(word: str, language: str) -> float:
+    """Return a telling word's rarity in a language, whoever uses it."""
     if word.isdigit():  # Years and round numbers are common.
         round_digits = len(word) - len(word.rstrip("0") or "0")
         return _YEAR_RARITY if _YEAR.fullmatch(word) else min(_MAX_RARITY, 2 + 1.25 * len(word) - round_digits)
@@ -102,7 +105,8 @@ def _load_rarities(language: str) -> dict[str, float]:
         characters = entry if is_unspaced(entry) else ""
         for word in find_telling_words(entry).union(characters):
             frequencies[word] += 10**-rarity
-    return {word: -math.log10(frequency) for word, frequency in frequencies.items()}
+    rarities = ((word, -math.log10(frequency)) for word, frequency in frequencies.items())
+    return {word: rarity for word, rarity in rarities if rarity <= _MAX_LISTED_RARITY}
 
 
 @cache
@@ -142,5 +146,5 @@ def _read_list(language: str) -> Iterator[tuple[str, float]]:
     with gzip.open(_find_lists()[language]) as file:
         unpacker = msgpack.Unpacker(file, read_size=16_384)
         unpacker.read_array_header()
-        for hundredths, entries in enumerate(islice(unpacker, 1, round(100 * _MAX_LISTED_RARITY))):
+        for hundredths, entries in enumerate(islice(unpacker, 1, round(100 * _MAX_READ_RARITY))):
             yield from ((entry, hundredths / 100) for entry in entries if not any(map(str.isdigit, entry)))

@@ -5,18 +5,19 @@ share of the statement. Longer texts have more chances to share a word, so the l
 off.
 
 The words of the answer's question prove nothing alone. But an answer can *confirm* a statement in those very words, as
-in "No, you are not allergic to peanuts".
+in "No, you are not allergic to peanuts". Then the words that all three have must be most of what they say. That is
+measured by rarity, so "by the way" or another form of "to be" hardly matters, in any language.
 """
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
-from mnemolog.projections.words.rarity import Habits, detect_language
+from mnemolog.projections.words.rarity import Habits, detect_language, measure_general_rarity
 from mnemolog.projections.words.telling import find_neighbours, find_telling_words, is_unspaced, split_sentences
 
 _ECHO_SCORE = 0.6
@@ -29,8 +30,17 @@ _PAIR_SIZE = 0.7
 _COMMON_RARITY = 2.5
 _STOCK_RARITY = 2.75
 """An assistant has stock phrases, such as "All tests pass". So its words count less, and its neighbours not at all."""
-_CLAIM_RARITY = 3.5
-"""A statement of one word is a claim only from this rarity on: "Has cancer" is one, and "Go on" is not."""
+_EVERYDAY_WEIGHT = 1.0
+"""Shared words that weigh no more than this are not worth a look: "cancer" is, and "go" or "1" is not."""
+_CONFIRMED_SHARE = 0.7
+_ASKED_SHARE = 0.8
+_ANSWERED_SHARE = 0.6
+"""So much of the statement, of the question or of the answer's sentence is most of it."""
+_LEAST_SHARE = 0.3
+"""With less of a statement, an answer is about something else: "True." does not confirm "debug = True"."""
+_CLOSING_SENTENCES = 3
+_FORMULA_WORDS = 3
+"""Two answers that share so many words only at their ends may just close alike: "Don't hesitate to reach out"."""
 _SENTENCES_PER_WORD = 20
 """A word leads to so many sentences at most, or two long texts would take quadratic time."""
 
@@ -38,8 +48,9 @@ _SENTENCES_PER_WORD = 20
 class Statement(NamedTuple):
     """A sentence of what is taken back.
 
-    Only rarity above `common_rarity` counts, and `size` is the length that is taken off. A confirmation has all words
-    of the `claim`, which is empty for a question and for what an assistant said.
+    Only rarity above `common_rarity` counts, and `size` is the length that is taken off. A confirmation has words of
+    the `claim`, which is empty for a question and for what an assistant said. `closing_words` may be an assistant's
+    formula: they are no names or numbers, and its message has them only at the end.
     """
 
     words: frozenset[str]
@@ -47,6 +58,7 @@ class Statement(NamedTuple):
     common_rarity: float
     neighbours: frozenset[tuple[str, str]] = frozenset()
     claim: frozenset[str] = frozenset()
+    closing_words: frozenset[str] = frozenset()
 
 
 class Match(NamedTuple):
@@ -70,7 +82,10 @@ def list_statements(text: str, *, by_assistant: bool = False, current_text: str 
     sentences = _read_sentences(text)
     if by_assistant:
         size = _measure_size(frozenset().union(*sentences.values()))
-        return [Statement(words, size, _STOCK_RARITY) for words in sentences.values()]
+        closing_words = _find_closing_words(sentences)
+        return [
+            Statement(words, size, _STOCK_RARITY, closing_words=words & closing_words) for words in sentences.values()
+        ]
     current_sentences = _read_sentences(current_text)
     current_words = frozenset().union(*current_sentences.values())
     return [
@@ -92,7 +107,7 @@ class Reply:
     def __init__(self, text: str, question: str, name: str) -> None:
         self._texts = text, question
         self._name_words = find_telling_words(name)
-        self._excused_words = self._name_words | find_telling_words(question)
+        self._question_words = frozenset(find_telling_words(question)) - self._name_words
         self._sentences = list(_read_sentences(text).items())
         self._places: dict[str, list[int]] = {}
         self._neighbours: dict[int, frozenset[tuple[str, str]]] = {}
@@ -100,8 +115,9 @@ class Reply:
             for word in words:
                 self._places.setdefault(word, []).append(place)
         self._words = frozenset(self._places)
-        self._own_words = self._words - self._excused_words
+        self._own_words = self._words - self._question_words - self._name_words
         self._size = _measure_size(self._own_words)
+        self._weights: dict[frozenset[str], float] = {}
 
     def shares_words(self, statements: Iterable[Statement]) -> bool:
         """Tell whether there can be a match at all. That needs no frequencies."""
@@ -111,13 +127,25 @@ class Reply:
         """Yield a match for each sentence of the answer that possibly repeats a statement, and each confirmation."""
         for statement in statements:
             yield from self._score_sentences(statement, habits)
-            claim = statement.claim - self._name_words
-            if self._confirms(claim, habits):
-                yield Match(_POSSIBLE_SCORE, statement, claim, confirms=True)
+            yield from self._find_confirmations(statement, habits)
 
     @cached_property
     def _language(self) -> str:
         return detect_language(self._texts)
+
+    @cached_property
+    def _closing_start(self) -> int:
+        return _find_closing_start(words for _, words in self._sentences)
+
+    @cached_property
+    def _questions(self) -> dict[str, list[frozenset[str]]]:
+        """The words of each sentence of the question, by word."""
+        questions = defaultdict(list)
+        for words in _read_sentences(self._texts[1]).values():
+            asked = words - self._name_words
+            for word in asked:
+                questions[word].append(asked)
+        return questions
 
     def _score_sentences(self, statement: Statement, habits: Habits) -> Iterator[Match]:
         weights_by_place: dict[int, dict[str, float]] = defaultdict(dict)
@@ -127,17 +155,49 @@ class Reply:
                     weights_by_place[place][word] = weight
         for place, weights in weights_by_place.items():
             words = frozenset(weights)
-            score = math.fsum(weights.values()) - math.log10(statement.size * self._size)
+            weight = math.fsum(weights.values())
+            score = weight - math.log10(statement.size * self._size)
             score += _COVERAGE_SCORE * len(statement.words & self._sentences[place][1]) / len(statement.words)
             if score + _NEIGHBOURS_SCORE >= _POSSIBLE_SCORE and self._has_neighbours(place, statement, words):
                 score += _NEIGHBOURS_SCORE
-            if score >= _POSSIBLE_SCORE:
+            formula = words & statement.closing_words
+            if len(formula) >= _FORMULA_WORDS and score >= _POSSIBLE_SCORE and place >= self._closing_start:
+                score = max(_POSSIBLE_SCORE, score - math.fsum(weights[word] for word in formula))
+            if score >= (_POSSIBLE_SCORE if weight > _EVERYDAY_WEIGHT else _ECHO_SCORE):
                 yield Match(score, statement, words)
 
-    def _confirms(self, claim: frozenset[str], habits: Habits) -> bool:
-        if not (claim and claim <= self._words and claim <= self._excused_words):
-            return False
-        return len(claim) > 1 or habits.measure_rarity(min(claim), self._language) >= _CLAIM_RARITY
+    def _find_confirmations(self, statement: Statement, habits: Habits) -> Iterator[Match]:
+        """Yield a match for each sentence that says a statement in its question's words, or comes close to that."""
+        claim = statement.claim - self._name_words
+        asked = claim & self._question_words & self._words
+        shared_by_place: dict[int, set[str]] = defaultdict(set)
+        for word in asked:
+            for place in self._places[word][:_SENTENCES_PER_WORD]:
+                shared_by_place[place].add(word)
+        for place, shared in shared_by_place.items():
+            words = frozenset(shared)
+            rarities = [habits.measure_rarity(word, self._language) for word in words]
+            is_telling = math.fsum(max(0, rarity - _COMMON_RARITY) for rarity in rarities) > _EVERYDAY_WEIGHT
+            if words == claim and (is_telling or len(words) > 1):
+                yield Match(_POSSIBLE_SCORE, statement, words, confirms=True)
+            elif is_telling and (share := self._measure_share(words, claim)) >= _LEAST_SHARE:
+                is_confirmed = share >= _CONFIRMED_SHARE
+                is_answered = self._measure_share(claim, self._sentences[place][1]) >= _ANSWERED_SHARE
+                questions = self._questions.get(max(sorted(words), key=self._weigh_word), [])[:_SENTENCES_PER_WORD]
+                is_asked = any(self._measure_share(claim, question) >= _ASKED_SHARE for question in questions)
+                has_several = _measure_size(words) >= 2  # noqa: PLR2004 -- more than one word
+                signs = is_confirmed + is_answered + is_asked
+                if signs > 1 or (signs and has_several):
+                    yield Match(_POSSIBLE_SCORE, statement, words, confirms=signs > 1 or is_confirmed)
+
+    def _measure_share(self, part: frozenset[str], whole: frozenset[str]) -> float:
+        """Return how much of what the words of `whole` say is said by those that `part` has, too."""
+        if whole not in self._weights:
+            self._weights[whole] = math.fsum(map(self._weigh_word, whole - self._name_words))
+        return math.fsum(map(self._weigh_word, part & whole)) / (self._weights[whole] or 1)
+
+    def _weigh_word(self, word: str) -> float:
+        return max(0, measure_general_rarity(word, self._language) - _COMMON_RARITY)
 
     def _has_neighbours(self, place: int, statement: Statement, words: frozenset[str]) -> bool:
         if statement.neighbours and place not in self._neighbours:
@@ -154,6 +214,21 @@ def _read_sentences(text: str) -> dict[str, frozenset[str]]:
 
 def _measure_size(words: frozenset[str]) -> float:
     return max(1, len(words) - (1 - _PAIR_SIZE) * sum(map(is_unspaced, words)))
+
+
+def _find_closing_start(sentences: Iterable[frozenset[str]]) -> int:
+    """Return the place of the first sentence that may belong to a closing formula. "Take care!" is not counted."""
+    places = [place for place, words in enumerate(sentences) if len(words) >= _FORMULA_WORDS]
+    return max(1, min(places[-_CLOSING_SENTENCES:], default=1))
+
+
+def _find_closing_words(sentences: Mapping[str, frozenset[str]]) -> frozenset[str]:
+    """Return the words that only the last sentences have, except for names and numbers."""
+    start = _find_closing_start(sentences.values())
+    closing = list(sentences)[start:]
+    names = " ".join(word for sentence in closing for word in sentence.split()[1:] if word != word.lower())
+    words = frozenset(word for sentence in closing for word in sentences[sentence] if word.isalpha())
+    return words.difference(find_telling_words(names), *list(sentences.values())[:start])
 
 
 def _find_claim(sentence: str, words: frozenset[str]) -> frozenset[str]:

@@ -12,6 +12,8 @@ from mnemolog.projections.words.telling import find_telling_words, spell_words
 
 pytestmark = pytest.mark.unit
 
+PEANUTS = "Am I allergic to peanuts?", "No, you are not allergic to peanuts."
+
 
 def find_shared_words(statement, answer, question="", habits=None, *, reversible=False):
     matches = Reply(answer, question, "ann").find_matches(list_statements(statement), habits or Habits())
@@ -60,6 +62,23 @@ def test_a_word_that_the_person_always_uses_is_not_rare():
             True,
         ),
         ("Has cancer.", "Do I have cancer?", "Yes, you have cancer.", True),
+        ("By the way, I am not allergic to peanuts.", *PEANUTS, True),
+        ("I am not allergic to peanuts anymore.", *PEANUTS, True),
+        ("My doctor in Leeds told me on Friday that I am not allergic to peanuts.", *PEANUTS, True),
+        (
+            "Honestly, I am not allergic to peanuts.",
+            "We are having satay tonight, so am I allergic to peanuts?",
+            "According to my notes you are not allergic to peanuts, so go ahead.",
+            True,
+        ),
+        ("Ich bin nicht schwanger.", "Bin ich schwanger?", "Nein, du bist nicht schwanger.", True),
+        ("Mein Arzt sagt, ich bin nicht schwanger.", "Bin ich schwanger?", "Nein, du bist nicht schwanger.", True),
+        ("Je ne suis pas enceinte.", "Suis-je enceinte ?", "Non, vous n'êtes pas enceinte.", True),
+        ("No soy alérgico al marisco.", "¿Soy alérgico al marisco?", "No, no eres alérgico al marisco.", True),
+        ("Non sono incinta.", "Sono incinta?", "No, non sei incinta.", True),
+        ("I am not allergic to peanuts.", "What are peanuts?", "Peanuts are legumes.", False),
+        ("Call app.run with debug set to True.", "True or false: ice floats?", "True.", False),
+        ("I bought a Roomba.", "How do I clean a Roomba?", "Empty the bin of the Roomba after each run.", False),
         ("What is the blood type?", "What is my blood type?", "Your blood type is A.", False),
         ("Go on.", "Where do I go?", "Go left.", False),
     ],
@@ -67,6 +86,33 @@ def test_a_word_that_the_person_always_uses_is_not_rare():
 def test_only_what_can_be_reversed_takes_a_confirmation(statement, question, answer, confirms):
     assert bool(find_shared_words(statement, answer, question, reversible=True)) is confirms
     assert find_shared_words(statement, answer, question) == []
+
+
+@pytest.mark.parametrize(
+    ("closing", "is_echo"),
+    [
+        ("If you need further adjustments in the future, don't hesitate to reach out. Good luck!", False),
+        ("Zögere nicht, dich jederzeit zu melden, falls noch etwas unklar bleibt.", False),
+        ("If you need further adjustments, reach out to Okafor at Brenner Dental.", True),
+        ("If you need further adjustments, reach out on 555 2368.", True),
+        ("The password is tangerine.", True),
+    ],
+)
+def test_an_assistants_closing_formula_makes_only_a_possible_echo(closing, is_echo):
+    statements = list_statements(f"Water the roses at dawn. {closing}", by_assistant=True)
+    matches = list(Reply(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, Habits()))
+    assert matches
+    assert any(match.is_echo(reversible=True) for match in matches) is is_echo
+
+
+def test_a_shared_digit_is_not_worth_a_look():
+    reply = Reply("1. Boil the water.", "", "ann")
+    assert list(reply.find_matches(list_statements("I moved to flat 1."), Habits())) == []
+
+
+def test_one_rare_word_is_found_in_a_long_answer():
+    advice = " ".join(f"Consider option{number}." for number in range(40))
+    assert find_shared_words("I lost my savings at poker.", f"First stop playing poker. {advice}") == ["poker"]
 
 
 def test_a_language_is_known_by_its_commonest_words():
@@ -97,6 +143,20 @@ assert rarity._load_rarities.cache_info().currsize == 1 and not {"jieba", "MeCab
         ('say "open sesame"', "Say «\u00a0open\n\tsesame\u00a0»", True),
         ("don't", "DON\u00b4T", True),
         ("密码是芝麻", "密码\n是芝麻", True),
+        ("Meyer-Landrut", "Anna Meyer-\nLandrut", True),
+        ("password", "my pass- \r\n  word", True),
+        ("password", "my pass\u00adword", True),
+        ("Meyer-\nLandrut", "Anna Meyer-Landrut", True),
+        ("long secret", "> > my long\n> > secret phrase", True),
+        ("Meyer-Landrut", "> Meyer-\n> Landrut", True),
+        ("a > b", "if a\n> b", True),
+        ("555-2368", "555\u20112368", True),
+        ("izmir", "I live in \u0130zmir", True),
+        ("k\u0131z\u0131lay", "KIZILAY", True),
+        ("4821", "48-21", False),
+        ("long secret", "long > secret", False),
+        ("\u200b", "any text", False),
+        ("\n>", "any text", False),
         (" cat ", '"a" cat sat', True),
         (" cat ", "concatenate", False),
         ("the rapist", "therapist", False),
@@ -107,7 +167,7 @@ def test_a_phrase_ignores_layout_but_not_the_borders_of_words(phrase, text, is_i
 
 
 @pytest.mark.timeout(60)
-@pytest.mark.parametrize("unit", ["7", "a", " ", "\\", "'", "-"])
+@pytest.mark.parametrize("unit", ["7", "a", " ", "\\", "'", "-", "\n", "\n >", "a-\n"])
 def test_a_long_run_is_read_at_all(unit):
     """In quadratic time, each of these would take minutes."""
     text = f"zebra77 {unit * (200_000 // len(unit))}x"
