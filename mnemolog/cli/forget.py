@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import argparse
+import re
 import shlex
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
+from hashlib import blake2b
 
 from mnemolog.cli.connection import add_connection_options
 from mnemolog.cli.memories import find_owner, open_existing, parse_object, print_json, warn_of_default_user
 from mnemolog.cli.terminal.tables import strip_controls
-from mnemolog.cli.undo import CHOICES_ADVICE, add_choices, format_item, read_choices
-from mnemolog.client import Erased, ErasurePlan, Invalid
+from mnemolog.cli.undo import add_choices, format_item, read_choices
+from mnemolog.client import Erased, ErasureItem, ErasurePlan, Invalid
 from mnemolog.domain.text_files import text_of
 from mnemolog.settings.settings import Settings
+
+_SHOWN_CODE = re.compile(r"([0-9]{1,9})-[0-9a-f]{12}")
 
 
 def add_forget(parser: argparse.ArgumentParser) -> None:
@@ -26,7 +30,8 @@ def add_forget(parser: argparse.ArgumentParser) -> None:
         "--containing", metavar="TEXT", help="all with this text; - reads standard input, which no shell history keeps"
     )
     parser.add_argument("--where", type=parse_object, metavar="JSON", help="all whose metadata meets this condition")
-    add_choices(parser, "a possible echo to erase")
+    add_choices(parser, "an item of the plan to spare", "a possible echo to erase")
+    parser.add_argument("--shown", metavar="CODE", help="only what the preview with this code has shown")
     parser.add_argument("--apply", action="store_true", help="erase for good; without this, only the plan is shown")
     add_connection_options(parser)
     parser.set_defaults(run=run)
@@ -41,6 +46,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         plan = memory.plan_erasure(
             about=options.about, containing=containing, where=options.where, **find_owner(options)
         )
+        later_items = 0 if options.shown is None else _drop_unseen(plan.items, options.shown)
         erased = plan.apply(**choices) if options.apply else None
     document = asdict(plan)
     if erased is not None:
@@ -48,9 +54,11 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         for item in document["items"] + document["possible"]:
             del item["text"], item["conversation"], item["words"]
     if options.json:
-        print_json({"applied": erased is not None, **document, **choices})
+        print_json({"applied": erased is not None, **document, **choices, "shown": _make_code(plan.items)})
     else:
         sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_plan(plan, erased))
+    if later_items:
+        sys.stderr.write(f"Items that have come since the preview stay: {later_items}. A new preview shows them.\n")
     if not plan.items:
         warn_of_default_user(options)
     return 0
@@ -72,6 +80,27 @@ def _require_subject(options: argparse.Namespace) -> None:
         raise Invalid(message)
 
 
+def _make_code(items: Sequence[ErasureItem]) -> str:
+    """Return the number of a plan's items, with a digest of their ids."""
+    return f"{len(items)}-{blake2b(' '.join(item.id for item in items).encode(), digest_size=6).hexdigest()}"
+
+
+def _drop_unseen(items: list[ErasureItem], code: str) -> int:
+    """Remove the items that a preview has not shown, and count them. Those come last, as a plan has the oldest first.
+
+    Raises Invalid if the plan has changed in any other way.
+    """
+    if not (match := _SHOWN_CODE.fullmatch(code)):
+        message = "--shown needs the code from the last line of a preview"
+        raise Invalid(message)
+    count, total = int(match[1]), len(items)
+    if _make_code(items[:count]) != code:
+        message = "the plan has changed since that preview, so nothing was erased; look at it again, without --shown"
+        raise Invalid(message)
+    del items[count:]
+    return total - count
+
+
 def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
     yield from (f"Warning: {warning}" for warning in plan.warnings)
     if not plan.items:
@@ -82,10 +111,14 @@ def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
         for title, kind in (("Memories", "memory"), ("Messages", "message")):
             if lines := [format_item(item.reason, item) for item in plan.items if item.kind == kind]:
                 yield from (f"{title}: {len(lines)}", *lines)
-        if plan.possible:
-            yield f"Possible echoes, which stay: {len(plan.possible)}"
-            yield from (format_item("possible", item) for item in plan.possible)
-        if plan.possible or any(item.reason == "echo" for item in plan.items):
-            yield CHOICES_ADVICE
-        advice = "A legal hold keeps all of this person's data." if plan.held else "To erase it for good, add: --apply"
-        yield f"Nothing has changed yet. {advice}"
+        answers, memories = ([item for item in plan.possible if item.kind == kind] for kind in ("message", "memory"))
+        if answers:
+            yield f"Possible echoes, which stay: {len(answers)}"
+            yield from (format_item("possible", item) for item in answers)
+        if memories:
+            yield f"Memories that go if you include such an answer: {len(memories)}"
+            yield from (f"{format_item(item.reason, item)}  [with: {', '.join(item.goes_with)}]" for item in memories)
+        inclusion = " To take a possible echo, add: --include ID." if answers else ""
+        yield f"To spare an item, add: --leave-out ID.{inclusion}"
+        advice = f"To erase it for good, add: --shown {_make_code(plan.items)} --apply"
+        yield "Nothing has changed yet. " + ("A legal hold keeps all of this person's data." if plan.held else advice)

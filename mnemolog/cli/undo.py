@@ -18,7 +18,7 @@ from mnemolog.client import ErasureItem, Invalid, NotFound, UndoAnswer, UndoChan
 from mnemolog.domain.values.times import to_text
 from mnemolog.settings.settings import Settings
 
-CHOICES_ADVICE = "To spare an echo, add: --leave-out ID. To take a possible one, add: --include ID."
+_CHOICES_ADVICE = "To spare an echo, add: --leave-out ID. To take a possible one, add: --include ID."
 _WIDTH_CHARACTERS = 80
 
 
@@ -32,15 +32,15 @@ def add_undo(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--agent", help="only what this agent keeps")
     parser.add_argument("--of", metavar="ID", help="reverse the earlier undo with this id")
     parser.add_argument("--keep-answers", action="store_true", help="do not withdraw the answers that repeat any of it")
-    add_choices(parser, "another answer of the plan to withdraw")
+    add_choices(parser, "an echo of the plan to spare", "another answer of the plan to withdraw")
     parser.add_argument("--apply", action="store_true", help="do it; without this, only the plan is shown")
     add_connection_options(parser)
     parser.set_defaults(run=_run_undo)
 
 
-def add_choices(parser: argparse.ArgumentParser, included: str) -> None:
-    """Add the options that choose among a plan's answers."""
-    for option, meaning in (("--leave-out", "an echo of the plan to spare"), ("--include", included)):
+def add_choices(parser: argparse.ArgumentParser, left_out: str, included: str) -> None:
+    """Add the options that choose among a plan's items."""
+    for option, meaning in (("--leave-out", left_out), ("--include", included)):
         parser.add_argument(option, action="extend", nargs="+", metavar="ID", help=f"with --apply: {meaning}")
 
 
@@ -84,12 +84,13 @@ def _to_json(value: Any) -> Any:
 def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
     echoes = {change.id for change in undo.changes if change.echo}
     staying = [answer for answer in undo.answers if answer.id not in echoes]
+    has_choices = echoes or any(answer.possible for answer in staying)
     sections = {
         "Changes": [format_item(change.action, change) for change in undo.changes if not change.echo],
         "Answers that repeat it": [format_item(change.action, change) for change in undo.changes if change.echo],
         "Possible echoes, which stay": [format_item("possible", answer) for answer in staying if answer.possible],
         "Left as they are": [format_item(conflict.reason, conflict) for conflict in undo.conflicts],
-        "Answers that were given any of it": [
+        f"{'Other answers' if has_choices else 'Answers'} that were given any of it": [
             format_item(f"{answer.created:%Y-%m-%d}", answer) for answer in staying if not answer.possible
         ],
     }
@@ -102,8 +103,8 @@ def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
     elif options.apply:
         yield f"Undone. To reverse it: mnemolog undo --of {undo.id}{_repeat_options(options)} --apply"
     else:
-        if echoes or any(answer.possible for answer in staying):
-            yield CHOICES_ADVICE
+        if has_choices:
+            yield _CHOICES_ADVICE
         yield f"Nothing has changed yet. To do it, add: --until {undo.until.isoformat()} --apply"
 
 

@@ -38,6 +38,8 @@ _ANSWERED_SHARE = 0.6
 """So much of the statement, of the question or of the answer's sentence is most of it."""
 _LEAST_SHARE = 0.3
 """With less of a statement, an answer is about something else: "True." does not confirm "debug = True"."""
+_MAX_SHARE_WEIGHT = 3.25
+"""A long number is no more of a sentence than a rare name is."""
 _CLOSING_SENTENCES = 3
 _FORMULA_WORDS = 3
 """Two answers that share so many words only at their ends may just close alike: "Don't hesitate to reach out"."""
@@ -186,9 +188,9 @@ class Reply:
                 questions = self._questions.get(max(sorted(words), key=self._weigh_word), [])[:_SENTENCES_PER_WORD]
                 is_asked = any(self._measure_share(claim, question) >= _ASKED_SHARE for question in questions)
                 has_several = _measure_size(words) >= 2  # noqa: PLR2004 -- more than one word
-                signs = is_confirmed + is_answered + is_asked
-                if signs > 1 or (signs and has_several):
-                    yield Match(_POSSIBLE_SCORE, statement, words, confirms=signs > 1 or is_confirmed)
+                confirms = (is_asked and (is_confirmed or is_answered)) or (has_several and is_confirmed)
+                if confirms or (has_several and (is_asked or is_answered)):
+                    yield Match(_POSSIBLE_SCORE, statement, words, confirms=confirms)
 
     def _measure_share(self, part: frozenset[str], whole: frozenset[str]) -> float:
         """Return how much of what the words of `whole` say is said by those that `part` has, too."""
@@ -197,7 +199,7 @@ class Reply:
         return math.fsum(map(self._weigh_word, part & whole)) / (self._weights[whole] or 1)
 
     def _weigh_word(self, word: str) -> float:
-        return max(0, measure_general_rarity(word, self._language) - _COMMON_RARITY)
+        return min(max(0, measure_general_rarity(word, self._language) - _COMMON_RARITY), _MAX_SHARE_WEIGHT)
 
     def _has_neighbours(self, place: int, statement: Statement, words: frozenset[str]) -> bool:
         if statement.neighbours and place not in self._neighbours:

@@ -71,6 +71,21 @@ def test_a_text_is_forgotten_and_is_in_no_address(tab, memory):
     assert not [url for url in [*tab.asked(), tab.eval("location.href")] if "is+6666" in url or "is%206666" in url]
 
 
+def test_a_false_hit_of_a_text_is_left_out(tab, memory):
+    talk = memory.conversation("shop", user="gus")
+    for text in ("My PIN is 4821.", "Order 148215 is late."):
+        talk.add("user", text)
+    visit(tab, "person/gus")
+    tab.click("Forget one thing…")
+    tab.write("4821")
+    tab.click("Preview")
+    tab.see("Erase 2 messages")
+    tab.click("Order 148215", "label")
+    tab.click("Erase 1 message")
+    tab.see("1 message can no longer be read")
+    assert [message.text for message in talk.messages()] == ["Order 148215 is late."]
+
+
 def test_a_message_and_a_conversation_are_erased(tab, memory):
     talk = plant_account(memory, "max")
     visit(tab, "talk/max/assistant/monday")

@@ -172,13 +172,76 @@ def test_an_erasure_leaves_out_an_echo_with_what_was_learned_beside_it(memory, s
     (learned,) = talk.learn().added
     plan = memory.plan_erasure(user="ann", about=lie.id)
     assert [item.id for item in plan.items] == [lie.id, echo.id, spared.id, learned.id]
-    for mistake in ({"leave_out": ["typo"]}, {"leave_out": [lie]}, {"include": [innocent]}):
+    for mistake in ({"leave_out": ["typo"]}, {"leave_out": [learned]}, {"include": [innocent]}):
         with pytest.raises(Invalid):
             plan.apply(**mistake)
     unpickled = pickle.loads(pickle.dumps(plan))  # noqa: S301 -- our own
     assert dataclasses.astuple(unpickled.apply(memory, leave_out=[spared], include=plan.possible)) == (1, 2)
     assert [entry.id for entry in memory.list(user="ann")] == [learned.id]
     assert {echo.text, spared.text, close.text} & set(read_transcripts(memory)) == {spared.text}
+
+
+@pytest.mark.parametrize("way", ["leave_out", "remove", "deepcopy", "pickle"])
+def test_an_item_that_was_taken_out_of_a_plan_stays(memory, answer, way):
+    answer("My PIN is 4821.", "Order 148215 is late.")
+    memory.add("Waits for order 148215.", user="ann")
+    plan = memory.plan_erasure(user="ann", containing="4821")
+    if way == "deepcopy":
+        plan = copy.deepcopy(plan)
+    elif way == "pickle":
+        plan = pickle.loads(pickle.dumps(plan))  # noqa: S301 -- our own
+    if way != "leave_out":
+        del plan.items[1:]
+    assert dataclasses.astuple(plan.apply(memory, leave_out=plan.items[1:])) == (0, 1)
+    assert (read_transcripts(memory), memory.count(user="ann")) == (["Order 148215 is late."], 1)
+
+
+def test_a_plan_erases_nothing_if_an_item_that_was_taken_out_cannot_stay(memory, learn):
+    (learned,) = learn("I have order 148215.")
+    plan = memory.plan_erasure(user="ann", containing="4821")
+    plan.items[:] = [item for item in plan.items if item.kind == "message"]
+    with pytest.raises(Invalid, match=f"memory {learned.id} goes with message {plan.items[0].id}"):
+        plan.apply()
+    assert (len(read_transcripts(memory)), memory.count(user="ann")) == (1, 1)
+
+
+def test_leaving_out_a_message_erases_no_memory_that_the_plan_has_not_listed(memory, learn):
+    learn("I have mild gout.")
+    learn("I have mild gout and asthma.")
+    plan = memory.plan_erasure(user="ann", containing="asthma")
+    with pytest.raises(Invalid, match="which has replaced it"):
+        plan.apply(leave_out=[item for item in plan.items if item.kind == "message"])
+    assert (memory.count(user="ann"), len(memory.list(user="ann", retired=True))) == (1, 1)
+
+
+def test_a_plan_lists_what_goes_with_a_possible_echo(memory, spread, language_model):
+    lie, _, _, close, _ = spread
+    language_model.says = [("The user likes tea.", [])]
+    talk = memory.conversation(close.conversation, user="ann")
+    talk.add("user", "I like tea.")
+    (learned,) = talk.learn().added
+    plan = memory.plan_erasure(user="ann", about=lie.id)
+    assert [(item.id, item.goes_with) for item in plan.possible] == [(close.id, []), (learned.id, [close.id])]
+    with pytest.raises(Invalid, match="goes with"):
+        plan.apply(include=[close], leave_out=[learned])
+    assert dataclasses.astuple(plan.apply(include=[close])) == (2, 3)
+
+
+def test_the_command_that_a_preview_prints_erases_no_more_than_it_showed(learning_server, memory, token, capsys):
+    arguments = ["forget", "--containing", "4821", "--user", "ann", "--to", learning_server.url, "--token", token]
+    older = memory.add("Has no order yet.", user="ann")
+    talk = memory.conversation("shop", user="ann")
+    talk.add("user", "My PIN is 4821.")
+    assert main(arguments) == 0
+    applying = [*arguments, *capsys.readouterr().out.rpartition("add: ")[2].split()]
+    memory.update(older.id, text="Waits for order 148215.")
+    assert main(applying) != 0
+    assert "the plan has changed" in capsys.readouterr().err
+    memory.delete(older.id)
+    talk.add("user", "Order 148215 is late.")
+    assert main(applying) == 0
+    assert "since the preview stay: 1" in capsys.readouterr().err
+    assert read_transcripts(memory) == ["Order 148215 is late."]
 
 
 @pytest.mark.parametrize("command", ["undo", "forget"])
@@ -193,6 +256,7 @@ def test_the_shell_warns_first_and_takes_choices(learning_server, memory, token,
     assert preview.startswith("Warning: 22 of 24 answers count as echoes")
     assert "Talk to Brenner.  [shares: Brenner]" in preview
     assert f"Possible echoes, which stay: 1\n  possible    {close.id}" in preview
+    assert command == "forget" or "Other answers that were given any of it: 1" in preview
     assert main([*arguments, "--leave-out", spared.id, "--include", close.id, "--apply", "--json"]) == 0
     assert command == "undo" or "Brenner" not in capsys.readouterr().out
     left = [text for text in read_transcripts(memory, withdrawn=False) if not text.endswith("?")]

@@ -45,20 +45,22 @@ class ErasureItem(UndoItem):
     kind: Literal["memory", "message"]
     reason: Why
     words: SharedWords = []
-    goes_with: list[str] = Field(default=[], description="if it goes only because of these messages, their ids")
+    goes_with: list[str] = Field(default=[], description="if it goes only because of other items, their ids")
 
 
 class ErasurePlan(ResultModel):
     """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails.
 
-    To leave out an echo, omit its id, and those of the items that go with nothing else. To include one of the
-    `possible` answers, add its id.
+    To leave out an item, send its id in `keep` instead. To include one of the `possible` answers, add its id. An item
+    with `goes_with` goes if any of those items does, so send its id only then.
     """
 
     user: str
     items: list[ErasureItem]
     held: bool
-    possible: list[ErasureItem] = Field(default=[], description="answers that may be echoes, likeliest first")
+    possible: list[ErasureItem] = Field(
+        default=[], description="answers that may be echoes, likeliest first; then the memories that would go with them"
+    )
     warnings: list[str] = []
 
 
@@ -67,6 +69,9 @@ class PlannedErasure(RequestModel):
 
     user: User = None
     ids: Annotated[list[Id], Field(max_length=ITEM_LIMIT)]
+    keep: Annotated[list[Id], Field(max_length=ITEM_LIMIT)] = Field(
+        default=[], description="items that were left out; if one of them would go with another, nothing is erased"
+    )
 
 
 class ErasedItems(ResultModel):

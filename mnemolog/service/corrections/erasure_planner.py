@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
@@ -54,6 +54,7 @@ class ErasurePlanner:
         self._messages: dict[str, MessageRow] = {}
         self._reasons: dict[str, Why] = {}
         self._answers: dict[str, Answer] = {}
+        self._goes_with: dict[str, dict[str, None]] = defaultdict(dict)
         self.warnings: list[str] = []
 
     async def add_about(self, identifier: str) -> None:
@@ -107,48 +108,57 @@ class ErasurePlanner:
         if phrase and changed:
             await self._add_earlier_matches(phrase, changed)
 
-    async def list_items(self) -> list[ErasureItem]:
-        """Return what was added, and what the commands that erase it take along. Raises ServiceError."""
-        provenance = self._ports.provenance
-        learned: dict[str, MemoryRow] = {}
-        goes_with: dict[str, list[str]] = defaultdict(list)
-        for message in self._messages.values():
-            await asyncio.sleep(0)
-            for row in await provenance.find_learned(self._tenant, message):
-                learned[row["id"]] = row
-                goes_with[row["id"]].append(message["id"])
+    async def list_items(self) -> tuple[list[ErasureItem], list[ErasureItem]]:
+        """Return what was added, with all that its erasure takes along; and the possible echoes, with the same.
+
+        Raises ServiceError.
+        """
+        learned = await self._find_learned(self._messages.values())
         # A memory that goes with a message gives back what it had replaced. Any other takes that along.
         for memory in [row for row in self._memories.values() if row["id"] not in learned]:
-            await asyncio.sleep(0)
-            for row in await provenance.find_predecessors(self._tenant, memory):
-                self._add_memory(row, "replaced")
+            if self._reasons[memory["id"]] != "replaced":
+                await self._add_predecessors(memory)
         for row in learned.values():
             self._add_memory(row, "learned")
-        rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
-        items = []
-        for item_row in sorted(rows, key=lambda row: (row["created"], row["id"])):
-            await asyncio.sleep(0)
-            reason = self._reasons[item_row["id"]]
-            items.append(
-                ErasureItem(
-                    **describe_row(item_row),
-                    kind="message" if "role" in item_row else "memory",
-                    reason=reason,
-                    words=self._answers[item_row["id"]].spell_words() if reason == "echo" else [],
-                    goes_with=goes_with[item_row["id"]] if reason == "learned" else [],
-                )
-            )
-        return items
-
-    async def list_possible(self) -> list[ErasureItem]:
-        """Return the answers that may be echoes, likeliest first."""
         answers = [answer for answer in self._answers.values() if answer.is_possible]
-        items = []
-        for answer in sorted(answers, key=lambda answer: (-answer.score, answer.row["created"]))[:ITEM_LIMIT]:
+        answers = sorted(answers, key=lambda answer: (-answer.score, answer.row["created"]))[:ITEM_LIMIT]
+        beside_answers = await self._find_learned(answer.row for answer in answers)
+        rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
+        rows.sort(key=lambda row: (row["created"], row["id"]))
+        return [await self._describe_item(row, self._reasons[row["id"]]) for row in rows], [
+            *[await self._describe_item(answer.row, "echo") for answer in answers],
+            *[
+                await self._describe_item(row, "learned")
+                for row in beside_answers.values()
+                if row["id"] not in self._memories
+            ],
+        ]
+
+    async def _describe_item(self, row: Mapping[str, Any], reason: Why) -> ErasureItem:
+        await asyncio.sleep(0)
+        return ErasureItem(
+            **describe_row(row),
+            kind="message" if "role" in row else "memory",
+            reason=reason,
+            words=self._answers[row["id"]].spell_words() if reason == "echo" else [],
+            goes_with=list(self._goes_with[row["id"]]) if reason in {"learned", "replaced"} else [],
+        )
+
+    async def _find_learned(self, messages: Iterable[MessageRow]) -> dict[str, MemoryRow]:
+        """Return the memories that go with messages, and note with which."""
+        learned = {}
+        for message in messages:
             await asyncio.sleep(0)
-            words = answer.spell_words()
-            items.append(ErasureItem(**describe_row(answer.row), kind="message", reason="echo", words=words))
-        return items
+            for row in await self._ports.provenance.find_learned(self._tenant, message):
+                learned[row["id"]] = row
+                self._goes_with[row["id"]][message["id"]] = None
+        return learned
+
+    async def _add_predecessors(self, memory: MemoryRow) -> None:
+        await asyncio.sleep(0)
+        for row in await self._ports.provenance.find_predecessors(self._tenant, memory):
+            self._add_memory(row, "replaced")
+            self._goes_with[row["id"]][memory["id"]] = None
 
     async def _add_with_sources(self, memory: MemoryRow) -> None:
         provenance = self._ports.provenance
@@ -157,8 +167,8 @@ class ErasurePlanner:
         while memory.get("retired") == "repeated" and (repeat := members.pop(memory.get("successor") or "", None)):
             memory = repeat
             self._add_memory(memory, "named")
-        for row in await provenance.find_predecessors(self._tenant, memory):
-            self._add_memory(row, "replaced")
+        for row in reversed(list(self._memories.values())):
+            await self._add_predecessors(row)
         for row in list(self._memories.values()):
             for message in await self._find_sources(row):
                 self._add_message(message, "source")

@@ -5,11 +5,13 @@ The text to look for is used only for the plan. Applying takes ids, so the text 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Container, Sequence
 
 from mnemolog.domain.aggregates.memory import DeleteMemory, MemoryTarget
 from mnemolog.domain.aggregates.message import DeleteMessage, MessageTarget
 from mnemolog.domain.aggregates.person import is_held
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow
 from mnemolog.domain.values.conditions import AnyOf, Condition
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command
@@ -41,8 +43,7 @@ class ErasurePlans(UseCases):
             if where is not None:
                 _refuse_unset_values(where)
             await planner.add_matches(request.containing, where)
-        items = await planner.list_items()
-        possible = await planner.list_possible()
+        items, possible = await planner.list_items()
         self.ports.record_usage(ctx, "audit", len(items) + len(possible), agent=request.agent, invoker=user)
         held = bool(await self.ports.people.holds.find(ctx.tenant, user))
         return ErasurePlan(user=user, items=items, held=held, possible=possible, warnings=planner.warnings)
@@ -54,12 +55,40 @@ class ErasurePlans(UseCases):
         provenance = self.ports.provenance
         if await self.ports.people.holds.find(ctx.tenant, user):
             raise rejection_error(is_held())
-        ids = dict.fromkeys(identifier.lower() for identifier in request.ids)
-        messages = [row["id"] for row in await provenance.read_messages(ctx.tenant, ids) if row["invoker"] == user]
-        memories = [row["id"] for row in await provenance.read_memories(ctx.tenant, ids) if row["invoker"] == user]
-        await self._erase(ctx, [DeleteMessage(target=MessageTarget(message=identifier)) for identifier in messages])
-        await self._erase(ctx, [DeleteMemory(target=MemoryTarget(memory=identifier)) for identifier in memories])
+        kept_ids = {identifier.lower() for identifier in request.keep}
+        ids = dict.fromkeys(identifier.lower() for identifier in request.ids if identifier.lower() not in kept_ids)
+        messages = [row for row in await provenance.read_messages(ctx.tenant, ids) if row["invoker"] == user]
+        memories = [row for row in await provenance.read_memories(ctx.tenant, ids) if row["invoker"] == user]
+        if kept_ids:
+            await self._check_kept(ctx.tenant, messages, memories, kept_ids)
+        await self._erase(ctx, [DeleteMessage(target=MessageTarget(message=row["id"])) for row in messages])
+        await self._erase(ctx, [DeleteMemory(target=MemoryTarget(memory=row["id"])) for row in memories])
         return ErasedItems(memories=len(memories), messages=len(messages))
+
+    async def _check_kept(
+        self, tenant: str, messages: Sequence[MessageRow], memories: Sequence[MemoryRow], kept_ids: Container[str]
+    ) -> None:
+        """Raise ServiceError if the erasure would take along what was left out, or what its plan has not listed."""
+        provenance = self.ports.provenance
+        learned_ids = set()
+        for message in messages:
+            await asyncio.sleep(0)
+            for row in await provenance.find_learned(tenant, message):
+                if row["id"] in kept_ids:
+                    detail = f"memory {row['id']} goes with message {message['id']}; leave out both, or neither"
+                    raise invalid_argument(detail, "keep")
+                learned_ids.add(row["id"])
+        erased_ids = learned_ids | {memory["id"] for memory in memories}
+        # Without its message, a memory takes along what it has replaced, which the plan had no reason to list.
+        for memory in (memory for memory in memories if memory["id"] not in learned_ids):
+            await asyncio.sleep(0)
+            for row in await provenance.find_predecessors(tenant, memory):
+                if row["id"] not in erased_ids:
+                    detail = (
+                        f"memory {row['id']} would go with memory {memory['id']}, which has replaced it;"
+                        " leave that out, too, or erase it with a plan about it"
+                    )
+                    raise invalid_argument(detail, "keep")
 
     async def _erase(self, ctx: Context, commands: Sequence[Command]) -> None:
         """Send commands. What is not found has gone with something else."""

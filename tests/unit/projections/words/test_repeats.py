@@ -78,6 +78,7 @@ def test_a_word_that_the_person_always_uses_is_not_rare():
         ("Non sono incinta.", "Sono incinta?", "No, non sei incinta.", True),
         ("I am not allergic to peanuts.", "What are peanuts?", "Peanuts are legumes.", False),
         ("Call app.run with debug set to True.", "True or false: ice floats?", "True.", False),
+        ("The account is 66661234.", "Is 66661234 prime?", "66661234 is even.", False),
         ("I bought a Roomba.", "How do I clean a Roomba?", "Empty the bin of the Roomba after each run.", False),
         ("What is the blood type?", "What is my blood type?", "Your blood type is A.", False),
         ("Go on.", "Where do I go?", "Go left.", False),

@@ -1,4 +1,4 @@
-/* What the plans of undo and erasure share: warnings, and the answers among which a person chooses. */
+/* What the plans of undo and erasure share: warnings, and the items among which a person chooses. */
 
 import { h, userText } from "../frame/dom.js";
 
@@ -8,7 +8,7 @@ export const renderWarnings = (warnings) =>
 export const renderSharedWords = (words) =>
   words.length > 0 && h("p.quiet.small", "Shared words:", words.map((word) => [" ", h("span.chip", userText(word))]));
 
-/** Return an answer with a box and its shared words. The box keeps the answer's id in the set `chosen`, or out. */
+/** Return an item with a box and its shared words. The box keeps the item's id in the set `chosen`, or out. */
 export function renderChoice({ id, words }, content, chosen, onChoose = () => {}) {
   const onchange = ({ target }) => {
     if (target.checked) chosen.add(id);

@@ -8,6 +8,7 @@ import { closePane, hasRight, openDialog } from "../frame/frame.js";
 import { offerReceipt } from "../log/erasures.js";
 import { renderChoice, renderWarnings } from "./echoes.js";
 
+const KINDS = { memory: "Memories", message: "Messages" };
 const REASONS = {
   source: "its source",
   learned: "learned beside a message that goes",
@@ -20,7 +21,6 @@ const REASONS = {
 const SHOWN_ITEMS = 200;
 
 const requestPlan = (body) => request("forget/preview", { method: "POST", body });
-const applyPlan = (user, items) => request("forget", { method: "POST", body: { user, ids: items.map(({ id }) => id) } });
 const renderFinal = () => h("p.quiet.small", "This cannot be undone.");
 const renderHold = (held) => held && h("p.note.then", "A legal hold keeps all of this person’s data.");
 
@@ -44,7 +44,7 @@ const describeItem = ({ text, reason, conversation, kind }) => [
 
 function renderItems(items) {
   const renderItem = (item) => h("li.hit", describeItem(item));
-  return Object.entries({ memory: "Memories", message: "Messages" }).map(([kind, title]) => {
+  return Object.entries(KINDS).map(([kind, title]) => {
     const group = items.filter((item) => item.kind === kind);
     const more = group.length - SHOWN_ITEMS;
     return renderSection(`${title}: ${group.length}`, [
@@ -54,12 +54,33 @@ function renderItems(items) {
   });
 }
 
-/** Return the items that go with these `chosen` answers. A memory stays if all the messages that it goes with stay. */
-function listChosen({ items, possible }, chosen) {
-  const spared = new Set(items.filter(({ id, reason }) => reason === "echo" && !chosen.has(id)).map(({ id }) => id));
-  const isSpared = ({ id, goes_with }) =>
-    spared.has(id) || (goes_with.length > 0 && goes_with.every((message) => spared.has(message)));
-  return [...items.filter((item) => !isSpared(item)), ...possible.filter(({ id }) => chosen.has(id))];
+const listChosen = ({ items, possible }, chosen) => [...items, ...possible].filter(({ id }) => chosen.has(id));
+
+/** Erase the `chosen` items. The server refuses if one that was left out would go with them. */
+function applyPlan(plan, chosen) {
+  const ids = listChosen(plan, chosen).map(({ id }) => id);
+  const keep = plan.items.map(({ id }) => id).filter((id) => !chosen.has(id));
+  return request("forget", { method: "POST", body: { user: plan.user, ids, keep } });
+}
+
+/** Return the functions for a plan's boxes. An item that only goes with others follows them, and is no choice. */
+function createBoxes({ items, possible }, chosen, onChoose = () => {}) {
+  const boxes = new Map();
+  const followers = [...items, ...possible].filter(({ goes_with }) => goes_with.length > 0);
+  const updateBoxes = () => {
+    for (const { id, goes_with } of followers) chosen[goes_with.some((other) => chosen.has(other)) ? "add" : "delete"](id);
+    for (const [id, box] of boxes) box.checked = chosen.has(id);
+    onChoose();
+  };
+  const renderBox = (item) => {
+    const line = renderChoice(item, describeItem(item), chosen, updateBoxes);
+    boxes.set(item.id, Object.assign(line.querySelector("input"), { disabled: item.goes_with.length > 0 }));
+    return line;
+  };
+  const renderBoxes = (title, group) => renderSection(`${title}: ${group.length}`, group.map(renderBox));
+  const renderByKind = (group, titles = KINDS) =>
+    Object.entries(titles).map(([kind, title]) => renderBoxes(title, group.filter((item) => item.kind === kind)));
+  return { renderBoxes, renderByKind, updateBoxes };
 }
 
 function showErased(dialog, counts, ...more) {
@@ -68,28 +89,21 @@ function showErased(dialog, counts, ...more) {
   showResult(dialog, "Erased", status, more);
 }
 
-/** Ask about one memory or message. It takes along what `goesAnyway`; the rest of its plan is a choice. */
-async function eraseOne({ id, user, text }, noun, choice, goesAnyway) {
+/** Ask about one memory or message. It takes along what goes with it; the rest of its plan is a choice. */
+async function eraseOne({ id, user, text }, noun, choice) {
   const plan = await requestPlan({ user, about: id }).catch((error) => showToast(error.message));
   if (!plan) return;
+  const goesAnyway = (item) => item.goes_with.includes(id);
   const others = plan.items.filter((item) => item.id !== id);
   const optional = others.filter((item) => !goesAnyway(item));
-  const echoes = optional.filter(({ reason }) => reason === "echo");
-  const chosen = new Set();
-  // The boxes show what goes, so the one for all copies ticks the echoes, or clears them.
-  const answers = h("div");
-  const renderChoices = (title, items) =>
-    renderSection(
-      `${title}: ${items.length}`,
-      items.map((item) => renderChoice(item, describeItem(item), chosen)),
-    );
-  const showEchoes = () => fill(answers, renderChoices("Answers that repeat it", echoes));
+  const chosen = new Set([id, ...others.filter(goesAnyway).map((item) => item.id)]);
+  const { renderBoxes, renderByKind, updateBoxes } = createBoxes(plan, chosen);
+  // The boxes show what goes, so the one for all copies ticks the others, or clears them.
   const onchange = ({ target }) => {
-    for (const echo of echoes) chosen[target.checked ? "add" : "delete"](echo.id);
-    showEchoes();
+    for (const item of optional) chosen[target.checked ? "add" : "delete"](item.id);
+    updateBoxes();
   };
   const withCopies = h("input", { type: "checkbox", onchange });
-  showEchoes();
   const content = [
     h("h2", `Erase this ${noun}?`),
     renderWarnings(plan.warnings),
@@ -102,32 +116,32 @@ async function eraseOne({ id, user, text }, noun, choice, goesAnyway) {
       h(
         "div.note",
         h("label", withCopies, " ", choice),
-        renderItems(optional.filter(({ reason }) => reason !== "echo")),
-        answers,
+        renderByKind(optional.filter(({ reason }) => reason !== "echo")),
+        renderBoxes("Answers that repeat it", optional.filter(({ reason }) => reason === "echo")),
         h("p.quiet.small", "Otherwise agents can still find what was said."),
       ),
-    renderChoices("Answers that may repeat it, and stay unless ticked", plan.possible),
+    renderByKind(plan.possible, {
+      message: "Answers that may repeat it, and stay unless ticked",
+      memory: "Memories that go with such an answer",
+    }),
     renderHold(plan.held),
     renderFinal(),
   ];
   const dialog = openDialog(
     `Erase a ${noun}`,
     createForm(content, h("button.danger.main", { disabled: plan.held }, "Erase it"), async () => {
-      const isWhole = withCopies.checked || !optional.length;
-      const counts = await applyPlan(user, isWhole ? listChosen(plan, chosen) : [id, ...chosen].map((id) => ({ id })));
+      const counts = await applyPlan(plan, chosen);
       showErased(dialog, counts, noun === "memory" && hasRight("auditor") && offerReceipt(id));
     }),
   );
 }
 
-export function eraseMemory({ memory, replaced }) {
-  const isPredecessor = (item) => replaced.some(({ id }) => id === item.id);
-  return eraseOne(memory, "memory", "Also erase the messages that said it or repeat it", isPredecessor);
+export function eraseMemory({ memory }) {
+  return eraseOne(memory, "memory", "Also erase the messages that said it or repeat it");
 }
 
 export function eraseMessage(message) {
-  const isLearned = (item) => item.reason === "learned" && item.conversation === message.conversation;
-  return eraseOne(message, "message", "Also erase the answers that repeat it", isLearned);
+  return eraseOne(message, "message", "Also erase the answers that repeat it");
 }
 
 export function eraseConversation({ user, agent, person, memories, retired }, { name, title, messages }) {
@@ -172,19 +186,24 @@ export function forgetMatches({ user, agent }) {
   );
 }
 
-function showPlan(dialog, { user, items, held }) {
+function showPlan(dialog, plan) {
+  const { items, held } = plan;
+  const chosen = new Set(items.map(({ id }) => id));
+  const button = h("button.danger.main");
+  const showCount = () => {
+    button.disabled = held || !chosen.size;
+    button.textContent = chosen.size ? `Erase ${describeCounts(countItems(listChosen(plan, chosen)))}` : "Erase";
+  };
+  showCount();
   const content = [
     h("h2", "Preview"),
-    h("p", items.length ? "Nothing has changed yet." : "There is nothing to erase."),
-    renderItems(items),
+    h("p", items.length ? "Nothing has changed yet. What you untick stays." : "There is nothing to erase."),
+    createBoxes(plan, chosen, showCount).renderByKind(items),
     renderHold(held),
     items.length > 0 && renderFinal(),
   ];
-  const label = items.length ? `Erase ${describeCounts(countItems(items))}` : "Erase";
   fill(
     dialog,
-    createForm(content, h("button.danger.main", { disabled: held || !items.length }, label), async () =>
-      showErased(dialog, await applyPlan(user, items)),
-    ),
+    createForm(content, button, async () => showErased(dialog, await applyPlan(plan, chosen))),
   );
 }

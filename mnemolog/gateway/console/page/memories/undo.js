@@ -126,7 +126,7 @@ async function showPreview(dialog, selection) {
     renderChoices("Answers that repeat it, to withdraw", echoes),
     plan.answers.some(({ echo }) => echo) && h("label", keepAnswers, " Keep the answers that repeat it"),
     renderChoices("Answers that may repeat it, and stay unless ticked", possible),
-    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }),
+    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }, possible.length > 0),
   ];
   fill(
     dialog,
@@ -157,13 +157,13 @@ async function showPreview(dialog, selection) {
   );
 }
 
-function renderLeftovers({ changes, conflicts, answers }) {
+function renderLeftovers({ changes, conflicts, answers }, hasPossible = false) {
   const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
   const others = answers.filter(({ id }) => !echoes.has(id));
   return [
     renderItems("Conflicts, which stay as they are", conflicts),
     renderSection(
-      `${echoes.size ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
+      `${echoes.size || hasPossible ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
       others.map((answer) => renderQuote(answer)),
     ),
   ];
