@@ -44,6 +44,7 @@ _NO_ROUTE_STATUSES = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLO
 _ERRORS_BY_STATUS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
 _SERVER_ERROR = 500
 _FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 2.0
+_MAX_DOUBLINGS = 16
 MOST_AT_ONCE, PAGE = 200, 1_000
 """How many messages one request may add, and how many one may return."""
 LONGEST_QUERY = 5_000
@@ -170,7 +171,7 @@ def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
     """Return the seconds to wait before repeating a request, or None. `answer` is None if no response came."""
     if answer is not None and answer.status not in _RETRY_STATUSES:
         return None
-    seconds = min(_FIRST_PAUSE_SECONDS * 2**tries, _MAX_PAUSE_SECONDS)
+    seconds = min(_FIRST_PAUSE_SECONDS * 2 ** min(tries, _MAX_DOUBLINGS), _MAX_PAUSE_SECONDS)
     if answer is not None and answer.retry_after is not None:
         seconds = max(seconds, answer.retry_after)
     return seconds if seconds < left else None
@@ -235,11 +236,7 @@ def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: A
     """Return the call of a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
     route = ROUTES[operation]
     arguments = _clean_arguments(raw_arguments)
-    in_path = {
-        name: quote(format_name(name, raw_arguments[name]), safe="")
-        for name in raw_arguments
-        if f"{{{name}}}" in route.path
-    }
+    in_path = {name: _quote_step(name, raw_arguments[name]) for name in raw_arguments if f"{{{name}}}" in route.path}
     other_arguments = {name: value for name, value in arguments.items() if name not in in_path}
     body, query = (
         (other_arguments, {})
@@ -253,6 +250,12 @@ def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: A
 def omit_default_order(order: Order) -> Order | None:
     """Return None for the usual order. Servers up to 0.2.0 know only that one, and refuse the argument."""
     return None if order == "oldest" else order
+
+
+def _quote_step(argument: str, value: object) -> str:
+    """Return a step of a path. No real id has a slash or a dot, and such a one must not lead to another route."""
+    text = format_name(argument, value)
+    return quote(text.replace("/", "%2F").replace(".", "%2E") if argument == "id" else text, safe="")
 
 
 def _format_query(value: object) -> str:
@@ -482,4 +485,4 @@ def delete_message(identifier: Name) -> ClientRequest[None]:
 
 
 def _format_sap_path(message_id: Name) -> str:
-    return f"/v1/messages({quote(format_name('id', message_id), safe='')})"
+    return f"/v1/messages({_quote_step('id', message_id)})"

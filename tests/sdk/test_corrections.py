@@ -382,6 +382,16 @@ def test_a_memory_is_forgotten_with_its_sources_and_echoes(memory, learn, answer
     assert dataclasses.astuple(plan.apply()) == (0, 0)
 
 
+def test_an_id_that_looks_like_a_path_is_not_found(memory):
+    entry = memory.add("Likes tea.", user="ann")
+    talk = memory.conversation("chat", user="ann")
+    talk.add("user", "Hello")
+    for identifier in ("a/b", "..", f"{entry.id}/history"):
+        for call in (memory.get, memory.for_user("ann").get, memory.delete, memory.get_message, talk.delete_message):
+            with pytest.raises(NotFound):
+                call(identifier)
+
+
 def test_a_text_is_found_wherever_a_caller_can_put_it(memory):
     secret = 'hün"ter\\2'
     talk = memory.conversation("chat", user="ann", agent="coder")

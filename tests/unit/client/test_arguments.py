@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from mnemolog.client import Invalid
+from mnemolog.client.requests import pause
 from tests.support.memory_stories import opened
 
 pytestmark = pytest.mark.unit
@@ -33,6 +34,10 @@ def test_numbers_uuids_and_times_are_stored_as_their_texts(memory):
             memory.forget(user=wrong)
     memory.forget(user=42)
     assert [person.user for person in memory.people()] == [str(user)]
+
+
+def test_a_patient_client_can_retry_any_number_of_times():
+    assert pause(None, 5_000, 60) == pause(None, 10, 60) == 2
 
 
 def test_calls_are_not_cut_short_by_the_bytes_of_one_request(memory):
