@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import date, datetime
 from typing import Any, TypedDict
 
-from mnemolog.client import AsyncMemory, ContextItem
+from mnemolog.client import AsyncMemory, ContextItem, Entry, Hit
 from mnemolog.client.recall import MOST_GIVEN, Included
-from mnemolog.client.requests import Name
+from mnemolog.client.requests import LONGEST_QUERY, Name
 
 
 class ContextOptions(TypedDict, total=False):
@@ -39,9 +40,17 @@ def merge_given(earlier: Iterable[Mapping[str, Any]], items: Iterable[ContextIte
     return [{"id": identifier, "version": version} for identifier, version in dict.fromkeys(pairs)][-MOST_GIVEN:]
 
 
-def join_instructions(instructions: str | None, context: str) -> str:
-    """Put the context last, so that a provider can cache the instructions before it."""
-    return "\n\n".join(filter(None, [instructions, context]))
+async def search_with_pins(
+    memory: AsyncMemory, query: str, user: str, agent: str, limit: int
+) -> tuple[list[Entry], list[Hit]]:
+    """Return the pinned memories, those that fit the query first, and the other hits of a search."""
+    pins, hits = await asyncio.gather(
+        memory.list(user=user, agent=agent, pinned=True, limit=MOST_GIVEN),
+        memory.search(query[:LONGEST_QUERY], user=user, agent=agent, limit=limit),
+    )
+    pinned_hits = [hit for hit in hits if hit.pinned]
+    hit_ids = {hit.id for hit in hits}
+    return [*pinned_hits, *(pin for pin in pins if pin.id not in hit_ids)], [hit for hit in hits if not hit.pinned]
 
 
 async def recall_messages(memory: AsyncMemory, query: str, user: str, agent: str) -> list[tuple[ContextItem, str]]:

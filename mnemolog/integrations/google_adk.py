@@ -26,9 +26,8 @@ from google.adk.memory.memory_entry import MemoryEntry
 from google.adk.sessions import Session
 from google.genai import types
 
-from mnemolog.client import AsyncMemory, Conflict, ContextItem, Entry, Hit, Invalid, Memory, NotFound
-from mnemolog.client.requests import LONGEST_QUERY
-from mnemolog.integrations._recall import recall_messages
+from mnemolog.client import AsyncMemory, Conflict, ContextItem, Entry, Invalid, Memory, NotFound
+from mnemolog.integrations._recall import recall_messages, search_with_pins
 from mnemolog.integrations._shared import (
     find_by_id,
     find_by_key,
@@ -40,6 +39,7 @@ from mnemolog.integrations._shared import (
 )
 
 _DEFAULT_ROLE = "user"
+_HITS = 10
 
 
 class MnemologMemoryService(BaseMemoryService):
@@ -92,7 +92,7 @@ class MnemologMemoryService(BaseMemoryService):
         shared_metadata = to_json_values(custom_metadata or {}) | _drop_empty(session=session_id)
         await map_concurrently(
             lambda event: self._add_event(event, user_id, self._agent or app_name, shared_metadata, session_id or ""),
-            [event for event in events if not event.partial and _extract_text(event.content).strip()],
+            _select_speech(events),
         )
 
     async def add_memory(
@@ -125,13 +125,14 @@ class MnemologMemoryService(BaseMemoryService):
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
-        """Search memories, best first. A search for nothing finds nothing: a model may ask for it."""
+        """Return the pinned memories, then the best others. A search for nothing finds nothing: a model may ask."""
         if not query.strip():
             return SearchMemoryResponse()
         agent = self._agent or app_name
-        hits = await self._memory.search(query[:LONGEST_QUERY], user=user_id, agent=agent)
+        pins, hits = await search_with_pins(self._memory, query, user_id, agent, _HITS)
         messages = await recall_messages(self._memory, query, user_id, agent) if self._chats else []
-        return SearchMemoryResponse(memories=[*map(_to_memory_entry, hits), *starmap(_message_to_entry, messages)])
+        entries = [*map(_to_memory_entry, [*pins, *hits]), *starmap(_message_to_entry, messages)]
+        return SearchMemoryResponse(memories=entries)
 
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Erase a memory of this user, if there is one with this id."""
@@ -175,6 +176,21 @@ class MnemologMemoryService(BaseMemoryService):
         if not name:
             return None
         return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)
+
+
+def _select_speech(events: Sequence[Event]) -> list[Event]:
+    """Return the events with words. An error's text is left out, and so is a question that got only an error."""
+    spoken = [
+        event for event in events if not (event.partial or _is_error(event)) and _extract_text(event.content).strip()
+    ]
+    answered_ids = {event.invocation_id for event in spoken if event.author != "user"}
+    stopped_ids = {event.invocation_id for event in events if _is_error(event)} - answered_ids
+    return [event for event in spoken if event.invocation_id not in stopped_ids]
+
+
+def _is_error(event: Event) -> bool:
+    """An answer that was cut off at the model's limit has an error's code, too."""
+    return bool(event.error_code) and event.error_code != types.FinishReason.MAX_TOKENS
 
 
 def _drop_rewound(events: Sequence[Event]) -> list[Event]:
@@ -224,12 +240,12 @@ def _message_to_entry(message: ContextItem, text: str) -> MemoryEntry:
     )
 
 
-def _to_memory_entry(hit: Hit) -> MemoryEntry:
-    texts = {name: value for name, value in hit.metadata.items() if isinstance(value, str)}  # others write, too
+def _to_memory_entry(entry: Entry) -> MemoryEntry:
+    texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}  # others write, too
     return MemoryEntry(
-        id=hit.key if hit.key and texts.get("memory_id") == hit.key else hit.id,
-        content=types.Content(role=texts.get("role", _DEFAULT_ROLE), parts=[types.Part(text=hit.text)]),
+        id=entry.key if entry.key and texts.get("memory_id") == entry.key else entry.id,
+        content=types.Content(role=texts.get("role", _DEFAULT_ROLE), parts=[types.Part(text=entry.text)]),
         author=texts.get("author"),
-        timestamp=texts.get("timestamp", hit.created.isoformat()),
-        custom_metadata=hit.metadata,
+        timestamp=texts.get("timestamp", entry.created.isoformat()),
+        custom_metadata=entry.metadata,
     )

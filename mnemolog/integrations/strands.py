@@ -13,6 +13,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 import re
 from itertools import chain, zip_longest
@@ -22,9 +23,8 @@ from strands import tool
 from strands.memory.types import MemoryEntry, MemoryStore, SearchOptions
 from strands.types.tools import AgentTool
 
-from mnemolog.client import AsyncMemory, Entry, Invalid, Memory
-from mnemolog.client.requests import LONGEST_QUERY
-from mnemolog.integrations._recall import recall_messages
+from mnemolog.client import AsyncMemory, Entry, Hit, Invalid, Memory
+from mnemolog.integrations._recall import recall_messages, search_with_pins
 from mnemolog.integrations._shared import (
     MAX_HITS,
     find_by_id,
@@ -35,6 +35,7 @@ from mnemolog.integrations._shared import (
     to_json_values,
 )
 
+_log = logging.getLogger("mnemolog.integrations")
 _DEFAULT_HITS = 10
 _MAX_TOOL_NAME = 64
 _RETIRE_DESCRIPTION = "Remove something from memory, when the user asks to forget it. It can be restored for a while."
@@ -80,18 +81,27 @@ class MnemologMemoryStore(MemoryStore):
         self._agent = agent
         self._retire = retire
         self._chats = chats
+        self._has_warned_of_pins = False
 
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
-        """Search memories, best first. Their metadata contains id and score. Raises Invalid."""
+        """Return the pinned memories, then the best others, up to the limit. Raises Invalid.
+
+        Their metadata contains id and score.
+        """
         limit = (options or {}).get("max_search_results")
         _check_limit(limit)
         if not query.strip():
             return []
         limit = min(limit or self.max_search_results or _DEFAULT_HITS, MAX_HITS)  # a model chooses it
-        hits = await self._memory.search(query[:LONGEST_QUERY], user=self._user, agent=self._agent, limit=limit)
-        entries = [MemoryEntry(hit.text, metadata={**hit.metadata, "id": hit.id, "score": hit.score}) for hit in hits]
+        pins, hits = await search_with_pins(self._memory, query, self._user, self._agent, limit)
+        if len(pins) >= limit and not self._has_warned_of_pins:
+            self._has_warned_of_pins = True
+            message = "%d memories are pinned, but Strands asks for %d; a prompt has room for only `max_entries`"
+            _log.warning(message, len(pins), limit)
+        pinned_entries = [*map(_to_memory_entry, pins)]
+        entries = [*map(_to_memory_entry, hits)]
         if not self._chats:
-            return entries
+            return pinned_entries + entries
         messages = [
             MemoryEntry(
                 f"{item.name or item.role} said on {item.created.date()}: {text}",
@@ -100,7 +110,7 @@ class MnemologMemoryStore(MemoryStore):
             for item, text in await recall_messages(self._memory, query, self._user, self._agent)
         ]
         # The two kinds take turns, as their scores cannot be compared.
-        return [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]
+        return pinned_entries + [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
         """Store a text. If it exists already, only given metadata is replaced: a correction stays. Raises Invalid."""
@@ -143,6 +153,11 @@ class MnemologMemoryStore(MemoryStore):
             return "There is no memory with this id: search again."
         await remove_entry(self._memory, entry, retire=self._retire)
         return "It is removed." if self._retire else "It is erased."
+
+
+def _to_memory_entry(entry: Entry) -> MemoryEntry:
+    score = entry.score if isinstance(entry, Hit) else 0.0
+    return MemoryEntry(entry.text, metadata={**entry.metadata, "id": entry.id, "score": score})
 
 
 def _name_tool(store: str) -> str:

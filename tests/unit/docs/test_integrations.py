@@ -48,7 +48,7 @@ def test_a_stored_fact_is_found_by_its_meaning(memory, capsys):
     assert capsys.readouterr().out == "('memories', 'ann') Ann is vegetarian.\n"
     for program in (ADK, STRANDS):
         run_program(program)
-        assert "Ann likes tea." in capsys.readouterr().out
+        assert capsys.readouterr().out == "Ann likes tea.\n"
     assert len(memory.list(user="ann")) == 3
 
 
@@ -68,7 +68,7 @@ def test_openais_second_chat_is_given_the_first(memory, replies, requests, capsy
         replies.append({"output": [message]})
     run_program(OPENAI)
     assert capsys.readouterr().out == "Noted.\nTo Oslo.\n"
-    assert "Send my orders to Oslo." in json.loads(requests[1])["instructions"]
+    assert "Send my orders to Oslo." in json.loads(requests[1])["input"][-1]["content"]
     assert_monday_was_given(memory)
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from dataclasses import dataclass
-from typing import Any
 
 import pytest
 
@@ -10,47 +9,19 @@ pytest.importorskip("langchain", reason="pip install '.[langchain]'")
 
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, PIIMiddleware
-from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage, HumanMessage, SystemMessage, ToolMessage
-from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command
 
 from mnemolog import Memory
 from mnemolog.client import Invalid
 from mnemolog.integrations.langchain import MnemologMiddleware
+from tests.support.langchain_model import ScriptedModel, call_track, track
 from tests.support.taking_back import take_back
 
 pytestmark = pytest.mark.unit
 FACT = "My parcel goes to the office in Oslo."
 QUESTION = "Which office does my parcel go to?"
-
-
-class ScriptedModel(BaseChatModel):
-    replies: list[Any]
-    requests: list[Any] = []
-
-    @property
-    def _llm_type(self):
-        return "scripted"
-
-    def bind_tools(self, *_tools, **_options):
-        return self
-
-    def _generate(self, messages, *_others, **_options):
-        self.requests.append(messages)
-        reply = self.replies.pop(0)
-        reply = reply() if callable(reply) else reply
-        return ChatResult(generations=[ChatGeneration(message=AIMessage(reply) if isinstance(reply, str) else reply)])
-
-
-def track() -> str:
-    """Track the parcel."""
-    return "in transit"
-
-
-def call_track():
-    return AIMessage("", tool_calls=[{"name": "track", "args": {}, "id": "call"}])
 
 
 def ask(agent, text, thread, **options):
@@ -85,10 +56,10 @@ def test_a_second_chat_is_given_the_first(memory, middleware, is_async):
         result = asyncio.run(agent.ainvoke(*arguments)) if is_async else agent.invoke(*arguments)
     assert set(result) == {"messages"}
     assert model.requests[0][0].text == "Be brief."
-    for system, *_ in model.requests[1:]:
-        assert system.text.startswith("Be brief.")
-        assert FACT in system.text
-        assert QUESTION not in system.text
+    for system, question, *_ in model.requests[1:]:
+        assert system.text == "Be brief."
+        context, own_words = question.text.split("\n\n")
+        assert (FACT in context, QUESTION in context, own_words) == (True, False, QUESTION)
     assert list_texts(memory, "two") == [QUESTION, "It is on its way."]
     told = memory.conversation("one", user="ann").messages()[0]
     assert [answer.text for answer in memory.answers(told.id)] == ["It is on its way."]

@@ -164,9 +164,9 @@ def test_recall_gives_a_run_the_earlier_chats_and_records_them(session, tmp_path
         asyncio.run(run(question, session.recall(plain)))
         asyncio.run(run(question, session.recall(plain, include=["memories"])))
         asyncio.run(run(question, plain))
-        assert [fact in call.system_instructions for call in model.calls] == [True, True, False, False]
-        assert all(call.system_instructions.startswith("Be brief.") for call in model.calls)
-        assert not any(question in call.system_instructions for call in model.calls)
+        assert [fact in repr(call.input) for call in model.calls] == [True, True, False, False]
+        assert {call.system_instructions for call in model.calls} == {"Be brief."}
+        assert [repr(call.input).count(question) for call in model.calls] == [1, 1, 2, 3]
         assert [answer.text for answer in memory.answers(told.id)] == ["track({})", "A"]
         assert [message.given for message in memory.conversation("ticket/4711", user="ann").messages(3)] == [
             [],

@@ -153,3 +153,18 @@ def test_an_agents_request_has_earlier_chats_only_if_asked(store, tmp_path):
         agent("Which office does my parcel go to?")
     asyncio.run(with_chats.close())
     assert [("Oslo" in request, "Lima" in request) for request in model.requests] == [(False, False), (True, False)]
+
+
+def test_a_pinned_memory_reaches_the_model_beside_closer_ones(store, tmp_path, caplog):
+    model = ScriptedModel()
+    agent = Agent(model=model, memory_manager=MemoryManager(stores=[store]), callback_handler=None)
+    with Memory(tmp_path / "data") as memory:
+        memory.add_many([{"text": f"Ann will bake cake number {number}."} for number in range(12)], user="ann")
+        memory.add("Allergic to walnuts.", user="ann", pinned=True)
+        agent("Which cake will I bake?")
+        assert ("walnuts" in model.requests[0], "cake number" in model.requests[0]) == (True, True)
+        assert "pinned" not in caplog.text
+        for number in range(5):
+            memory.add(f"Rule {number}.", user="ann", pinned=True)
+    agent("Which cake will I bake?")
+    assert "6 memories are pinned" in caplog.text

@@ -1,0 +1,95 @@
+"""Put a context beside a question, keep it through a run, and find out what a model got of it.
+
+A context is in no framework's history, where an erasure would not reach it. So the next turn's request has the question
+without it, and thinking that a provider has signed for the earlier request must be left out.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from mnemolog.client import Context, ContextItem
+
+_log = logging.getLogger("mnemolog.integrations")
+# A guard may have masked words in the block, escaped its tags or cut it off. A block has no empty line.
+_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?|\n\n|\Z)\s*", re.DOTALL)
+
+
+@dataclass(slots=True)
+class SteadyContext:
+    """The context of one question, through the model calls of a run.
+
+    `digest` and `stale_steps` hold no text, so they can be stored for a run that goes on elsewhere. The first
+    `stale_steps` messages after the question were written with another context.
+    """
+
+    context: Context | None = None
+    digest: str | None = None
+    stale_steps: int = 0
+
+    def renew(self, fresh: Context, steps: int) -> Context:
+        """Return the context for a call `steps` messages after the question: the last one, while all of it stands."""
+        if self.context is None or not all(item in fresh.items for item in self.context.items):
+            self.context = fresh
+            if fresh.pinned_omitted:
+                _log.warning("%d pinned memories do not fit into the context; raise `budget`", fresh.pinned_omitted)
+        digest = hashlib.sha256(self.context.text.encode()).hexdigest()[:16]
+        if digest != self.digest:
+            self.digest = digest
+            self.stale_steps = steps
+        return self.context
+
+
+def add_context(content: Any, context: str, part_type: str) -> Any:
+    """Return a question's text or parts with a context in front. Strict chat templates refuse a message of its own."""
+    if isinstance(content, str):
+        return f"{context}\n\n{content}"
+    return [{"type": part_type, "text": f"{context}\n\n"}, *content]
+
+
+def remove_context(text: str, context: Context, question: str) -> str:
+    """Return a text without the context that was put before `question`, even if a guard has rewritten both."""
+    if not context.text:
+        return text
+    if context.text in text:
+        before, _, after = text.partition(context.text)
+        return before + after.lstrip("\n")
+    if _BLOCK.search(text):
+        return _BLOCK.sub("", text, count=1)
+    recalled = [words for item in context.items if (words := _flatten(item.text)) not in _flatten(question)]
+    return "\n\n".join(
+        paragraph for paragraph in text.split("\n\n") if not any(words in _flatten(paragraph) for words in recalled)
+    ).lstrip("\n")
+
+
+def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[ContextItem]:
+    """Return the items that are in the texts of a request, and warn of the others. A masked line counts as given."""
+    request = "\n\n".join(texts)
+    if context.text in request:
+        return context.items
+    blocks = [block.strip() for block in _BLOCK.findall(request)]
+    if blocks and blocks[-1].count("\n") == context.text.count("\n"):
+        return context.items
+    words = _flatten(request)
+    given = [item for item in context.items if _flatten(item.text) in words]
+    if len(given) < len(context.items):
+        message = "%d of %d recalled texts did not reach the model, because %s took them out of the question"
+        _log.warning(message, len(context.items) - len(given), len(context.items), culprit)
+    return given
+
+
+def list_texts(content: object) -> list[str]:
+    """Return the texts in a message's content."""
+    parts = content if isinstance(content, list) else [content]
+    texts = [part.get("text") if isinstance(part, Mapping) else part for part in parts]
+    return [text for text in texts if isinstance(text, str)]
+
+
+def _flatten(text: str) -> str:
+    """Return a text as a context's line has it."""
+    return " ".join(text.replace("<", "&lt;").split())

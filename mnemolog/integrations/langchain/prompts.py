@@ -1,0 +1,104 @@
+"""The request of a model call: where its question is, how it gets a context, and what arrives of it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Self
+
+from langchain.agents.middleware.types import ModelRequest
+from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, SystemMessage
+
+from mnemolog.client import Context
+from mnemolog.integrations._prompts import add_context, remove_context
+from mnemolog.integrations._shared import repair_text
+
+
+@dataclass(frozen=True, slots=True)
+class Prompt:
+    """A `request` with the `context` before its `question`, which is kept here as it was."""
+
+    request: ModelRequest[Any]
+    question: BaseMessage
+    context: Context
+
+    @classmethod
+    def build(cls, request: ModelRequest[Any], place: int, context: Context, stale_steps: int) -> Self:
+        """Put a context before the question at `place`, and leave out the thinking that was signed without it."""
+        question = request.messages[place]
+        messages = list(request.messages)
+        if context.text:
+            messages[place] = question.model_copy(
+                update={"content": add_context(question.content, context.text, "text")}
+            )
+        end = place + 1 + stale_steps
+        earlier = [remainder for message in messages[:end] if (remainder := _drop_signed_thinking(message))]
+        return cls(request.override(messages=earlier + messages[end:]), question, context)
+
+    def extract_question(self, messages: Sequence[BaseMessage]) -> str | list[Any]:
+        """Return what a model's request has of the question, without the context. It is empty if there is nothing."""
+        place = find_question(messages, self.question.id, self.request.state["messages"])
+        content = "" if place is None else messages[place].content
+        if isinstance(content, str):
+            return self._clean(content) if self._clean(content).strip() else ""
+        parts = [{"type": "text", "text": part} if isinstance(part, str) else part for part in content]
+        parts = [{**part, "text": self._clean(part["text"])} if part.get("type") == "text" else part for part in parts]
+        return [part for part in parts if part.get("type") != "text" or part["text"].strip()]
+
+    def is_continued_by(self, messages: Sequence[BaseMessage]) -> bool:
+        """Tell this request, perhaps with words masked, from that of a guard which quotes the question to judge it."""
+        if any(message.id == self.question.id for message in messages):
+            return True
+        text = HumanMessage(self.extract_question(messages)).text
+        system = next((message for message in messages if isinstance(message, SystemMessage)), None)
+        return system == self.request.system_message if text == self.question.text else self.question.text not in text
+
+    def _clean(self, text: str) -> str:
+        return repair_text(remove_context(text, self.context, self.question.text))
+
+
+def find_question(messages: Sequence[BaseMessage], question_id: str | None, chat: Sequence[BaseMessage]) -> int | None:
+    """Return the place of a question. If middleware has made it anew, it is the last one that `chat` does not have."""
+    places = [place for place, message in enumerate(messages) if is_question(message)]
+    if same := [place for place in places if messages[place].id == question_id]:
+        return same[-1]
+    chat_ids = {message.id for message in chat} - {None}
+    return next((place for place in reversed(places) if messages[place].id not in chat_ids), None)
+
+
+def is_question(message: object) -> bool:
+    """Tell whether a message is the person's. LangChain marks the summaries and notifications that it writes."""
+    if not isinstance(message, HumanMessage) or "lc_source" in message.additional_kwargs:
+        return False
+    return bool(message.content.strip() if isinstance(message.content, str) else message.content)
+
+
+def is_spoken(message: object) -> bool:
+    """Tell whether a message is a question or a final answer, the two kinds that are stored."""
+    return is_question(message) or (isinstance(message, AIMessage) and not message.tool_calls)
+
+
+def _drop_signed_thinking(message: AnyMessage) -> AnyMessage | None:
+    """Return a message without it, or None if nothing else is left, as APIs refuse an empty message."""
+    if not isinstance(message, AIMessage):
+        return message
+    if "thinking_blocks" in message.additional_kwargs:  # as LiteLLM has them
+        fields = {name: value for name, value in message.additional_kwargs.items() if name != "thinking_blocks"}
+        message = message.model_copy(update={"additional_kwargs": fields})
+    if isinstance(message.content, str) or not any(map(_is_signed_thinking, message.content)):
+        return message
+    content = [block for block in message.content if not _is_signed_thinking(block)]
+    return message.model_copy(update={"content": content}) if content or message.tool_calls else None
+
+
+def _is_signed_thinking(block: object) -> bool:
+    """OpenAI's reasoning has no signature. It is not bound to a request, and its API refuses an answer without it."""
+    if not isinstance(block, dict):
+        return False
+    kind = str(block.get("type"))
+    if kind == "non_standard":
+        return _is_signed_thinking(block.get("value"))
+    if "thinking" not in kind and "reasoning" not in kind:
+        return False
+    fields = [block, *(value for value in block.values() if isinstance(value, dict))]
+    return kind.startswith("redacted") or any("signature" in group or "redacted_content" in group for group in fields)

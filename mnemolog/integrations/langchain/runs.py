@@ -1,0 +1,127 @@
+"""Follow the runs of graphs, to act when one has returned its output.
+
+No hook of a middleware is sure to run last: another `after_agent` may still replace the answer. A callback sees the
+output, but only if it is there when the run starts. So importing this module registers one for all runs of the process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any
+from uuid import UUID
+
+from langchain_core.callbacks import BaseCallbackHandler
+from langchain_core.tracers.context import register_configure_hook
+from langgraph.config import get_config
+
+from mnemolog.client import Context
+from mnemolog.integrations._shared import run_blocking
+
+Finish = Callable[["Run", Mapping[str, Any]], Coroutine[Any, Any, None]]
+
+
+@dataclass(slots=True, eq=False)
+class Run:
+    """A run of a graph, a node or a tool. It ends at an interrupt, too, so nothing here reaches a checkpoint."""
+
+    parent: Run | None = None
+    is_in_tool: bool = False
+    context: Context | None = None
+    texts: dict[str, str] = field(default_factory=dict)
+
+
+class _Tracker(BaseCallbackHandler):
+    run_inline = raise_error = True
+    ignore_llm = ignore_chat_model = ignore_retriever = ignore_custom_event = True
+
+    def __init__(self) -> None:
+        self.runs: dict[UUID | None, Run] = {}
+        self.finishes: dict[Run | None, Finish] = {}
+        """What to do with a run's output, unless the run fails or is interrupted."""
+        self.find_finish: Callable[[Mapping[str, Any]], Finish | None] = lambda _state: None
+
+    def on_chain_start(
+        self,
+        serialized: Any,  # noqa: ARG002 -- LangChain's name
+        inputs: Any,
+        *,
+        run_id: UUID,
+        parent_run_id: UUID | None = None,
+        **details: Any,
+    ) -> None:
+        name = details.get("name") or ""
+        parent = self._start(run_id, parent_run_id, is_tool=name == "tools").parent
+        # A run that was interrupted in a later hook goes on there, and does not pass the middleware's own hook again.
+        is_last_stage = name.endswith(".after_agent") and isinstance(inputs, Mapping)
+        if parent and is_last_stage and (finish := self.find_finish(inputs)):
+            self.finishes.setdefault(parent, finish)
+
+    def on_chain_end(self, outputs: Any, *, run_id: UUID, **_details: Any) -> None:
+        if self.runs.get(run_id) not in self.finishes:
+            self.runs.pop(run_id, None)
+        elif not _is_loop_running():
+            run_blocking(self.finish(run_id, outputs))
+
+    def on_chain_error(self, error: BaseException, *, run_id: UUID, **_details: Any) -> None:  # noqa: ARG002
+        if run := self.runs.pop(run_id, None):
+            self.finishes.pop(run, None)
+            self.finishes.pop(run.parent, None)  # An interrupt is an error of its node, but not of the graph.
+
+    async def finish(self, run_id: UUID, outputs: Any) -> None:
+        """End a run that has something to do with its output."""
+        if finish := self.finishes.pop(self.runs.get(run_id), None):
+            await finish(self.runs.pop(run_id), outputs if isinstance(outputs, Mapping) else {"messages": outputs})
+
+    def on_tool_start(self, *_arguments: Any, run_id: UUID, parent_run_id: UUID | None = None, **_details: Any) -> None:
+        self._start(run_id, parent_run_id, is_tool=True)
+
+    def on_tool_end(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
+        self.runs.pop(run_id, None)
+
+    on_tool_error = on_tool_end
+
+    def _start(self, run_id: UUID, parent_run_id: UUID | None, *, is_tool: bool) -> Run:
+        parent = self.runs.get(parent_run_id)
+        self.runs[run_id] = Run(parent, is_tool or (parent is not None and parent.is_in_tool))
+        return self.runs[run_id]
+
+
+class _AsyncFinisher(BaseCallbackHandler):
+    """Awaits what the tracker must not block an event loop for. LangChain calls the two in any order."""
+
+    run_inline = raise_error = True
+    ignore_llm = ignore_chat_model = ignore_retriever = ignore_custom_event = ignore_agent = True
+
+    @property
+    def ignore_chain(self) -> bool:
+        """In synchronous code, LangChain would start an event loop for each event."""
+        return not (tracker.finishes and _is_loop_running())
+
+    async def on_chain_end(self, outputs: Any, *, run_id: UUID, **_details: Any) -> None:
+        await tracker.finish(run_id, outputs)
+
+
+def find_graph_run() -> Run | None:
+    """Return the run of the graph whose node is calling; None if a program calls a hook by itself."""
+    try:
+        callbacks = get_config().get("callbacks")
+    except RuntimeError:
+        return None
+    node = tracker.runs.get(getattr(callbacks, "parent_run_id", None))
+    return node.parent if node else None
+
+
+def _is_loop_running() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+tracker = _Tracker()
+for _handler in (tracker, _AsyncFinisher()):
+    register_configure_hook(ContextVar("mnemolog_runs", default=_handler), inheritable=True)

@@ -1,0 +1,61 @@
+"""The request of a model call, before and after the run's own input filter."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from agents.run_config import ModelInputData
+
+from mnemolog.client import Context
+from mnemolog.integrations._prompts import add_context, list_texts, remove_context
+from mnemolog.integrations._shared import repair_text
+from mnemolog.integrations.openai_agents.items import describe_item, is_question
+
+
+def find_question(items: list[Any]) -> int | None:
+    """Return the place of the person's last item."""
+    return next((place for place in reversed(range(len(items))) if is_question(items[place])), None)
+
+
+def list_questions(items: list[Any]) -> list[str]:
+    """Return the texts of the person's items, as they are stored."""
+    return [repair_text(describe_item(item)) for item in items if is_question(item)]
+
+
+def build_request(request: ModelInputData, context: str, place: int | None, stale_steps: int) -> ModelInputData:
+    """Return a request with the context before the question at `place`, or else after the instructions."""
+    items: list[Any] = list(request.input)
+    if context and place is not None:
+        items[place] = {**items[place], "content": add_context(items[place].get("content", ""), context, "input_text")}
+    elif context:
+        request = replace(request, instructions="\n\n".join(filter(None, [request.instructions, context])))
+    end = (0 if place is None else place + 1) + stale_steps
+    return replace(request, input=[item for item in items[:end] if not _is_signed_thinking(item)] + items[end:])
+
+
+def list_request_texts(request: ModelInputData) -> list[str]:
+    """Return the instructions and the texts of the messages."""
+    contents = [item.get("content") for item in request.input if isinstance(item, dict)]
+    return [text for content in (request.instructions, *contents) for text in list_texts(content)]
+
+
+def match_rewritten(questions: list[str], request: ModelInputData, context: Context) -> dict[str, str]:
+    """Return what a filter has made of each question that it changed; "" if the request has nothing in its place."""
+    received = list_questions(request.input)
+    unchanged = set(questions)
+    received = [text if text in unchanged else remove_context(text, context, questions[-1]) for text in received]
+    remaining = set(received)
+    missing = [text for text in questions if text not in remaining]
+    new = [text for text in received if text not in unchanged]
+    pairs = zip(reversed(missing), reversed(new), strict=False) if len(new) <= len(missing) else ()
+    return dict.fromkeys(missing, "") | dict(pairs)
+
+
+def _is_signed_thinking(item: Any) -> bool:
+    """OpenAI's own reasoning is not bound to a request, and its API refuses an answer without it."""
+    if not isinstance(item, dict) or item.get("type") != "reasoning":
+        return False
+    if (item.get("provider_data") or {}).get("thinking_blocks"):
+        return True
+    return bool(item.get("encrypted_content")) and not str(item.get("id", "rs_")).startswith("rs_")

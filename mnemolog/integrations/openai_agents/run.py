@@ -1,0 +1,92 @@
+"""What a session knows of the run that it serves, and how it finds that again when the run goes on elsewhere.
+
+A run's messages have a note in their metadata, with ids and no text.
+"""
+
+from __future__ import annotations
+
+import uuid
+from dataclasses import dataclass, field
+from typing import Any
+
+from mnemolog.client import ContextItem, Message
+from mnemolog.integrations._prompts import SteadyContext
+from mnemolog.integrations._recall import merge_given
+from mnemolog.integrations.openai_agents.items import Item, get_cover, is_output, to_item
+from mnemolog.integrations.openai_agents.prompts import list_questions
+
+NOTE = "mnemolog_run"
+
+
+@dataclass(slots=True)
+class Run:
+    """One run. The SDK adds its input before the first model call, or in a streamed run after the input filter."""
+
+    id: str = field(default_factory=lambda: uuid.uuid4().hex)
+    wrapper: object = None
+    is_fresh: bool = False
+    """The Runner has just read the history."""
+    is_placed: bool = False
+    """The run's place in the conversation is known, so it need not be looked up."""
+    is_erased: bool = False
+    held: list[Item] = field(default_factory=list)
+    """The input, while it waits for the first model call."""
+    unconfirmed: list[Message] = field(default_factory=list)
+    question_id: str | None = None
+    query: str | None = None
+    has_called_model: bool = False
+    awaits_output: bool = False
+    is_accepted: bool = False
+    """No guardrail can stop the input any more."""
+    rewritten: dict[str, str] = field(default_factory=dict)
+    contexts: dict[str, SteadyContext] = field(default_factory=dict)
+    """By query. An agent that runs as a tool inherits the run's configuration, and has a query of its own."""
+    given: list[dict[str, Any]] | None = None
+    texts: dict[str, str] = field(default_factory=dict)
+
+    def record_given(self, items: list[ContextItem]) -> None:
+        """Add what a model call is given."""
+        self.given = merge_given(self.given or [], items)
+        self.texts |= {item.id: item.text for item in items}
+
+    def list_texts(self) -> dict[str, str | None]:
+        """Return what an answer is compared with. Without a text, an erasure takes the answer in any case."""
+        texts = {source["id"]: self.texts.get(source["id"]) for source in self.given or []}
+        return texts | ({self.question_id: None} if self.question_id else {})
+
+    def make_note(self) -> dict[str, Any]:
+        """Return what another session object needs to go on with the run."""
+        steady = self.contexts.get(self.query or "", SteadyContext())
+        note = {"id": self.id, "has_question": self.question_id is not None, "given": self.given}
+        return note | {"digest": steady.digest, "stale_steps": steady.stale_steps}
+
+    def resume(self, messages: list[Message], items: list[Item], *, must_have_begun: bool) -> None:
+        """Find the run that `items` continue among a conversation's messages, or find that it was erased."""
+        self.is_placed = True
+        open_call_ids = {item.get("call_id") for item in items if is_output(item)}
+        open_call_ids -= {None, *(item.get("call_id") for item in items if not is_output(item))}
+        if open_call_ids:
+            own = [message for message in messages if to_item(message).get("call_id") in open_call_ids]
+        else:  # With output guardrails, the SDK keeps a call back until it has its result.
+            own = [message for message in messages[-1:] if message.role != "assistant"]
+        if not own:
+            self.is_erased = bool(open_call_ids) or must_have_begun
+            return
+        note = own[-1].metadata.get(NOTE) or {}
+        messages = messages[: messages.index(own[-1]) + 1]
+        if note:
+            self.id = note["id"]
+            messages = [message for message in messages if message.metadata.get(NOTE, {}).get("id") == self.id]
+        question = next((message for message in reversed(messages) if message.role == "user"), None)
+        self.is_erased = question is None and bool(note.get("has_question"))
+        self.unconfirmed = [message for message in messages if note and get_cover(message) == "mnemolog.unconfirmed"]
+        if (
+            self.unconfirmed and self.unconfirmed[-1] is not messages[-1]
+        ):  # A hold has kept them after their replacement.
+            self.unconfirmed = []
+        if note.get("given") is not None:
+            self.given = merge_given([*note["given"], *(self.given or [])], [])
+        if question:
+            self.question_id = question.id
+            (self.query,) = list_questions([to_item(question)])
+            self.contexts.setdefault(self.query, SteadyContext(None, note.get("digest"), note.get("stale_steps", 0)))
