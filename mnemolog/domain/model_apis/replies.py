@@ -42,7 +42,7 @@ def flatten_content(content: Sequence[Any]) -> list[Any]:
 def _unwrap(reply: Mapping[str, Any]) -> Any:
     """Return what is one level inside a response or a chunk, or None for a message."""
     match reply:
-        case {"role": "model", "parts": [*parts]}:
+        case {"role": "model" | "assistant", "parts": [*parts]} if not (reply.get("content") or reply.get("text")):
             return {"content": _merge_texts(parts)}
         case {"role": str()} | {"content": str() | [*_]} if "outputs" not in reply:
             return None

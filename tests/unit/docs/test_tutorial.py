@@ -21,15 +21,21 @@ DAY = re.compile(r"(?:\w+day, )?\d{4}-\d\d-\d\d")
 @pytest.fixture
 def prompts(monkeypatch):
     """Serve chat completions, and return the system prompts that arrive."""
-    seen, replies = [], iter(["What a lovely name!", "Mia."])
+    seen, replies = [], iter(["What a lovely name!", "Mia.", "She is Mia."])
 
     class Model(BaseHTTPRequestHandler):
         def do_POST(self):
-            seen.append(json.loads(self.rfile.read(int(self.headers["content-length"])))["messages"][0]["content"])
+            request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+            seen.append(request["messages"][0]["content"])
+            media_type, reply = "application/json", next(replies)
+            body = json.dumps({"choices": [{"message": {"content": reply}}]})
+            if request.get("stream"):
+                chunks = (json.dumps({"choices": [{"delta": {"content": letter}}]}) for letter in reply)
+                media_type, body = "text/event-stream", "".join(f"data: {chunk}\n\n" for chunk in chunks)
             self.send_response(200)
-            self.send_header("content-type", "application/json")
+            self.send_header("content-type", media_type)
             self.end_headers()
-            self.wfile.write(json.dumps({"choices": [{"message": {"content": next(replies)}}]}).encode())
+            self.wfile.write(body.encode())
 
     with HTTPServer(("127.0.0.1", 0), Model) as server:
         threading.Thread(target=server.serve_forever).start()
@@ -43,16 +49,17 @@ def test_the_chat_remembers_and_forgetting_leaves_no_vector(prompts, tmp_path, m
     monkeypatch.chdir(tmp_path)
     for name, value in {"MNEMOLOG_MODEL": "hashing", "MODEL": "any", "OPENAI_API_KEY": "unused"}.items():
         monkeypatch.setenv(name, value)
-    chat, forget = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+    chat, regenerate, forget = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     for typed in re.findall(r'echo "(.*)" \|', PAGE):
         monkeypatch.setattr("sys.stdin", io.StringIO(typed))
         exec(chat, {})  # noqa: S102 -- the page's own
     (shown,) = re.findall(r"```text\n(.*?)\n```", PAGE, re.DOTALL)
     assert DAY.sub("", shown) in DAY.sub("", prompts[1])
+    exec(regenerate, {})  # noqa: S102
 
     with closing(sqlite3.connect(next(tmp_path.glob("memory/*.db")))) as database:
         vectors = [value for (value,) in database.execute("SELECT value FROM view_attachments WHERE name = 'vector'")]
     assert vectors
     exec(forget, {})  # noqa: S102
-    assert capsys.readouterr().out.splitlines() == ["What a lovely name!", "Mia.", "['Mia.']"]
+    assert capsys.readouterr().out.splitlines() == ["What a lovely name!", "Mia.", "She is Mia.", "['She is Mia.']"]
     assert not find_files(tmp_path, b"called Mia", *vectors)

@@ -33,6 +33,7 @@ REPLIES = {
     "citations": [{"type": "text", "text": piece, "citations": [{"cited_text": "Hm."}]} for piece in PIECES],
     "gemini": {"candidates": [{"content": GEMINI}]},
     "gemini's parts": GEMINI["parts"],
+    "parts": {"role": "assistant", "parts": [{"type": "step-start"}, {"type": "reasoning", "text": "Hm."}, TEXT]},
     "bedrock": {"output": {"message": {"role": "assistant", "content": [{"reasoningContent": {}}, {"text": WORDS}]}}},
     "ollama": {"done": True, "message": {"role": "assistant", "content": WORDS, "thinking": "Hm."}},
     "pieces": [None, *PIECES, None],
