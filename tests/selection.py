@@ -43,8 +43,8 @@ ESSENTIAL = (
     r"tests/system/test_killing\.py::test_guarantee_9_.*\[sequencer\]",
 )
 """What CI cannot pass without: both SDKs on Kafka, and kill -9 under load on both runtimes."""
-UNCUT = (*ESSENTIAL, r"tests/system/test_coding_agents\.py")
-"""What comes first and has no time limit. Claude Code and Codex are not essential, as their download can fail."""
+UNCUT = (*ESSENTIAL, r"tests/system/test_(coding_agents|real_models)\.py")
+"""What comes first and has no time limit. Tests with others' programs are not essential, as a download can fail."""
 SECOND = r"tests/sdk/test_(?!sap_guide)[m-z]"
 """The tests on Kafka's second deployment; none that `make test` runs."""
 _SHORTEST = r"tests/unit/(domain|gateway|workers)/"

@@ -1,0 +1,129 @@
+"""Turns with the real clients of model APIs, and with a real llama.cpp server.
+
+TEST_MODEL_CLIENTS names a Python with `tests/support/model_clients/requirements.txt`, and TEST_LLAMA_SERVER the
+program `llama-server`. `.ci/run` installs both. They run with a temporary home and no inherited variable.
+"""
+
+import json
+import os
+import random
+import re
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+
+import httpx
+import pytest
+
+from mnemolog import Memory
+from tests.support.model_clients.scripted_apis import ANSWER, serve_apis
+from tests.support.sdk.servers import Embedded
+from tests.support.waiting import until
+
+ROOT = Path(__file__).parents[2]
+PROGRAMS = ROOT / "tests/support/model_clients"
+PYTHON = os.environ.get("TEST_MODEL_CLIENTS")
+LLAMA_SERVER = os.environ.get("TEST_LLAMA_SERVER")
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(not PYTHON, reason="TEST_MODEL_CLIENTS names no Python with the clients of model APIs"),
+]
+OFFLINE = {
+    "LITELLM_MODE": "PRODUCTION",  # Otherwise it reads `.env` files.
+    "LITELLM_LOCAL_MODEL_COST_MAP": "True",  # Otherwise it downloads these two tables.
+    "LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS": "True",
+    "HF_HUB_OFFLINE": "1",
+}
+LENIENT = "{% for message in messages %}<{{ message.role }}>{{ message.content }}\n{% endfor %}<assistant>"
+# The rule of Gemma's and Mistral's templates.
+STRICT = (
+    "{% for message in (messages[1:] if messages[0].role == 'system' else messages) %}"
+    "{% if message.role != ['user', 'assistant'][loop.index0 % 2] %}{{ raise_exception('roles must alternate') }}"
+    "{% endif %}{% endfor %}" + LENIENT
+)
+CALL = {"id": "c1", "type": "function", "function": {"name": "look", "arguments": "{}"}}
+
+
+def run_program(name, home, *arguments):
+    environment = {"HOME": str(home), "PYTHONPATH": str(ROOT), **OFFLINE}
+    command = [PYTHON, PROGRAMS / name, *arguments]
+    process = subprocess.run(command, cwd=home, env=environment, capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
+
+
+def test_all_that_the_real_clients_return_is_stored_as_the_person_read_it(tmp_path):
+    with Embedded(tmp_path, tmp_path).serve(model="hashing") as server, serve_apis() as (url, requests):
+        token = server.operate("tokens", "create")["token"]
+        run_program("finish_turns.py", tmp_path, server.url, token, url)
+    texts = json.loads((tmp_path / "texts.json").read_text())
+    assert len(texts) == 7
+    assert texts == {client: [ANSWER] * max(len(stored), 5) for client, stored in texts.items()}
+    for request in map(json.dumps, requests):
+        assert (request.count("Be brief."), request.count("Welcome!"), request.count("What is my word?")) == (1, 1, 1)
+
+
+@contextmanager
+def serve_model(home, template):
+    """Yield a function that sends a prompt to llama.cpp."""
+    run_program("tiny_model.py", home, "tiny.gguf")
+    options = ["--offline", "--host", "127.0.0.1", "--port", "0", "--threads", "1", "--parallel", "1"]
+    command = [LLAMA_SERVER, "--model", "tiny.gguf", "--jinja", "--chat-template", template, *options]
+    log = home / "llama.log"
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(command, cwd=home, env={"HOME": str(home)}, stdout=output, stderr=output) as process,
+    ):
+
+        def find_address():
+            text = log.read_text(errors="replace")
+            assert process.poll() is None, text
+            return re.search(r"listening on (http://127\.0\.0\.1:\d+)", text)
+
+        try:
+            with httpx.Client(base_url=until(find_address)[1], trust_env=False, timeout=60) as http:
+                request = {"max_tokens": 2, "grammar": "root ::= [a-z] [a-z]"}
+                yield lambda messages, **more: http.post(
+                    "/v1/chat/completions", json={"messages": messages, **request, **more}
+                )
+        finally:
+            process.kill()
+
+
+@pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
+@pytest.mark.parametrize("template", [STRICT, LENIENT], ids=["strict", "lenient"])
+def test_llama_cpp_refuses_no_request_of_a_long_untidy_chat(template, tmp_path):
+    dice = random.Random(1)
+    habits = ["answer", "stream", "leave", "leave", "call", "note", "regenerate", "delete"] * 5
+    dice.shuffle(habits)
+    with serve_model(tmp_path, template) as ask, Memory(":memory:", model="hashing") as memory:
+        refusal = ask([{"role": "user", "content": "Hello"}, {"role": "user", "content": "Anybody?"}])
+        assert ("roles must alternate" in refusal.text) == (template == STRICT)
+        memory.add("Ann has a cat.", user="ann", pinned=True)
+        talk = memory.conversation("chat", user="ann")
+        talk.add("assistant", "Hello! How can I help?")
+
+        def answer(turn, *, stream=False):
+            assert "Ann has a cat." in turn.system
+            response = ask(turn.messages, stream=stream)
+            assert response.status_code == 200, (response.text, turn.messages)
+            chunks = [json.loads(line) for line in re.findall(r"^data: ({.*})$", response.text, re.MULTILINE)]
+            message = turn.finish(chunks if stream else response.json())
+            assert re.fullmatch("[a-z]{2}", message.text)
+            return message
+
+        for number, habit in enumerate(habits):
+            question = f"What about number {number}?"
+            content = question if number % 3 else [{"type": "text", "text": question}]
+            turn = talk.begin_turn(content, instructions="Be brief.", recent=dice.choice([1, 3, 10, 25]), budget=200)
+            if habit == "leave":
+                continue
+            if habit == "call":
+                turn.finish({"role": "assistant", "content": dice.choice([None, "I will look."]), "tool_calls": [CALL]})
+                talk.add_many([{"role": "tool", "tool_call_id": "c1", "content": "42"}])
+            message = answer(turn, stream=habit == "stream")
+            if habit == "note":
+                talk.add("system", "Ann has opened another page.")
+            elif habit == "regenerate":
+                answer(talk.regenerate(message.id, instructions="Be brief."))
+            elif habit == "delete":
+                talk.delete_message(turn.question.id)
