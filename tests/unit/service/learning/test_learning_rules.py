@@ -313,6 +313,18 @@ def test_the_programs_of_the_manual(tmp_path, model, monkeypatch, capsys):
         "['Noted: I live in Lisbon now.'] ['Noted: I live in Berlin.']",
     ]
 
+    monkeypatch.setenv("MNEMOLOG_EXTRACT_URL", model.url)
+    monkeypatch.setenv("MNEMOLOG_EXTRACT_MODEL", "small")
+    with Memory("./memory") as memory:
+        memory.conversation("imported", user="ann").add("user", "I have a cat.")
+    (session,) = read_programs("learning.md", "console")
+    estimate, learn = (line.split()[2:] for line in session.splitlines() if line.startswith("$"))
+    assert main(estimate) == 0
+    assert capsys.readouterr().out.startswith("To read: 1 message")
+    assert main(learn) == 0
+    with Memory("./memory") as memory:
+        assert "Noted: I have a cat." in [entry.text for entry in memory.list(user="ann")]
+
 
 def test_a_paraphrase_is_cited_by_its_meaning_but_not_the_assistants_advice(tmp_path, model):
     answer_with(model, ["The user is a vegetarian.", "The user should try warm tea.", "The user owns a yacht."])
