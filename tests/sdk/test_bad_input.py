@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from mnemolog.gateway.openapi_prompts import ANSWER
 from tests.support.effort import scale_examples
 from tests.support.sdk.servers import Server
 from tests.support.sdk.wire import Http, bearer, token_of
@@ -142,6 +143,8 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
     with _Both(server.url, token_of(server, server.client(tenant, *ALL)), server.token(tenant)) as http:
         document = http.get("/openapi.json").json()["paths"]
         ids = {"sequence": "0", "name": "order-17", "user": "ada"}
+        greeting = {"user": "ann", "messages": [{"role": "user", "text": "Hello"}]}
+        assert http.post("/conversations/order-17/messages", greeting).is_success  # or there is none to rename
         for path in sorted((path for path in document if path not in ELSEWHERE), key=len):
             for method in ("post", "patch"):
                 content = document[path].get(method, {}).get("requestBody", {}).get("content", {})
@@ -153,7 +156,7 @@ def test_every_example_of_the_document_is_accepted(learning_server: Server, lang
                 named |= {"id": ids["question"]} if "/turns/{id}" in path else {}
                 answer = http.send(method.upper(), path.format(**named), content["application/json"]["example"])
                 assert answer.is_success, (method, path, answer.text)
-                made = answer.json()
+                made = answer.json() if answer.content else {}
                 ids |= {"space": made["memorySpaceId"]} if path.endswith("/new/") else {}
                 ids |= {"question": made["question"]["id"]} if path.endswith("/turns") else {}
                 ids |= {"session": made["id"]} if path.endswith("/sessions/") else {}
@@ -210,6 +213,8 @@ def _allowed(target: Target, schema: dict[str, Any]) -> set[str]:
     schema = target.resolved(schema)
     if "anyOf" in schema:
         return set().union(*(_allowed(target, one) for one in schema["anyOf"]))
+    if schema == ANSWER:  # It names no type, so that any SDK's reply fits the generated types.
+        return set(VALUES)
     kinds = schema.get("type", "string" if "enum" in schema else None)
     assert kinds is not None, schema
     found = {kinds} if isinstance(kinds, str) else set(kinds)

@@ -40,6 +40,7 @@ def list_all_reads(ids, erasures):
         ("POST", "/forget/preview", {"about": ids["memory"], "user": "ann"}),
         ("GET", f"/memories/{ids['memory']}/answers", None),
         ("GET", f"/messages/{ids['message']}/given", None),
+        ("GET", f"/messages/{ids['message']}/repeats", None),
         *(
             ("POST", path, {"user": "ann", "query": "tea"})
             for path in ("/memories/search", "/messages/search", "/context")
