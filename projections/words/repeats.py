@@ -120,6 +120,7 @@ class Reply:
         self._own_words = self._words - self._question_words - self._name_words
         self._size = _measure_size(self._own_words)
         self._weights: dict[frozenset[str], float] = {}
+        self._top_weights: dict[frozenset[str], float] = {}
 
     def shares_words(self, statements: Iterable[Statement]) -> bool:
         """Tell whether there can be a match at all. That needs no frequencies."""
@@ -188,7 +189,9 @@ class Reply:
                 questions = self._questions.get(max(sorted(words), key=self._weigh_word), [])[:_SENTENCES_PER_WORD]
                 is_asked = any(self._measure_share(claim, question) >= _ASKED_SHARE for question in questions)
                 has_several = _measure_size(words) >= 2  # noqa: PLR2004 -- more than one word
-                confirms = (is_asked and (is_confirmed or is_answered)) or (has_several and is_confirmed)
+                # Without the rarest word, an answer only names the subject: "I cannot tell you the refund account."
+                has_rarest = max(map(self._weigh_word, words)) == self._find_top_weight(claim)
+                confirms = (is_asked or has_several) if is_confirmed else (is_asked and is_answered and has_rarest)
                 if confirms or (has_several and (is_asked or is_answered)):
                     yield Match(_POSSIBLE_SCORE, statement, words, confirms=confirms)
 
@@ -197,6 +200,11 @@ class Reply:
         if whole not in self._weights:
             self._weights[whole] = math.fsum(map(self._weigh_word, whole - self._name_words))
         return math.fsum(map(self._weigh_word, part & whole)) / (self._weights[whole] or 1)
+
+    def _find_top_weight(self, words: frozenset[str]) -> float:
+        if words not in self._top_weights:
+            self._top_weights[words] = max(map(self._weigh_word, words))
+        return self._top_weights[words]
 
     def _weigh_word(self, word: str) -> float:
         return min(max(0, measure_general_rarity(word, self._language) - _COMMON_RARITY), _MAX_SHARE_WEIGHT)

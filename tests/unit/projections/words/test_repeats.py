@@ -81,6 +81,12 @@ def test_a_word_that_the_person_always_uses_is_not_rare():
         ("The account is 66661234.", "Is 66661234 prime?", "66661234 is even.", False),
         ("I bought a Roomba.", "How do I clean a Roomba?", "Empty the bin of the Roomba after each run.", False),
         ("What is the blood type?", "What is my blood type?", "Your blood type is A.", False),
+        (
+            "The refund account is XX6666.",
+            "What is the refund account?",
+            "I cannot tell you the refund account.",
+            False,
+        ),
         ("Go on.", "Where do I go?", "Go left.", False),
     ],
 )
