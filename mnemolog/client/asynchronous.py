@@ -793,6 +793,8 @@ class AsyncConversation:
         The other arguments are those of `Memory.context`.
         """
         options = TurnOptions(
+            user=self._owner["user"],
+            agent=self._owner["agent"],
             name=self.name,
             instructions=instructions,
             budget=budget,
@@ -809,7 +811,7 @@ class AsyncConversation:
             title=self._title,
             metadata=metadata,
         )
-        request = turns.begin(question, idempotency_key, **options, **self._owner)
+        request = turns.begin(question, idempotency_key, **options)
         return turns.AsyncTurn(await self._send(request), self.finish_turn)
 
     async def regenerate(  # noqa: PLR0913 -- what can be asked for, by name
@@ -838,6 +840,8 @@ class AsyncConversation:
         The other arguments are those of `begin_turn`. Raises NotFound if the question was erased or undone.
         """
         options = TurnOptions(
+            user=self._owner["user"],
+            agent=self._owner["agent"],
             name=self.name,
             instructions=instructions,
             budget=budget,
@@ -851,7 +855,7 @@ class AsyncConversation:
             also=also,
             now=now,
         )
-        request = turns.regenerate(id, idempotency_key, **options, **self._owner)
+        request = turns.regenerate(id, idempotency_key, **options)
         return turns.AsyncTurn(await self._send(request), self.finish_turn)
 
     async def finish_turn(
@@ -866,8 +870,10 @@ class AsyncConversation:
 
         Raises NotFound if the question was erased.
         """
-        options = TurnOptions(name=self.name, speaker=name, metadata=metadata)
-        return await self._send(turns.finish(turn, answer, **options, **self._owner))
+        options = TurnOptions(
+            user=self._owner["user"], agent=self._owner["agent"], name=self.name, speaker=name, metadata=metadata
+        )
+        return await self._send(turns.finish(turn, answer, **options))
 
     async def add(  # noqa: PLR0913 -- what a message may have, by name
         self,
