@@ -11,13 +11,13 @@ import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib.util import find_spec
-from itertools import groupby
+from itertools import cycle, groupby
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.peers import install_peers
 from bench.recall import everyday
-from bench.recall.data import Chat, read_chats, read_preferences
+from bench.recall.data import Chat, read_chats, read_preferences, read_replies, read_small_talk, read_tasks
 from bench.recall.peers import PACKAGES, PEERS
 from mnemolog import Memory
 from mnemolog.domain.ports.storage import Embedder
@@ -27,7 +27,7 @@ from mnemolog.providers.embedding_model import load_embedder
 from mnemolog.settings.settings import Settings
 
 _CHATS_WITH_PREFERENCES = 4
-_PREFEVAL_SETS = 3 * _CHATS_WITH_PREFERENCES
+_TUNING_PREFERENCES, _HELD_OUT_PREFERENCES = slice(20, 28), slice(12)
 
 
 class Result(NamedTuple):
@@ -48,7 +48,7 @@ def fill_ours(memory: Memory, chat: Chat, user: str) -> dict[str, Find]:
         messages = [{"role": one.role, "name": one.name, "text": one.text, "created": one.created} for one in turns]
         added = memory.conversation(name, user=user).add_many(messages)
         ids |= {message.id: turn.id for message, turn in zip(added, turns, strict=True)}
-    everyday.wait_for_vectors(memory, user)
+    memory.wait_indexed(user=user)
 
     def search(query: str) -> Result:
         return _count_whole_turns(chat, {ids[hit.id] for hit in memory.search_messages(query, user=user)})
@@ -74,12 +74,28 @@ def _count_whole_turns(chat: Chat, ids: set[str]) -> Result:
     return Result(ids, sum(estimate_tokens(turn.text) for turn in chat.turns if turn.id in ids))
 
 
+def read_idle_turns(options: argparse.Namespace) -> dict[str, list[str]]:
+    """Return the turns that need no context, by their kind."""
+    turns = {}
+    if options.koala:
+        turns["unrelated tasks"] = read_tasks(options.koala, tuning=options.tuning)
+    if options.clinc:
+        turns["small talk"] = read_small_talk(options.clinc)
+    if options.everyday:
+        turns["unrelated tasks, model-written"] = everyday.TURNS["unrelated"]
+        turns["small talk, model-written"] = everyday.TURNS["small_talk"]
+    return turns
+
+
 def measure(
-    chats: Iterable[Chat], folder: Path, peers: Sequence[str], prefeval: Path | None, *, with_everyday: bool
+    chats: Iterable[Chat], folder: Path, peers: Sequence[str], options: argparse.Namespace
 ) -> Iterator[everyday.Figures]:
     """Yield the figures of each question or turn, by what they measure."""
     embedder = load_embedder(Settings(data=folder)) if peers else None
-    public = read_preferences(prefeval, _PREFEVAL_SETS) if prefeval else []
+    numbers = _TUNING_PREFERENCES if options.tuning else _HELD_OUT_PREFERENCES
+    public = read_preferences(options.prefeval, numbers) if options.prefeval else []
+    dialogues = cycle(read_replies(options.sgd) if options.sgd else [])
+    idle_turns = read_idle_turns(options)
     with Memory(folder / "memory") as memory:
         for number, chat in enumerate(chats):
             user = str(number)
@@ -92,15 +108,15 @@ def measure(
                 for query, evidence in chat.questions:
                     turns, tokens = find(query)
                     yield {f"{name}: evidence": [len(evidence & turns) / len(evidence)], f"{name}: tokens": [tokens]}
-            if with_everyday:
-                yield everyday.measure_idle_turns(memory, user)
+            yield everyday.measure_idle_turns(memory, user, idle_turns)
+            if options.everyday:
                 yield everyday.measure_times(memory, user, chat)
             if number < _CHATS_WITH_PREFERENCES:
-                sets = [("preferences", everyday.TURNS["preferences"])] if with_everyday else []
+                sets = [("model-written preferences", everyday.TURNS["preferences"])] if options.everyday else []
                 sets += [("PrefEval", pairs) for pairs in public[number::_CHATS_WITH_PREFERENCES]]
                 for name, pairs in sets:
-                    yield everyday.measure_preferences(memory, user, pairs, name, with_reply=number % 2 == 1)
-        if with_everyday:
+                    yield everyday.measure_preferences(memory, user, pairs, name, dialogues, with_reply=number % 2 == 1)
+        if options.everyday:
             yield everyday.measure_chinese(memory, "chinese")
 
 
@@ -109,7 +125,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.recall", description=__doc__)
     parser.add_argument("path", type=Path, help="LoCoMo's locomo10.json, or BEAM's folder chats/100K")
     parser.add_argument("--tuning", action="store_true", help="the half that the ranking was tuned on, not the other")
-    parser.add_argument("--everyday", action="store_true", help="also small talk, times, preferences and Chinese")
+    parser.add_argument("--everyday", action="store_true", help="also model-written turns, times and preferences")
+    parser.add_argument("--koala", type=Path, metavar="FILE", help="also the unrelated tasks of koala_test_set.jsonl")
+    parser.add_argument("--clinc", type=Path, metavar="FILE", help="also the small talk of CLINC150's data_full.json")
+    parser.add_argument("--sgd", type=Path, metavar="FILE", help="also replies to requests, of Schema-Guided Dialogue")
     parser.add_argument("--prefeval", type=Path, metavar="DIR", help="also PrefEval's folder explicit_preference")
     parser.add_argument("--peers", nargs="*", choices=PEERS, help="also these or all peers, which are installed apart")
     options = parser.parse_args()
@@ -120,7 +139,7 @@ def main() -> int:
     chats = list(read_chats(options.path, tuning=options.tuning))
     figures: everyday.Figures = defaultdict(list)
     with tempfile.TemporaryDirectory() as folder:
-        for measured in measure(chats, Path(folder), peers, options.prefeval, with_everyday=options.everyday):
+        for measured in measure(chats, Path(folder), peers, options):
             for name, values in measured.items():
                 figures[name] += values
     means = {name: round(statistics.fmean(values), 3) for name, values in figures.items()}

@@ -1,9 +1,4 @@
-"""Read the public data: LoCoMo, BEAM and PrefEval.
-
-They are by Maharana et al. (snap-research/locomo), Tavakoli et al. (mohammadtavakoli78/BEAM) and Zhao et al.
-(amazon-science/PrefEval). Their authors marked the evidence for each question. The data is not part of this
-repository.
-"""
+"""Read the public data, which is not part of this repository. `bench/README.md` names its authors."""
 
 from __future__ import annotations
 
@@ -11,11 +6,13 @@ import json
 import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
 _LOCOMO_TUNING = 5
 _UNANSWERABLE = 5
+_SMALL_TALK_INTENTS = frozenset({"greeting", "goodbye", "thank_you"})
 
 
 class Turn(NamedTuple):
@@ -49,10 +46,35 @@ def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
         yield Chat(turns, [(question, evidence & known) for question, evidence in questions if evidence & known])
 
 
-def read_preferences(folder: Path, count: int) -> list[list[tuple[str, str]]]:
+def read_preferences(folder: Path, numbers: slice) -> list[list[tuple[str, str]]]:
     """Return sets of PrefEval's preferences with their requests: the first of each topic, the second, and so on."""
-    topics = [json.loads(path.read_bytes())[:count] for path in sorted(folder.glob("*.json"))]
+    topics = [json.loads(path.read_bytes())[numbers] for path in sorted(folder.glob("*.json"))]
     return [[(one["preference"], one["question"]) for one in row] for row in zip(*topics, strict=True)]
+
+
+def read_tasks(path: Path, *, tuning: bool) -> list[str]:
+    """Return every other prompt of Koala's test set. People wrote them for language models."""
+    return [json.loads(line)["prompt"] for line in path.read_bytes().splitlines()][not tuning :: 2]
+
+
+def read_small_talk(path: Path) -> list[str]:
+    """Return the greetings, farewells and thanks of CLINC150's test set."""
+    return [text for text, intent in json.loads(path.read_bytes())["test"] if intent in _SMALL_TALK_INTENTS]
+
+
+def read_replies(path: Path) -> list[list[str]]:
+    """Return from each Schema-Guided dialogue the assistant's first two questions, each with the person's reply."""
+    dialogues = []
+    for dialogue in json.loads(path.read_bytes()):
+        texts = [
+            turn["utterance"]
+            for question, reply in pairwise(dialogue["turns"])
+            if question["speaker"] == "SYSTEM" and "?" in question["utterance"]
+            for turn in (question, reply)
+        ]
+        if texts[3:]:
+            dialogues.append(texts[:4])
+    return dialogues
 
 
 def _read_locomo(sample: Any) -> Chat:

@@ -1,14 +1,14 @@
 """What a context costs and finds on the turns of a running chat, which are no quiz questions.
 
-The turns in `everyday.json` are model-labelled. They are put to a person who has one of the public chats.
+The turns are put to a person who has one of the public chats. Those in `everyday.json` are model-written, and the
+names of their figures say so.
 """
 
 from __future__ import annotations
 
 import json
-import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 from itertools import cycle
 from pathlib import Path
@@ -21,16 +21,12 @@ _REPLIES = ("Noted.", "Thanks for telling me, I will keep that in mind.", "Under
 Figures = dict[str, list[float]]
 
 
-def wait_for_vectors(memory: Memory, user: str) -> None:
-    """Return when all messages of a person are embedded."""
-    while memory.search_messages("anything", user=user).missing:
-        time.sleep(0.5)
-
-
-def measure_idle_turns(memory: Memory, user: str) -> Figures:
-    """Return the tokens for turns that need nothing."""
-    kinds = {"tokens for small talk": "small_talk", "tokens for unrelated tasks": "unrelated"}
-    return {name: [memory.context(turn, user=user).tokens for turn in TURNS[kind]] for name, kind in kinds.items()}
+def measure_idle_turns(memory: Memory, user: str, turns: Mapping[str, Sequence[str]]) -> Figures:
+    """Return the tokens for each kind of turn that needs nothing."""
+    return {
+        f"tokens for {kind}": [memory.context(text, user=user).tokens for text in texts]
+        for kind, texts in turns.items()
+    }
 
 
 def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
@@ -47,28 +43,40 @@ def measure_times(memory: Memory, user: str, chat: Chat) -> Figures:
         for kind, question, days in questions:
             items = memory.context(question, user=user, now=said + timedelta(days)).items
             share = sum(item.created.date() == said.date() for item in items) / max(len(items), 1)
-            figures[f"lines from {kind}"].append(share)
+            figures[f"lines from {kind}, model-written"].append(share)
     return figures
 
 
 def measure_preferences(
-    memory: Memory, user: str, pairs: Sequence[Sequence[str]], name: str, *, with_reply: bool
+    memory: Memory,
+    user: str,
+    pairs: Sequence[Sequence[str]],
+    name: str,
+    dialogues: Iterator[Sequence[str]],
+    *,
+    with_reply: bool,
 ) -> Figures:
     """Add each preference as a conversation of one line, and return whether the request that needs it finds it.
 
-    The conversations are erased afterwards.
+    Each request then goes on with the questions and replies of one of the `dialogues`, if there are any. The
+    conversations are erased afterwards.
     """
     talks = [memory.conversation(f"preference-{number}", user=user) for number in range(len(pairs))]
     for talk, (preference, _), reply in zip(talks, pairs, cycle(_REPLIES)):
         talk.add("user", preference)
         if with_reply:
             talk.add("assistant", reply)
-    wait_for_vectors(memory, user)
+    memory.wait_indexed(user=user)
     figures: Figures = defaultdict(list)
     for preference, request in pairs:
         hits = memory.search_messages(request, user=user)
         figures[f"{name} in 10 hits"].append(any(hit.text == preference for hit in hits))
         figures[f"{name} in the context"].append(preference in memory.context(request, user=user).text)
+    for number, ((preference, request), (*earlier, reply)) in enumerate(zip(pairs, dialogues, strict=False)):
+        talks.append(talk := memory.conversation(f"request-{number}", user=user))
+        roles = cycle(("user", "assistant"))
+        talk.add_many([{"role": next(roles), "text": text} for text in (request, *earlier)])
+        figures[f"{name} in the context after two replies"].append(preference in talk.context(reply).text)
     for talk in talks:
         talk.delete()
     return figures
@@ -79,9 +87,9 @@ def measure_chinese(memory: Memory, user: str) -> Figures:
     memory.add_many([{"text": note} for note, _ in TURNS["chinese"]], user=user)
     for number, (note, _) in enumerate(TURNS["chinese"]):
         memory.conversation(number, user=user).add("user", note)
-    wait_for_vectors(memory, user)
+    memory.wait_indexed(user=user)
     return {
-        f"Chinese {kind} in 3 hits": [
+        f"Chinese {kind} in 3 hits, model-written": [
             any(hit.text == note for hit in search(question, user=user, limit=3)) for note, question in TURNS["chinese"]
         ]
         for kind, search in (("memories", memory.search), ("messages", memory.search_messages))
