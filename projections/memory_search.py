@@ -23,6 +23,7 @@ from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
+from mnemolog.projections.recall.day_names import names_any_day
 from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, date_memory
 from mnemolog.projections.recall.past_search import PastSearch
 from mnemolog.projections.recall.weights import WEIGHTS
@@ -164,6 +165,7 @@ class HybridSearch:
             and (
                 candidate.score >= WEIGHTS.memory_outside_period
                 or _is_in_periods(cast("MemoryRow", row), question.named_periods)
+                or names_any_day(row["content"], question.named_days)
             )
         ]
 

@@ -161,5 +161,6 @@ def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion
         limit=question.limit,
         periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
         named_periods=topic.periods if topic.selects else None,
+        named_days=topic.days,
         for_prompt=True,
     )

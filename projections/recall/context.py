@@ -51,7 +51,7 @@ class ContextLine(NamedTuple):
 
     `chat` tells the conversations of messages apart, `number` is their place in it, and `name` their speaker.
     `corrections` are the ids and texts of the memories that say what has changed since. `query` is the text that has
-    found this one, and chooses its passage.
+    found this one, and chooses its passage. `question` is the id of the message that an answer was stored for.
     """
 
     id: str
@@ -65,11 +65,13 @@ class ContextLine(NamedTuple):
     outdated: bool = False
     corrections: Sequence[tuple[str, str]] = ()
     number: int = 0
+    question: str | None = None
     query: str = ""
 
     def follows(self, other: ContextLine) -> bool:
-        """Tell whether this message came right after the other."""
-        return self.chat is not None and (self.chat, self.number) == (other.chat, other.number + 1)
+        """Tell whether this message came right after the other, and answers no different one, as turns may overlap."""
+        is_next = self.chat is not None and (self.chat, self.number) == (other.chat, other.number + 1)
+        return is_next and self.question in {None, other.id}
 
     def render(self, zone: tzinfo | None) -> str:
         """Return the line as the block has it."""
@@ -144,7 +146,7 @@ def _join_exchanges(messages: Sequence[ContextLine]) -> list[_Unit]:
     exchanges: dict[str, _Unit] = {}
     for line in messages:
         reply = by_place.get((line.chat, line.number + 1))
-        if reply is not None and is_exchange(line.text, reply.text):
+        if reply is not None and reply.follows(line) and is_exchange(line.text, reply.text):
             exchanges[line.id] = exchanges[reply.id] = (line, reply)
     units = [exchanges.get(line.id, (line,)) for line in messages]
     return list({unit[0].id: unit for unit in units}.values())

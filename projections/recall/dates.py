@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.ports.search import Period
 from mnemolog.domain.values.times import from_datetime
-from mnemolog.projections.recall.languages import ENGLISH, Language
+from mnemolog.projections.recall.languages import CHINESE, ENGLISH, Language
 from mnemolog.projections.words.terms import normalize_text
 
 Days = tuple[date, date]
@@ -24,6 +24,13 @@ _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2}
 _OPEN_KINDS = frozenset({"today", "this", "weekday"})
 """These may mean what is still to come."""
 _MOST_MENTIONS = 4
+_ORDINALS = """first second third fourth fifth sixth seventh eighth ninth tenth eleventh twelfth thirteenth fourteenth
+    fifteenth sixteenth seventeenth eighteenth nineteenth twentieth""".split()  # noqa: SIM905 -- like the languages
+_ENGLISH_DAYS = (
+    {word: day for day, word in enumerate(_ORDINALS, 1)}
+    | {f"twenty{joint}{word}": day for day, word in enumerate(_ORDINALS[:9], 21) for joint in ("-", " ")}
+    | {"thirtieth": 30, "thirty-first": 31, "thirty first": 31}
+)
 _CHINESE_DAYS = {
     tens + ones: 10 * ten + one
     for ten, tens in enumerate(("", "十", "二十", "三十"))
@@ -43,6 +50,8 @@ class TimeMentions(NamedTuple):
     rest: str
     last_time: bool = False
     is_past: bool = True
+    names_days: bool = False
+    """Whether the mentions are dates with a day, such as "13 March"."""
 
 
 class _Grammar:
@@ -55,8 +64,8 @@ class _Grammar:
         self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
         self._groups["count"] += r"|\d{1,3}"
         self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
-        if not language.spaced:
-            self._groups["day"] += "|" + "|".join(sorted(_CHINESE_DAYS, key=len, reverse=True))
+        self.day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _CHINESE_DAYS}.get(language, {})
+        self._groups["day"] += "".join(f"|{word}" for word in sorted(self.day_words, key=len, reverse=True))
         self.dates = [self._compile(pattern) for pattern in language.dates]
         self.times = {kind: self._compile(pattern) for kind, pattern in language.times.items()}
 
@@ -86,7 +95,9 @@ def find_times(query: str, languages: Iterable[Language], now: datetime, years: 
             rest = form.sub(" ", text)
             for any_grammar in grammars:  # "on Monday, 8 May"
                 rest = any_grammar.times["weekday"].sub(" ", rest)
-            return TimeMentions(choices, rest, is_past=all(match.groupdict().get("year") for match in matches))
+            parts = [match.groupdict() for match in matches]
+            has_year, has_day = (all(part.get(name) for part in parts) for name in ("year", "day"))
+            return TimeMentions(choices, rest, is_past=has_year, names_days=has_day)
     return _find_relative_times(text, grammars, now)
 
 
@@ -112,7 +123,7 @@ def _read_date(match: re.Match[str], grammar: _Grammar, now: datetime, years: Se
     for year in [int(parts["year"])] if "year" in parts else years:
         with suppress(ValueError, OverflowError):  # such as 30 February
             if "day" in parts:
-                days = _span(date(year, month, _CHINESE_DAYS.get(parts["day"]) or int(parts["day"])), 1)
+                days = _span(date(year, month, grammar.day_words.get(parts["day"]) or int(parts["day"])), 1)
             else:
                 days = _find_unit(date(year, abs(month), 1), _YEAR if month < 0 else _MONTH, 0)
             periods.append(_to_period(days, now))

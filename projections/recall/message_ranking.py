@@ -23,6 +23,7 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import MessageQuestion, Period
 from mnemolog.domain.values.times import DAY
+from mnemolog.projections.recall.day_names import mark_naming
 from mnemolog.projections.recall.exchanges import find_exchanges, number_exchanges
 from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, Places, select_top
 from mnemolog.projections.recall.message_vectors import Cosines
@@ -100,7 +101,8 @@ class MessageRanking:
         self._eligible = self._selected
         if topic.selects:
             # What names the day, or the subject, may have been said at another time.
-            fits = self._in_period | ((self._reasons.strength >= WEIGHTS.outside_period) & ~self._repeats_query)
+            is_about_it = mark_naming(table, topic.days) | (self._reasons.strength >= WEIGHTS.outside_period)
+            fits = self._in_period | (is_about_it & ~self._repeats_query)
             scores += np.ptp(scores) * fits
             matched |= fits
             self._eligible = self._selected & (fits | (not question.for_prompt))

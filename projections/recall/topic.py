@@ -7,15 +7,16 @@ the period is only a hint, since people tell of things later.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.domain.ports.search import MessageQuestion, Period
+from mnemolog.domain.ports.search import DayName, MessageQuestion, Period
 from mnemolog.domain.values.times import DAY, from_datetime
 from mnemolog.projections.recall.dates import find_times
+from mnemolog.projections.recall.day_names import name_day
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS
@@ -34,6 +35,8 @@ class Topic(NamedTuple):
 
     periods: Sequence[Period] = ()
     selects: bool = False
+    days: Sequence[DayName] = ()
+    """The dates that it selects. What names one of them may have been said at any time."""
 
 
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
@@ -65,7 +68,11 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
         is_surely_past = mentions.is_past and all(period.start <= from_datetime(now) for period in periods)
         # A day on which nothing was said may be the subject: the person told of it before, or later.
         if (is_about_talk and is_surely_past) or mark_periods(table.time, periods).any():
-            return Topic(periods, selects=True)
+            starts = (
+                [_EPOCH + timedelta(microseconds=period.start) for period in periods] if mentions.names_days else []
+            )
+            days = [name_day(start.astimezone(now.tzinfo).date(), languages) for start in starts]
+            return Topic(periods, selects=True, days=days)
     return Topic([*last_time, *(period for choice in mentions.choices for period in choice)])
 
 

@@ -29,6 +29,13 @@ class Period(NamedTuple):
     end: int
 
 
+class DayName(NamedTuple):
+    """The words with which a text may name a day: one of the numbers, and one of the months."""
+
+    numbers: frozenset[str]
+    months: frozenset[str]
+
+
 @dataclass(frozen=True, slots=True)
 class SearchQuestion:
     """A search among one owner's memories: by meaning, by words, or both.
@@ -36,8 +43,9 @@ class SearchQuestion:
     `threshold` is the lowest similarity of a result; with None, the best `limit` results are returned, however low
     their similarity is. A search by words has no similarity, so a threshold is a ValueError there. With `strict`, the
     search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
-    corrected in one of them are returned. The same holds for `named_periods`, except for memories that match strongly.
-    `for_prompt` returns only the newest of equal texts, and leaves out similarities that the ranking does not need.
+    corrected in one of them are returned. The same holds for `named_periods`, except for memories that match strongly
+    or name one of the `named_days`. `for_prompt` returns only the newest of equal texts, and leaves out similarities
+    that the ranking does not need.
     """
 
     text: str
@@ -49,6 +57,7 @@ class SearchQuestion:
     periods: Sequence[Period] | None = None
     for_prompt: bool = False
     named_periods: Sequence[Period] | None = None
+    named_days: Sequence[DayName] = ()
 
     def __post_init__(self) -> None:
         """Refuse a threshold in a search by words."""

@@ -246,6 +246,7 @@ def _make_message_line(hit: RankedMessage, corrections: Corrections, query: str)
         outdated=row["id"] in corrections,
         corrections=[(memory["id"], memory["content"]) for memory in corrections.get(row["id"], ())],
         number=row["number"],
+        question=row.get("question"),
         query=query,
     )
 

@@ -8,6 +8,8 @@ import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 
+from mnemolog.projections.recall.exchanges import is_exchange
+
 CITIES = ("Berlin", "Lisbon", "Nairobi", "Osaka", "Quito", "Tallinn")
 FOODS = ("peanut", "shrimp", "sesame", "walnut", "mustard", "celery")
 ACCOUNT = "1111"
@@ -40,7 +42,11 @@ class Judge:
         assert not [word for word in self.taken_back if word in prompt], f"it was taken back:\n{prompt}"
         lines = _LINE.findall(context)
         spoken = [" ".join(_CORRECTION.sub("", line).casefold().split()) for line in lines]
-        assert len(set(lines)) == len(lines), f"a line stands twice:\n{context}"
+        units = []  # A question and its short reply count as one line.
+        for line, statement in zip(lines, spoken, strict=True):
+            is_reply = units and len(units[-1]) == 1 and is_exchange(units[-1][0], statement)
+            units.append((*units.pop(), line) if is_reply else (line,))
+        assert len(set(units)) == len(units), f"a line stands twice:\n{context}"
         for line, statement in zip(lines, spoken, strict=True):
             if any(city.lower() in statement for city in CITIES if city != self.city):
                 assert self.city in line, f"outdated without {self.city}: {line}\n{context}"

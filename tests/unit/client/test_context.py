@@ -76,6 +76,27 @@ def test_days_count_in_the_callers_zone(memory, user):
     assert memory.search_messages("What did I say on Sunday?", user=user, now=NOW)[0].conversation == "before"
 
 
+def test_a_day_that_is_the_subject_hides_nothing_that_names_it(memory, user):
+    memory.add("Dentist on 3 March", user=user, created="2026-02-01")
+    memory.add("Likes jazz", user=user, created="2026-02-01")
+    for text, day in [
+        ("The play is on March 3rd", "02-01"),
+        ("We fly on 20 March", "02-02"),
+        ("The kettle broke", "03-03"),
+    ]:
+        memory.conversation(day, user=user).add("user", text, created=f"2026-{day}T20:00:00Z")
+    context = memory.context("What did I say about 3 March?", user=user, now=NOW)
+    assert list_texts(context) == ["Dentist on 3 March", "The play is on March 3rd", "The kettle broke"]
+
+
+def test_a_new_subject_within_a_thread_gets_its_own_passage(memory, user):
+    notes = f"Plan a menu for my garden party. {'Nothing happened that day. ' * 200}The locker code is 4711."
+    memory.add(notes, user=user)
+    talk = memory.conversation("party", user=user)
+    talk.add_many([{"role": "user", "text": "Plan a menu for my garden party"}, {"role": "assistant", "text": "Soup?"}])
+    assert "4711" in talk.context("My locker code?").text
+
+
 def test_filters_and_further_agents(memory, user):
     for agent in ("assistant", "cook"):
         for topic in ("food", "work"):

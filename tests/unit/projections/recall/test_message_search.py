@@ -132,6 +132,26 @@ def test_a_message_without_a_vector_enters_a_prompt_only_if_its_words_cover_enou
     assert len(history.ask("\u6211\u7684\u732b\u53eb\u4ec0\u4e48", for_prompt=True).hits) == 1
 
 
+def test_a_withdrawn_message_brings_in_no_other(history):
+    history.fill(20)
+    history.say("green tea", withdrawn=True)
+    history.say("green tea?", group="a", role="ASSISTANT", withdrawn=True)
+    history.say("Yes", group="a")
+    history.say("Cake?", group="b", role="ASSISTANT")
+    history.say("green tea, please", group="b", withdrawn=True)
+    assert history.find("some green tea", for_prompt=True) == []
+
+
+def test_a_daily_question_with_short_answers_leaves_room_for_the_rest(history):
+    history.fill()
+    history.say("I want the weather in Celsius, and never in Fahrenheit")
+    for day in range(30):
+        history.say("How is the weather?", group=f"day {day}")
+        history.say(f"{day} degrees", group=f"day {day}", role="ASSISTANT")
+    texts = history.find("the weather", for_prompt=True, limit=10)
+    assert {"29 degrees", "I want the weather in Celsius, and never in Fahrenheit"} < set(texts)
+
+
 def test_a_short_statement_does_not_lose_for_standing_alone(history):
     history.fill()
     for number in range(8):

@@ -77,6 +77,7 @@ def read(query, days=400):
         ("2026-03-04", 8, "What did we discuss in the last 7 days?|What did we cover in the past week?"),
         ("2026-02-01", 28, "What did we discuss last month?|¿Qué hablamos el mes pasado?|上个月我们聊了什么"),
         ("2025-05-12", 1, "What did we discuss on May 12th?|What did I say on Monday, 12 May?"),
+        ("2025-05-22", 1, "What did we discuss on May twenty-second?|What did I say on the twenty second of May?"),
         ("2025-05-12", 1, "5月12日我们聊了什么|我们2025-05-12聊了什么|五月十二号我说了什么"),
         ("2025-05-12", 1, "Was habe ich am 12.5.2025 gesagt?|¿Qué dije el 12 de mayo?|Qu'ai-je dit le 12 mai 2025 ?"),
         ("2026-03-03", 3, "What did we discuss between March 3 and March 5?|Recap our chats from 3 March to 5 March"),
@@ -88,14 +89,14 @@ def test_a_time_without_another_subject_selects_its_days_in_the_zone(first, days
     edges = [date.fromisoformat(first) + timedelta(count) for count in (0, days)]
     period = tuple(from_datetime(datetime(day.year, day.month, day.day, tzinfo=ZONE)) for day in edges)
     for query in queries.split("|"):
-        assert read(query) == ([period], True), query
+        assert read(query)[:2] == ([period], True), query
 
 
 @pytest.mark.parametrize(
     "query", ["What did I say since Monday?", "Was habe ich seit Montag gesagt?", "Qu'ai-je dit depuis lundi ?"]
 )
 def test_since_lasts_until_now(query):
-    assert read(query) == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
+    assert read(query)[:2] == ([(from_datetime(datetime(2026, 3, 9, tzinfo=ZONE)), from_datetime(NOW) + 1)], True)
 
 
 def test_two_days_that_are_only_listed_leave_out_those_between():

@@ -1,0 +1,46 @@
+"""Find the texts that name a day, such as "My appointment is on March 13th". They were mostly said on other days."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import date
+
+import numpy as np
+
+from mnemolog.domain.ports.search import DayName
+from mnemolog.projections.recall.languages import ENGLISH, Language
+from mnemolog.projections.recall.message_table import Mask, MessageTable
+from mnemolog.projections.recall.wording import split_words
+from mnemolog.projections.words.terms import normalize_text, terms
+
+_ORDINAL_ENDINGS = ("", "st", "nd", "rd", "th", "er")
+_MOST_BYTES = 500
+"""A longer text has a number and a word like "may" by chance."""
+
+
+def name_day(day: date, languages: Iterable[Language]) -> DayName:
+    """Return the words for a day in English, and in those of the languages that have spaces."""
+    months = [language.months.split()[day.month - 1] for language in (*languages, ENGLISH) if language.spaced]
+    return DayName(
+        numbers=frozenset(f"{day.day}{ending}" for ending in _ORDINAL_ENDINGS),
+        months=frozenset(normalize_text("/".join(months)).split("/")),
+    )
+
+
+def names_any_day(text: str, days: Sequence[DayName]) -> bool:
+    """Tell whether a text has the number and the month of one of the days."""
+    if not days or len(text.encode()) > _MOST_BYTES:
+        return False
+    words = set(split_words(text))
+    return any(words & day.numbers and words & day.months for day in days)
+
+
+def mark_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
+    """Return the messages of which `names_any_day` holds."""
+    naming = np.zeros(len(table), bool)
+    for day in days:
+        with_number, with_month = (
+            np.concatenate(table.texts.list_texts(terms(list(words), asked=True, whole=True))) for words in day
+        )
+        naming[np.intersect1d(with_number, with_month)] = True
+    return naming & (table.length <= _MOST_BYTES)
