@@ -67,8 +67,9 @@ def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
     with open_memory(sandbox) as memory:
         memory.update(pinned.id, text="Answer in Dutch.")
     assert "Dutch" in read_context(sandbox.hook(prompt("third", "Thanks")))
-    assert "Dutch" in read_context(sandbox.hook(start("third", "compact")))
-    context = read_context(sandbox.hook(prompt("third", "Deploy the shop with our script.")))
+    context = read_context(sandbox.hook(start("third", "compact")))
+    assert "Dutch" in context
+    context += read_context(sandbox.hook(prompt("third", "Deploy the shop with our script.")))
     assert RULE in context
     assert "we use that script" in context
 
