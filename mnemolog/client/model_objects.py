@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from typing import Any
-
-from pydantic import BaseModel
 
 from mnemolog.client.errors import Invalid
 from mnemolog.client.models import Json
@@ -65,7 +64,8 @@ def _dump_nested(value: Any, depth: int = 0) -> Any:
 
 
 def _dump_object(value: Any) -> Any:
-    if isinstance(value, BaseModel):
+    # The client starts without pydantic. If the caller has an object of it, the caller has imported it.
+    if (pydantic := sys.modules.get("pydantic")) and isinstance(value, pydantic.BaseModel):
         # SDKs build their objects without validation, so a compatible server's field may have another type.
         fields = value.model_dump(exclude_none=True, warnings=False)
         value = {"content": None, **fields} if "role" in fields and hasattr(value, "content") else fields
