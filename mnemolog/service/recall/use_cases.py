@@ -118,9 +118,8 @@ class Recall(UseCases):
         scores = {hit.memory["id"]: hit.score for hit in memories}
         pinned.sort(key=lambda row: -scores.get(row["id"], 0.0))  # If not all fit, those that match the query do.
         # What the turn has found by itself is cut to fit the turn, which may have changed the subject.
-        found_by = {
-            _get_id(hit): search.text for search in searches[::-1] for hit in (*search.memories, *search.messages)
-        }
+        found_by = {_get_id(hit): search.text for search in searches[::-1] for hit in search.memories}
+        found_by |= {_get_id(hit): search.text for search in searches[::-1] for hit in search.messages}
         candidates = Candidates(
             [_make_memory_line(row, 0.0, query) for row in pinned],
             [_make_memory_line(hit.memory, hit.score, found_by[_get_id(hit)]) for hit in memories],
