@@ -120,7 +120,7 @@ class Reply:
         self._own_words = self._words - self._question_words - self._name_words
         self._size = _measure_size(self._own_words)
         self._weights: dict[frozenset[str], float] = {}
-        self._top_weights: dict[frozenset[str], float] = {}
+        self._top_rarities: dict[frozenset[str], float] = {}
 
     def shares_words(self, statements: Iterable[Statement]) -> bool:
         """Tell whether there can be a match at all. That needs no frequencies."""
@@ -190,7 +190,7 @@ class Reply:
                 is_asked = any(self._measure_share(claim, question) >= _ASKED_SHARE for question in questions)
                 has_several = _measure_size(words) >= 2  # noqa: PLR2004 -- more than one word
                 # Without the rarest word, an answer only names the subject: "I cannot tell you the refund account."
-                has_rarest = max(map(self._weigh_word, words)) == self._find_top_weight(claim)
+                has_rarest = self._find_top_rarity(words) == self._find_top_rarity(claim)
                 confirms = (is_asked or has_several) if is_confirmed else (is_asked and is_answered and has_rarest)
                 if confirms or (has_several and (is_asked or is_answered)):
                     yield Match(_POSSIBLE_SCORE, statement, words, confirms=confirms)
@@ -201,10 +201,10 @@ class Reply:
             self._weights[whole] = math.fsum(map(self._weigh_word, whole - self._name_words))
         return math.fsum(map(self._weigh_word, part & whole)) / (self._weights[whole] or 1)
 
-    def _find_top_weight(self, words: frozenset[str]) -> float:
-        if words not in self._top_weights:
-            self._top_weights[words] = max(map(self._weigh_word, words))
-        return self._top_weights[words]
+    def _find_top_rarity(self, words: frozenset[str]) -> float:
+        if words not in self._top_rarities:
+            self._top_rarities[words] = max(measure_general_rarity(word, self._language) for word in words)
+        return self._top_rarities[words]
 
     def _weigh_word(self, word: str) -> float:
         return min(max(0, measure_general_rarity(word, self._language) - _COMMON_RARITY), _MAX_SHARE_WEIGHT)
