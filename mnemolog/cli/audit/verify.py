@@ -29,7 +29,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from mnemolog.audit.log_reader import Differences, Facts, pages
+from mnemolog.audit.log_reader import Differences, Facts
 from mnemolog.audit.verification.partition import (
     Check,
     ParallelVerifier,
@@ -40,7 +40,7 @@ from mnemolog.audit.verification.partition import (
     walk_chains,
 )
 from mnemolog.audit.verification.rederivation import ChainSummary, DerivationCounts, SlotShare, candidates, shares
-from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
+from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, fold_to, memories
 from mnemolog.cli.operator.deployment import deployment, open_audit_log
 from mnemolog.domain.ports.audit import OnProgress, StoredViews
 from mnemolog.domain.text_files import text_of
@@ -307,13 +307,13 @@ async def _verify_vectors(
 
 
 async def _fold_memories(log: Facts, views: StoredViews, partition: int) -> Memories:
-    """Fold the memories of a partition that was verified in another process, or before an interruption."""
+    """Fold a partition that was verified in another process, or before an interruption.
+
+    All its facts are folded, as they were there, so that the result does not depend on the number of jobs.
+    """
     folded = FoldedViews(project)
     checkpoint = await views.checkpoint(partition)
-    end = checkpoint.offset if checkpoint else 0
-    async for page in pages(log, partition, below=end):
-        folded.take_records([record for record in page if "/memory/" in record.key])
-    folded.offset = end
+    await fold_to(log, folded, partition, checkpoint.offset if checkpoint else 0)
     return memories(folded)
 
 

@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 import qdrant_edge as engine
 
-from mnemolog.domain.ports.storage import Scope, Vectors
+from mnemolog.domain.aggregates.message import MessageAdded, message_of
+from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.ports.storage import Point, Scope, Vectors
 from mnemolog.folder import scrubbing
 from mnemolog.folder.deployment import FolderDeployment
 from mnemolog.process import pool
@@ -24,7 +26,7 @@ from mnemolog.projections.vectors.indexer import Indexer
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.index_thread import open_folder_index
 from tests.support.command_line import Run, bring, facts
-from tests.support.sample_commands import add_memory, delete_memory, update_memory
+from tests.support.sample_commands import add_memory, add_message, delete_memory, update_memory
 
 pytestmark = pytest.mark.unit
 
@@ -266,3 +268,19 @@ def test_an_index_that_a_server_has_open_is_left_alone(
     assert f"vectors: not compared: the vector index in {data / 'vectors'} is open in another process" in said.out
     asyncio.run(vectors.close())
     assert f"vectors: {len(left)} compared" in run("audit", "verify").out
+
+
+def test_a_resumed_verification_knows_the_vectors_of_messages(run: Run, data: Path, tmp_path: Path) -> None:
+    """It folds the partition once more, as it does after other processes have verified the partitions."""
+    bring(data, add_message())
+    run("clients", "create", "--tenant", "acme")
+    message = decode_fact(next(record for record in facts(data) if record.headers["ce_type"] == MessageAdded.TYPE))
+    scope = Scope(message.tenant, message.payload.agent, message.payload.invoker)
+    point = Point(message_of(message.subject), 0, scope, HashingEmbedder().embed(["hello"])[0], "message")
+    vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
+    asyncio.run(vectors.apply(0, [point], [], None))
+    asyncio.run(vectors.close())
+    uninterrupted = run("audit", "verify")
+    resumed = run("audit", "verify", "--resume", str(interrupt(run, data, tmp_path / "done.json")))
+    assert "vectors: 1 compared" in uninterrupted.out
+    assert (resumed.code, resumed.out) == (0, uninterrupted.out)
