@@ -110,7 +110,7 @@ async def open_index_work(
     # A model with files is loaded now, so that its errors end the worker: waiting would not mend them.
     # An endpoint is waited for on a thread, so that the other roles go on.
     embedder = await asyncio.to_thread(load) if has_files(settings.model) else None
-    lazy = LazyIndex(lambda: embedder or load(), partial(open_vectors, settings))
+    lazy = LazyIndex(lambda: embedder or load(), partial(open_vectors, settings), is_remote=True)
     ended = threading.Event()
     DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
     views = store(settings)
@@ -239,7 +239,7 @@ async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
     def load() -> Embedder:
         return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own
 
-    search = RemoteSearch(LazyIndex(load, open_index))
+    search = RemoteSearch(LazyIndex(load, open_index, is_remote=True))
     search.start()
     probing = asyncio.create_task(search.probe(), name="mnemolog-qdrant-probe")
     try:

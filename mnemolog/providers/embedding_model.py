@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import subprocess
@@ -163,11 +164,15 @@ class Scrubbable(Protocol):
 class LazyIndex:
     """Stands for an embedder and an index while they are loaded. Implements the ports `Embedder` and `Vectors`.
 
-    If the index fails during a change, it is closed, because its engine would fail again. Then it can be opened again.
+    If an engine in this process fails during a change, the index is closed, because it would fail again. Then it can be
+    opened again.
     """
 
-    def __init__(self, load: Callable[[], Embedder], open_index: Callable[[Embedder], Vectors]) -> None:
-        """`load` loads the model, `open_index` opens the index for it."""
+    def __init__(
+        self, load: Callable[[], Embedder], open_index: Callable[[Embedder], Vectors], *, is_remote: bool = False
+    ) -> None:
+        """`load` loads the model, `open_index` opens the index for it. No failure closes a remote index."""
+        self._is_remote = is_remote
         self._load = load
         self._open_index = open_index
         self._embedder: Embedder | None = None
@@ -311,10 +316,11 @@ class LazyIndex:
         """Provide the index for a change. If its engine fails, close it."""
         try:
             yield self.require_index()
-        except (Unavailable, ValueError):  # a refused change, so the index is still good
+        except (Unavailable, ValueError, asyncio.CancelledError):  # refused or given up, so the index is still good
             raise
         except BaseException:
-            await self._close()
+            if not self._is_remote:
+                await self._close()
             raise
 
     async def _close(self) -> None:

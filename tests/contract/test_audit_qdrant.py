@@ -34,7 +34,7 @@ CHANGES = int(os.environ.get("MNEMOLOG_TEST_TAMPERINGS", "60"))
 EMBEDDER = HashingEmbedder()
 
 
-@pytest.fixture(params=["local", "server"])
+@pytest.fixture(params=["local", "front", "server"])
 def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
     """Give a deployment's collection that does not exist yet, and a client of it."""
     made = qdrants.vectors(request.param, EMBEDDER.model, EMBEDDER.dimension)

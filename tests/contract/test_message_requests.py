@@ -17,7 +17,7 @@ from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.process.clock import now
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.qdrant_index.client import connect
+from mnemolog.projections.qdrant_index.client import models_in
 from mnemolog.projections.qdrant_index.dump import QdrantDump
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.server.operator import envelope_of
@@ -73,7 +73,7 @@ class Site:
         async with qdrant.open_index_work(self.watch, self.settings, self.log, None) as work:
             working = asyncio.create_task(work(condition))
             try:
-                await until(lambda: self.client.collection_exists(self.collection))
+                await until(lambda: models_in(self.client, app_name(self.settings)))  # The alias comes last.
                 yield
             finally:
                 working.cancel()
@@ -114,10 +114,10 @@ async def find_by_meaning(search, query):
     return [hit.message for hit in answers[-1].hits]
 
 
-@pytest.fixture(params=["local", "server"])
+@pytest.fixture(params=["local", "front", "server"])
 def tell(request, monkeypatch):
     async def run(story):
-        client = qdrants.local_client() if request.param == "local" else connect(qdrants.shared_server())
+        client = qdrants.open_client(request.param)
         close, site = client.close, Site(client, monkeypatch)
         await site.sequencer.start()
         try:

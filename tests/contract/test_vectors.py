@@ -52,7 +52,7 @@ pytestmark = pytest.mark.contract
 ROOT = Path(__file__).resolve().parents[2]
 
 
-@pytest.fixture(params=["memory", "edge", "qdrant-local", "qdrant-server"])
+@pytest.fixture(params=["memory", "edge", "qdrant-local", "qdrant-front", "qdrant-server"])
 def vectors(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Vectors]:
     """Give an empty index of each adapter."""
     made: Vectors

@@ -1,6 +1,7 @@
 """What only an index that several processes share must promise: late writers, a collection lost between two requests.
 
-Each test runs on qdrant-client's local mode, and on a server where one is named; two adapters are two processes.
+Each test runs on qdrant-client's local mode, on the front before it, and on a server where one is named. Two adapters
+are two processes.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from tests.support.web import served
 pytestmark = pytest.mark.contract
 
 
-@pytest.fixture(params=["local", "server"])
+@pytest.fixture(params=["local", "front", "server"])
 def shared(request: pytest.FixtureRequest) -> Iterator[qdrants.OwnLoop]:
     """Give a deployment's collection that does not exist yet, and a client of it."""
     made = qdrants.vectors(request.param, MODEL, DIMENSION)
@@ -214,7 +215,7 @@ def test_the_tenant_is_an_index_of_its_own() -> None:
     try:
         made.run(made.inner.apply(0, [point(1)], [], 1))
         schema = made.run(made.client.get_collection(made.where.name)).payload_schema
-        assert set(schema) == {"tenant", "owner", "gone"}
+        assert set(schema) == {"tenant", "owner", "request", "gone"}
         assert isinstance(schema["tenant"].params, models.KeywordIndexParams)
         assert schema["tenant"].params.is_tenant
     finally:

@@ -1,7 +1,9 @@
 """Qdrant for tests: a server that is named, else one in a container, else qdrant-client's imitation ("local mode").
 
 `MNEMOLOG_TEST_QDRANT` names a running server, `MNEMOLOG_TEST_QDRANT_BINARY` a program that tests may start, kill and
-start again. A run says at its end which it used; what needs a server and has none is skipped with the reason.
+start again. Without one, processes share the local mode through `qdrant_front.py`.
+
+A run says at its end which it used; what needs a server and has none is skipped with the reason.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -47,14 +50,17 @@ class QdrantServer:
 
     def __init__(self) -> None:
         """Start it."""
-        program = os.environ.get(BINARY)
-        if not program:
-            skip_or_fail(f"no Qdrant server to start and kill: {BINARY} names no program")
-        self._program = program
+        self._program = self._find_program()
         self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-qdrant-"))
         self._ports = free_port(), free_port()
         self.url = f"http://127.0.0.1:{self._ports[0]}"
         self.start()
+
+    def _find_program(self) -> str:
+        return os.environ.get(BINARY) or skip_or_fail(f"no Qdrant server to start and kill: {BINARY} names no program")
+
+    def _build_command(self) -> list[str]:
+        return [self._program]
 
     def start(self) -> None:
         """Start it on what its folder holds, and wait until it answers."""
@@ -68,7 +74,7 @@ class QdrantServer:
         }
         with (self.folder / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                [self._program], cwd=self.folder, env=os.environ | settings, stdout=log, stderr=log
+                self._build_command(), cwd=self.folder, env=os.environ | settings, stdout=log, stderr=log
             )
         deadline = time.monotonic() + _START_SECONDS
         while time.monotonic() < deadline and self._process.poll() is None:
@@ -96,6 +102,17 @@ class QdrantServer:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+class QdrantFront(QdrantServer):
+    """The same with qdrant-client's local mode behind an HTTP front."""
+
+    def _find_program(self) -> str:
+        return "an HTTP front on qdrant-client's local mode"
+
+    def _build_command(self) -> list[str]:
+        script = Path(__file__).with_name("qdrant_front.py")
+        return [sys.executable, "-P", str(script), str(self._ports[0]), str(self.folder / "storage")]
+
+
 class QdrantContainer(QdrantServer):
     """The same in a container."""
 
@@ -120,9 +137,20 @@ def start_own() -> QdrantServer:
     return QdrantContainer() if containers.REQUIRED else QdrantServer()
 
 
-def killable() -> QdrantServer | None:
-    """Return a server of the caller's own; None where there is no program to start."""
-    return start_own() if containers.REQUIRED or os.environ.get(BINARY) else None
+def _can_start_server() -> bool:
+    return bool(containers.REQUIRED or os.environ.get(BINARY))
+
+
+def killable() -> QdrantServer:
+    """Return a server of the caller's own, or the front where there is no program to start."""
+    return start_own() if _can_start_server() else QdrantFront()
+
+
+@cache
+def _start_shared_front() -> str:
+    front = QdrantFront()
+    atexit.register(front.remove)
+    return front.url
 
 
 @cache
@@ -131,8 +159,9 @@ def named() -> str:
     if url := os.environ.get(NAMED):
         note_server("Qdrant", f"the server that {NAMED} names")
         return url
-    if (server := killable()) is None:
+    if not _can_start_server():
         return ""
+    server = start_own()
     atexit.register(server.remove)
     return server.url
 
@@ -161,6 +190,13 @@ def local_client() -> AsyncQdrantClient:
     """Return the imitation of an empty server, in memory."""
     note_server("Qdrant", "qdrant-client's local mode")
     return AsyncQdrantClient(location=":memory:")
+
+
+def open_client(kind: str) -> AsyncQdrantClient:
+    """Return a client of kind `local`, `front`, or `server`, which is skipped where there is none."""
+    if kind == "local":
+        return local_client()
+    return connect(_start_shared_front() if kind == "front" else shared_server())
 
 
 def collection(model: str, dimension: int) -> Collection:
@@ -242,6 +278,5 @@ class OwnLoop:
 
 
 def vectors(kind: str, model: str, dimension: int) -> OwnLoop:
-    """Return an empty index: of kind `local`, or `server`, which is skipped where there is none."""
-    client = local_client() if kind == "local" else connect(shared_server())
-    return OwnLoop(client, collection(model, dimension))
+    """Return an empty index, of a kind that `open_client` knows."""
+    return OwnLoop(open_client(kind), collection(model, dimension))

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support import qdrants
 from tests.support.brokers import Kafka
-from tests.support.killing.matrix import ACTS, NEEDS_QDRANT, strike
+from tests.support.killing.matrix import ACTS, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 
@@ -19,14 +19,13 @@ RATE = 60
 
 @pytest.fixture(scope="module")
 def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    """Return two processes of each role and two gateways on four partitions; with Qdrant where one can be killed."""
+    """Return two processes of each role and two gateways on four partitions, with a Qdrant that can be killed."""
     redis, qdrant = RedisServer(), qdrants.killable()
     folder = tmp_path_factory.mktemp("killing")
     with Deployment(kafka, redis, folder, ("router", "sequencer", "projector"), qdrant) as running:
         yield running
     redis.remove()
-    if qdrant is not None:
-        qdrant.remove()
+    qdrant.remove()
 
 
 @pytest.mark.parametrize(
@@ -36,8 +35,6 @@ def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_d
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]
 ) -> None:
     """All that was acknowledged is there once, without a gap, and the views equal a fold of the log."""
-    if kind in NEEDS_QDRANT and deployment.qdrant is None:
-        pytest.skip(f"no Qdrant server to start and kill: {qdrants.BINARY} names no program")
     still, rate, facts = strike(deployment, ACTS[kind], RATE)
     record_property("standstill_seconds", round(still, 1))
     record_property("commands_per_second", round(rate))

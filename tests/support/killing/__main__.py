@@ -16,7 +16,7 @@ from pathlib import Path
 from deploy.stack.kafka import Broker
 from tests.support import qdrants
 from tests.support.brokers import Kafka
-from tests.support.killing.matrix import ACTS, NEEDS_NEW_LOG, NEEDS_QDRANT, strike
+from tests.support.killing.matrix import ACTS, NEEDS_NEW_LOG, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 
@@ -39,19 +39,18 @@ def main() -> int:
         try:
             return _matrix(Kafka(broker.servers, broker), redis, qdrant, folder, options)
         finally:
-            if qdrant is not None:
-                qdrant.remove()
+            qdrant.remove()
             redis.remove()
             broker.stop()
 
 
 def _matrix(
-    kafka: Kafka, redis: RedisServer, qdrant: qdrants.QdrantServer | None, folder: Path, options: argparse.Namespace
+    kafka: Kafka, redis: RedisServer, qdrant: qdrants.QdrantServer, folder: Path, options: argparse.Namespace
 ) -> int:
     wrong = 0
-    if qdrant is None:
-        _say(f"without Qdrant, whose workers are not killed: {qdrants.BINARY} names no program to start")
-    for name in options.only or [name for name in ACTS if qdrant or name not in NEEDS_QDRANT]:
+    if isinstance(qdrant, qdrants.QdrantFront):
+        _say(f"qdrant-client's local mode stands in for Qdrant: {qdrants.BINARY} names no program to start")
+    for name in options.only or ACTS:
         runs = list(range(1, options.runs + 1))
         for together in [[run] for run in runs] if name in NEEDS_NEW_LOG else [runs]:
             place = folder / f"{name}-{together[0]}"

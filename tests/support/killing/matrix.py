@@ -137,7 +137,6 @@ def _well(node: Node, code: int) -> None:
 ACTS: dict[str, Act] = {
     act.__name__: act for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, rolling)
 }
-NEEDS_QDRANT = frozenset({"vectors", "qdrant"})
 NEEDS_NEW_LOG = frozenset({"rolling"})
 """Each run writes some 70,000 facts, which the auditors and the verdict of every later run would read again."""
 

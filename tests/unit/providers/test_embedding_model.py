@@ -61,3 +61,27 @@ def test_a_query_waits_for_the_model_as_long_as_it_may() -> None:
     threading.Timer(0.1, may.set).start()
     assert len(WaitingEmbedder(loading, 60).embed(["early"])) == 1
     thread.join()
+
+
+class FailingVectors(InMemoryVectors):
+    """An index whose changes end with an error."""
+
+    def __init__(self, error):
+        super().__init__(HashingEmbedder.dimension)
+        self.error = error
+
+    async def apply(self, *_):
+        raise self.error
+
+
+@pytest.mark.parametrize(
+    ("error", "is_remote", "stays_open"),
+    [(asyncio.CancelledError, False, True), (RuntimeError, True, True), (RuntimeError, False, False)],
+)
+def test_only_a_failure_of_its_own_engine_closes_the_index_that_all_partitions_share(error, is_remote, stays_open):
+    """A rebalance cancels the task of one partition in the middle of a change."""
+    index = LazyIndex(HashingEmbedder, lambda _: FailingVectors(error), is_remote=is_remote)
+    index.load()
+    with pytest.raises(error):
+        asyncio.run(index.apply(0, [], [], 1))
+    assert index.ready is stays_open

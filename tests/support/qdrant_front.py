@@ -1,0 +1,146 @@
+"""A small HTTP front on qdrant-client's local mode, which several processes can share where no Qdrant can be had.
+
+It has only the routes that the adapter calls, and passes the adapter's contract suite. Each write is in its folder
+before it is answered, so it can be killed like a server. Run it as `python qdrant_front.py PORT FOLDER`.
+"""
+
+import json
+import re
+import sys
+import threading
+import warnings
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from pydantic_core import to_jsonable_python
+from qdrant_client import models
+from qdrant_client.local.qdrant_local import QdrantLocal
+
+
+class ConflictError(Exception):
+    """The collection exists already."""
+
+
+class Front:
+    """Translates requests into calls of the local mode, one at a time."""
+
+    def __init__(self, folder):
+        self._local = QdrantLocal(folder, force_disable_check_same_thread=True)
+        self._lock = threading.Lock()
+        self._payload_keys = set()
+        for collection in self._local.collections.values():
+            self._skip_flushes(collection)
+            self._payload_keys.update(key for payload in collection.payload for key in payload)
+
+    def answer(self, method, path, body):
+        """Return the status and the JSON of the answer."""
+        if path in {"/", "/readyz"}:
+            return 200, to_jsonable_python(self._local.info())
+        with self._lock:
+            try:
+                result = self._call(method, path, body)
+            except ConflictError:
+                return 409, {"status": {"error": "the collection already exists"}}
+            except ValueError as error:
+                return 404 if "not found" in str(error) else 400, {"status": {"error": str(error)}}
+            return 200, {"result": to_jsonable_python(result), "status": "ok", "time": 0}
+
+    def _call(self, method, path, body):
+        local = self._local
+        routes = {
+            "GET /aliases": local.get_aliases,
+            "GET /collections": local.get_collections,
+            "POST /collections/aliases": lambda: local.update_collection_aliases(
+                models.ChangeAliasesOperation(**body).actions
+            ),
+        }
+        if f"{method} {path}" in routes:
+            return routes[f"{method} {path}"]()
+        name, rest = re.fullmatch(r"/collections/([^/]+)(.*)", path).groups()
+        routes = {
+            "GET": lambda: local.get_collection(name),
+            "PUT": lambda: self._create(name, models.CreateCollection(**body)),
+            "DELETE": lambda: local.delete_collection(name),
+            "GET/exists": lambda: {"exists": local.collection_exists(name)},
+            "PUT/index": lambda: local.create_payload_index(name, **dict(models.CreateFieldIndex(**body))),
+            "PUT/points": lambda: self._write(name, [{"upsert": body}])[0],
+            "POST/points/delete": lambda: self._write(name, [{"delete": body}])[0],
+            "POST/points/batch": lambda: self._write(name, body["operations"]),
+            "POST/points": lambda: local.retrieve(name, body["ids"], body["with_payload"], body["with_vector"]),
+            "POST/facet": lambda: local.facet(name, body["key"], limit=body["limit"]),
+            "POST/points/count": lambda: local.count(name, models.CountRequest(**body).filter),
+            "POST/points/scroll": lambda: self._scroll(name, models.ScrollRequest(**body)),
+            "POST/points/query": lambda: self._query(name, models.QueryRequest(**body)),
+        }
+        return routes[method + rest]()
+
+    def _create(self, name, request):
+        if self._local.collection_exists(name):
+            raise ConflictError
+        self._local.create_collection(name, request.vectors, metadata=request.metadata)
+        self._skip_flushes(self._local.collections[name])
+        return True
+
+    @staticmethod
+    def _skip_flushes(collection):
+        """The local mode flushes each point to the disk, which no kill of a process needs."""
+        collection.storage.storage.execute("PRAGMA synchronous=OFF")
+
+    def _write(self, name, operations):
+        for operation in operations:
+            for point in operation.get("upsert", {}).get("points", ()):
+                self._payload_keys.update(point.get("payload", ()))
+        return self._local.batch_update_points(name, models.UpdateOperations(operations=operations).operations)
+
+    def _scroll(self, name, request):
+        # Workers look for requests ten times a second. The local mode has no index, and would test every point.
+        conditions = (request.filter and request.filter.must) or ()
+        keys = {condition.key for condition in conditions if getattr(condition, "match", None)}
+        if keys - self._payload_keys and self._local.collection_exists(name):
+            return {"points": []}
+        points, next_offset = self._local.scroll(
+            name, request.filter, request.limit, None, request.offset, request.with_payload, request.with_vector
+        )
+        return {"points": points, "next_page_offset": next_offset}
+
+    def _query(self, name, request):
+        return self._local.query_points(
+            name,
+            query=request.query,
+            query_filter=request.filter,
+            limit=request.limit,
+            with_payload=request.with_payload,
+            with_vectors=request.with_vector,
+            score_threshold=request.score_threshold,
+        )
+
+
+def serve(port, folder):
+    """Answer on loopback until the process is killed."""
+    front = Front(folder)
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def answer(self):
+            body = json.loads(self.rfile.read(int(self.headers.get("content-length", 0))) or "{}")
+            status, document = front.answer(self.command, self.path.partition("?")[0], body)
+            content = json.dumps(document).encode()
+            self.send_response(status)
+            self.send_header("content-type", "application/json")
+            self.send_header("content-length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        do_GET = do_PUT = do_POST = do_DELETE = answer  # noqa: N815 -- the names that http.server calls
+
+        def log_message(self, *_):
+            pass
+
+    ThreadingHTTPServer.request_queue_size = 128
+    ThreadingHTTPServer(("127.0.0.1", port), Handler).serve_forever()
+
+
+if __name__ == "__main__":
+    warnings.simplefilter("ignore")  # The local mode says that it needs no indexes.
+    serve(int(sys.argv[1]), sys.argv[2])
