@@ -75,7 +75,7 @@ class UsageFollower:
 async def expire_commands(kafka: Cluster, store: Store, until: int) -> None:
     """Delete what was published by a time (µs), as far as the views show that it is decided. Raises Unavailable."""
     forwarded = await forwarded_offsets(kafka)
-    if forwarded:  # first, because a router that has lost its offsets looks in the commands for what it has forwarded
+    if forwarded:
         await delete_old(kafka, INBOX, until, forwarded)
     checkpoints = [await store.read_checkpoint(partition) for partition in range(kafka.partitions)]
     await delete_old(

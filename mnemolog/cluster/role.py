@@ -23,7 +23,7 @@ _STOPPED_SECONDS = 30.0
 _REQUIRED_TOPICS = {
     COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
     FACTS: frozenset({FACTS}),
-    INBOX: frozenset({INBOX, COMMANDS, DEAD_LETTERS}),
+    INBOX: frozenset({INBOX, COMMANDS, FACTS, DEAD_LETTERS}),
 }
 """The topics that a role needs, by the topic whose partitions it shares."""
 

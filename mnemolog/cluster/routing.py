@@ -18,6 +18,7 @@ from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import has_inbox
 from mnemolog.workers.inbox.router import open_router
+from mnemolog.workers.log.kafka import KafkaLog
 
 _log = logging.getLogger("mnemolog.runtime.distributed.routing")
 _RETRY_SECONDS = 1.0
@@ -66,11 +67,12 @@ class RouterRole(WorkerRole):
 @asynccontextmanager
 async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
     kafka, encode = cluster(settings).for_followers(), Signatory(settings).encode
+    log = KafkaLog(kafka)  # The role's own log closes a partition's readers when the inbox's of that number is revoked.
 
     async def work(condition: PartitionHealth) -> None:
         while True:
             try:
-                async with open_router(kafka, condition.partition, settings.rules(), encode) as router:
+                async with open_router(kafka, condition.partition, settings.rules(), encode, log) as router:
                     while True:
                         condition.report_progress(router.position)
                         refused = router.refused
@@ -85,4 +87,7 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
                 _log.warning("%s", error)
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    yield work
+    try:
+        yield work
+    finally:
+        await log.close()

@@ -2,33 +2,41 @@
 
 import asyncio
 import json
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 
 import pytest
+from aiokafka import TopicPartition
 from aiokafka.conn import AIOKafkaConnection
 from aiokafka.errors import GroupLoadInProgressError, NotCoordinatorForGroupError
 from aiokafka.protocol.commit import OffsetFetchRequest
 from aiokafka.protocol.metadata import MetadataRequest
 from kafka import KafkaAdminClient, KafkaProducer
 
+from mnemolog.audit.transfer.copying import import_facts
+from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.cli.main import main
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.integrity.signatures import signed_headers
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.domain.values.topics import INBOX
+from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.process.clock import now
 from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import Settings
-from mnemolog.workers.inbox.offsets import forwarded_offsets, wait_forwarded
+from mnemolog.workers.inbox.offsets import GROUP, forwarded_offsets, wait_forwarded
 from mnemolog.workers.inbox.router import Router, open_router
+from mnemolog.workers.log.kafka import KafkaLog
+from mnemolog.workers.log.kafka_expiry import delete_old
 from mnemolog.workers.log.kafka_records import headers_of
+from tests.support import sample_commands
 from tests.support.publishing import inbox_event
 from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
 from tests.support.system.sequencers import RULES, Sequencers, story
 
 pytestmark = pytest.mark.system
+NO_WINDOW = replace(RULES, window_time=0)
 
 
 def publish(cluster, records, headers=None):
@@ -37,9 +45,19 @@ def publish(cluster, records, headers=None):
         return [f"{INBOX}@{at.partition}@{at.offset}" for at in (future.get(60) for future in sent)]
 
 
+@asynccontextmanager
+async def start_router(cluster, partition=0, rules=RULES, encode=encode_command):
+    log = KafkaLog(cluster)
+    try:
+        async with open_router(cluster, partition, rules, encode, log) as router:
+            yield router
+    finally:
+        await log.close()
+
+
 async def forward(cluster, rules=RULES, encode=encode_command):
     for partition in range(cluster.partitions):
-        async with open_router(cluster, partition, rules, encode) as router:
+        async with start_router(cluster, partition, rules, encode) as router:
             while await router.step():
                 pass
 
@@ -77,7 +95,7 @@ async def _interrupt(cluster, monkeypatch):
             await forward(cluster)
 
 
-def test_guarantee_2_a_router_that_ended_before_its_commit_doubles_no_command(kafka, tmp_path, monkeypatch):
+def test_guarantee_2_a_router_that_ended_before_its_commit_doubles_no_fact(kafka, tmp_path, monkeypatch):
     """Without help from the idempotency window, which may have passed by the time the next router starts."""
     cluster = kafka.topics(2)
     publish(cluster, [(str(n), inbox_event(str(n), user=str(n))) for n in range(600)])
@@ -86,8 +104,122 @@ def test_guarantee_2_a_router_that_ended_before_its_commit_doubles_no_command(ka
         asyncio.run(wait_forwarded(cluster, 0))
     asyncio.run(forward(cluster))
     asyncio.run(wait_forwarded(cluster, 0))
-    facts, commands = asyncio.run(decide(cluster, tmp_path))
-    assert len(facts) == len(commands) == sum(asyncio.run(forwarded_offsets(cluster)).values()) == 600
+    facts, _ = asyncio.run(decide(cluster, tmp_path, NO_WINDOW))
+    assert len(facts) == sum(asyncio.run(forwarded_offsets(cluster)).values()) == 600
+
+
+async def erase_ann(cluster, folder):
+    """Decide and erase Ann's memory, and let Kafka delete all commands."""
+    async with Sequencers(cluster, folder, NO_WINDOW) as sequencers:
+        await sequencers.drain()
+        (fact,) = [fact for fact in await sequencers.facts() if b"asthma" in fact.value]
+        await sequencers.tell(sample_commands.delete_memory(own_id(fact.headers["stream"])))
+    await delete_old(cluster, COMMANDS, now() + DAY, dict.fromkeys(range(cluster.partitions), 1 << 40))
+
+
+def delete_offsets(cluster):
+    with closing(KafkaAdminClient(bootstrap_servers=cluster.servers)) as admin:
+        admin.delete_groups([cluster.group(GROUP)])
+    assert asyncio.run(forwarded_offsets(cluster)) == {}
+
+
+@story
+async def reset_offsets(cluster, offset):
+    partitions = [TopicPartition(cluster.topic(INBOX), number) for number in range(cluster.partitions)]
+    async with cluster.consumer(group=GROUP) as consumer:
+        consumer.assign(partitions)
+        for partition in partitions:
+            consumer.seek(partition, 0)
+        await consumer.commit(dict.fromkeys(partitions, offset))
+
+
+def assert_only_news_arrive(cluster, folder):
+    """Without a snapshot, and without sending Ann's text to the commands once more."""
+    folder.mkdir()
+    asyncio.run(forward(cluster))
+    facts, commands = asyncio.run(decide(cluster, folder, NO_WINDOW))
+    texts = [fact["content"] for fact in facts if "content" in fact]
+    assert (texts.count("new"), len(texts)) == (1, len(set(texts)))
+    assert not [command for command in commands if b"asthma" in command.value]
+
+
+@pytest.mark.parametrize("offset", [None, 0, 302], ids=["deleted", "earliest", "latest"])
+def test_guarantee_7_lost_offsets_neither_repeat_nor_skip_an_event(kafka, tmp_path, offset):
+    cluster = kafka.topics(2)
+    events = [inbox_event(str(n), user=str(n), text=str(n)) for n in range(300)]
+    publish(cluster, [("key", event) for event in (*events, inbox_event("ann", text="asthma"))])
+    asyncio.run(forward(cluster))
+    asyncio.run(erase_ann(cluster, tmp_path))
+    publish(cluster, [("key", inbox_event("new", text="new"))])
+    if offset is None:
+        delete_offsets(cluster)
+    else:
+        reset_offsets(cluster, offset)
+    with pytest.raises(Unavailable, match="not forwarded yet"):
+        asyncio.run(wait_forwarded(cluster, 0))
+    assert_only_news_arrive(cluster, tmp_path / "later")
+
+
+def test_guarantee_7_the_late_batch_of_a_frozen_router_brings_nobody_back(kafka, tmp_path):
+    cluster = kafka.topics(1)
+    publish(cluster, [("ann", inbox_event("ann", text="asthma"))])
+
+    async def run():
+        async with start_router(cluster) as frozen:
+            await forward(cluster)
+            await erase_ann(cluster, tmp_path)
+            assert await frozen.step()
+        async with Sequencers(cluster, tmp_path, NO_WINDOW) as sequencers:
+            return await sequencers.drain(), await sequencers.log.find_dead_letters(0)
+
+    (outcome,), letters = asyncio.run(run())
+    assert "was forwarded before" in outcome.result.detail
+    assert letters == {f"{COMMANDS}@0@{outcome.source}"}, "by which an audit accepts the refusal"
+
+
+def test_what_an_earlier_release_has_forwarded_gets_its_position(kafka, tmp_path, monkeypatch):
+    cluster = kafka.topics(2)
+    publish(cluster, [("ann", inbox_event("ann", text="asthma"))])
+    with monkeypatch.context() as patch:
+        patch.setattr("mnemolog.workers.inbox.router.POSITION_HEADER", "unknown")
+        asyncio.run(forward(cluster))
+    asyncio.run(forward(cluster))
+    asyncio.run(erase_ann(cluster, tmp_path))
+    publish(cluster, [("ann", inbox_event("new", text="new"))])
+    delete_offsets(cluster)
+    assert_only_news_arrive(cluster, tmp_path / "later")
+
+
+@pytest.mark.parametrize("inbox", ["the same", "another"])
+def test_an_import_keeps_the_positions_for_the_same_inbox_only(kafka, tmp_path, monkeypatch, inbox):
+    """The other inbox has an event that is older than the position, and has the same offset."""
+    old, new = kafka.topics(2), kafka.topics(1)
+    publish(new, [("ann", inbox_event("new", text="new"))] if inbox == "another" else [])
+    publish(old, [("ann", inbox_event("ann", text="asthma")), ("bob", inbox_event("bob", text="bob"))])
+    asyncio.run(forward(old))
+    asyncio.run(erase_ann(old, tmp_path))
+
+    async def move():
+        source, target = KafkaLog(old), KafkaLog(new)
+        await export(source, 2, tmp_path, ExportManifest(to_text(now()), {}))
+        await import_facts(target, 1, tmp_path)
+        await source.close()
+        await target.close()
+
+    asyncio.run(move())
+    if inbox == "the same":
+        name = old.topic(INBOX)
+        monkeypatch.setattr(type(new), "topic", lambda self, topic: name if topic == INBOX else self.prefix + topic)
+        publish(new, [("ann", inbox_event("new", text="new"))])
+
+    async def forward_all():
+        for partition in range(2 if inbox == "the same" else 1):
+            async with start_router(new, partition) as router:
+                while await router.step():
+                    pass
+
+    asyncio.run(forward_all())
+    assert_only_news_arrive(new, tmp_path / "later")
 
 
 def change_responses(monkeypatch, request_type, times, **fields):
@@ -110,7 +242,7 @@ def test_guarantee_2_a_coordinator_that_is_not_ready_sends_no_router_back(kafka,
     asyncio.run(forward(cluster))
 
     async def find_start():
-        async with open_router(cluster, 0, RULES, encode_command) as router:
+        async with start_router(cluster) as router:
             return router.position
 
     change_responses(monkeypatch, OffsetFetchRequest, 4, topics=[], error_code=error.errno)
@@ -171,7 +303,7 @@ def test_an_inbox_that_is_made_again_is_read_from_its_start(kafka, tmp_path, old
                 await router.step()
 
     async def run():
-        async with open_router(cluster, 0, RULES, encode_command) as router:
+        async with start_router(cluster) as router:
             while router.position < 3:
                 await router.step()
             await asyncio.to_thread(make_again)

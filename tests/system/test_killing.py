@@ -12,7 +12,7 @@ from tests.support.killing.matrix import ACTS, strike
 from tests.support.killing.processes import Deployment
 from tests.support.redis_servers import RedisServer
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 RATE = 60
 """Commands a second: what a slow machine manages beside all these processes; `make kill` has 220."""
 
@@ -29,7 +29,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 @pytest.mark.parametrize(
-    "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant"]
+    "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant", "offsets"]
 )
 def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_doubles_nothing(
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]

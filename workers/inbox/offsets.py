@@ -1,8 +1,12 @@
-"""How far the routers have forwarded the inbox. They commit that as the offsets of a consumer group."""
+"""How far the routers have forwarded the inbox. They commit that as the offsets of a consumer group.
+
+A router's commit has a time in its metadata. Any other, such as that of an operator's reset, does not count.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -31,6 +35,13 @@ async def has_inbox(cluster: Cluster) -> bool:
     """Return whether the topic exists and this user may see it. Raises Unavailable."""
     async with _open_admin(cluster) as admin:
         return cluster.topic(INBOX) in await admin.list_topics()
+
+
+async def identify_inbox(cluster: Cluster) -> str:
+    """Return what tells this inbox from those of other clusters and prefixes. Raises Unavailable."""
+    async with _open_admin(cluster) as admin:
+        cluster_id = (await admin.describe_cluster()).get("cluster_id")
+    return hashlib.sha256(f"{cluster_id} {cluster.topic(INBOX)}".encode()).hexdigest()[:8]
 
 
 async def fetch_commits(cluster: Cluster) -> dict[int, OffsetAndMetadata]:
@@ -87,7 +98,11 @@ async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[i
                 raise
             await asyncio.sleep(_PAUSE_SECONDS)
         else:
-            return {tp.partition: commit for tp, commit in commits.items() if commit.offset >= 0}
+            return {
+                tp.partition: commit
+                for tp, commit in commits.items()
+                if commit.offset >= 0 and commit.metadata.isdecimal()
+            }
 
 
 @asynccontextmanager

@@ -3,10 +3,10 @@
 1. A batch is acknowledged by Kafka before its offset is committed, and before the next is sent. So nothing is lost, and
    records with one key reach each sequencer in their order.
 2. It uses no transactions: an open one of a killed router would hold up every partition of the command topic. Instead,
-   a start looks there for what was forwarded after the last commit. What it misses, such as the late batch of a frozen
-   router, the sequencer recognises by its id.
+   each command has its inbox position, by which the sequencer recognises a repetition (ADR 0035).
 3. A refused record becomes a dead letter, and delays no other.
 4. An inbox that was made again, or has lost its end, uses offsets again. The router then finds its place by the time.
+5. The log keeps the positions that it has seen. Without a commit, the router continues from these.
 """
 
 from __future__ import annotations
@@ -15,43 +15,53 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
-from mnemolog.domain.codec import Encode
-from mnemolog.domain.inbox import ORIGIN, TOO_LARGE, admit_record, make_dead_letter, parse_origin
+from mnemolog.domain.aggregates.maintenance import ExpireRecord, RecordTarget
+from mnemolog.domain.codec import Encode, Envelope
+from mnemolog.domain.idempotency import WORKERS
+from mnemolog.domain.inbox import ORIGIN, TOO_LARGE, admit_record, make_dead_letter
+from mnemolog.domain.inbox_positions import POSITION_HEADER, InboxPosition, InboxPositions, sort_by_age
+from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.ids import partition_of
+from mnemolog.domain.values.ids import make_id, partition_of, proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import COMMAND_LIMIT, Rules
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, INBOX
-from mnemolog.workers.inbox.offsets import GROUP, fetch_commits
+from mnemolog.workers.inbox.offsets import GROUP, fetch_commits, identify_inbox
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
+from mnemolog.workers.sequencer.replay import read_inbox_positions
 
 _log = logging.getLogger(__name__)
-_BATCH_RECORDS = 200
+_BATCH_OFFSETS = 200
+"""The most offsets that a batch spans. Later releases must go back at least this far from a position in the log."""
 _CLOCK_SKEW_MS = 10_000
 """Milliseconds by which the clocks of routers and brokers may differ."""
 _RECOMMIT_SECONDS = 10.0
 """Seconds after which an idle router commits again: Kafka forgets old offsets, and a frozen router may set one back."""
+_FIRST_CHECK_SECONDS, _CHECK_SECONDS = 2.0, 600.0
+"""Seconds between looks whether the log has the positions, which a sequencer of an earlier release drops."""
 
 
 @asynccontextmanager
-async def open_router(cluster: Cluster, partition: int, rules: Rules, encode: Encode) -> AsyncIterator[Router]:
-    """Provide a router at its committed offset. After Unavailable, open another: it may have sent half a batch."""
+async def open_router(
+    cluster: Cluster, partition: int, rules: Rules, encode: Encode, log: Log
+) -> AsyncIterator[Router]:
+    """Provide a router at its position. After Unavailable, open another: it may have sent half a batch."""
     try:
         async with AsyncExitStack() as stack:
             offsets = await cluster.start_client(cluster.consumer(group=GROUP))
             stack.push_async_callback(let_go, offsets.stop)
             producer = await cluster.start_client(cluster.producer())
             stack.push_async_callback(let_go, producer.stop)
-            router = Router(cluster, partition, rules, encode, offsets, producer)
+            router = Router(cluster, partition, rules, encode, log, offsets, producer)
             stack.push_async_callback(router.close)
             await router.start()
             yield router
@@ -69,6 +79,7 @@ class Router:
         partition: int,
         rules: Rules,
         encode: Encode,
+        log: Log,
         offsets: AIOKafkaConsumer,
         producer: AIOKafkaProducer,
     ) -> None:
@@ -77,27 +88,35 @@ class Router:
         self._tp = TopicPartition(cluster.topic(INBOX), partition)
         self._rules = rules
         self._encode = encode
+        self._log = log
         self._offsets = offsets
         self._producer = producer
         self._reader = PartitionReader(cluster, INBOX, partition)
-        self._forwarded: set[tuple[int, str]] = set()
-        """Offset and command id of what an earlier router has forwarded beyond its last commit."""
-        self._since = self._end = self.position = 0
-        self._committed = time.monotonic()
+        self._inbox = ""
+        self._arrived: Sequence[InboxPositions] = ()
+        """The positions in each partition of the log, when they were last read."""
+        self._start = self._end = self.position = 0
+        self._committed = self._check_at = time.monotonic()
+        self._check_pause = _FIRST_CHECK_SECONDS
         self.refused = 0
 
     async def start(self) -> None:
-        """Go to the committed offset, and find out what was forwarded after it."""
+        """Go to the committed offset, or further if the log has seen more."""
         self._offsets.assign([self._tp])
         self._offsets.seek(self._tp, 0)
         self._offsets.pause(self._tp)
-        self.position = await self._offsets.committed(self._tp) or 0
+        self._inbox = await identify_inbox(self._cluster)
+        arrived = await self._read_arrived()
+        commit = (await fetch_commits(self._cluster)).get(self._tp.partition)
         self._end = (await self._offsets.end_offsets([self._tp]))[self._tp]
-        if self.position > self._end:
-            await self._rewind_position()
-        if self.position < self._end and (pending := await self._reader.read(self.position, 1, self._end)):
-            self._since = max(await self._fetch_commit_time(), pending[0].timestamp)
-            await self._find_forwarded()
+        if commit:
+            self.position = commit.offset
+            if self.position > self._end:
+                await self._rewind_position(int(commit.metadata))
+        if positions := sort_by_age(filter(None, arrived)):
+            self.position = max(self.position, await self._find_last_batch(positions[-1]))
+        self._start = self.position
+        await self._announce_position(arrived)
 
     @property
     def acknowledged_end(self) -> int:
@@ -110,8 +129,10 @@ class Router:
 
     async def step(self) -> Sequence[CommandRecord]:
         """Forward the next batch and return its records; wait a little if there are none."""
-        fetched = await self._reader.read(self.position, _BATCH_RECORDS, self._end)
-        records = [command_of(record) for record in fetched]
+        if time.monotonic() > self._check_at:
+            await self._announce_position(await self._read_arrived())
+        fetched = await self._reader.read(self.position, _BATCH_OFFSETS, self._end)
+        records = [command_of(record) for record in fetched if record.offset < fetched[0].offset + _BATCH_OFFSETS]
         next_offset = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
         if not records:
             await self._update_end()
@@ -133,29 +154,29 @@ class Router:
             )
             raise Unavailable(message)
 
-    async def _rewind_position(self) -> None:
-        """Go to the first record that may have come after the last commit."""
-        since = max(await self._fetch_commit_time() - _CLOCK_SKEW_MS, 0)
+    async def _rewind_position(self, committed_at: int) -> None:
+        """Go to the first record that may have come after the last commit, whose time is in ms."""
+        since = max(committed_at - _CLOCK_SKEW_MS, 0)
         first = (await self._offsets.offsets_for_times({self._tp: since}))[self._tp]
         self.position = min(first.offset, self._end) if first else self._end
         await self._offsets.commit({self._tp: (self.position, str(since))})
-
-    async def _fetch_commit_time(self) -> int:
-        """Return the time (ms) that stands in the last commit, or 0."""
-        commit = (await fetch_commits(self._cluster)).get(self._tp.partition)
-        return int(commit.metadata) if commit and commit.metadata.isdecimal() else 0
 
     async def _forward(self, records: Sequence[CommandRecord]) -> None:
         outgoing: list[tuple[str, int, ProducedRecord]] = []
         for record in records:
             command = self._make_command(record)
+            position = InboxPosition(self._inbox, self._tp.partition, record.offset, record.time)
             if isinstance(command, Rejected):
                 outgoing.append(self._refuse(record.offset, command))
-            elif (record.offset, command.headers["ce_id"]) not in self._forwarded:
-                headers = headers_of({**command.headers, ORIGIN: f"{self._tp.partition}@{record.offset}"})
-                partition = partition_of(int(command.key), self._cluster.partitions)
-                outgoing.append((COMMANDS, partition, ProducedRecord(command.key.encode(), command.value, headers)))
+            # The sequencer would refuse a repetition, but the command topic would keep an erased text anew.
+            elif not self._arrived[partition_of(int(command.key), self._cluster.partitions)].covers(position):
+                headers = {ORIGIN: f"{self._tp.partition}@{record.offset}", POSITION_HEADER: str(position)}
+                outgoing.append(self._address(command, headers))
         await self._send(outgoing)
+
+    def _address(self, command: CommandRecord, headers: Mapping[str, str]) -> tuple[str, int, ProducedRecord]:
+        record = ProducedRecord(command.key.encode(), command.value, headers_of({**command.headers, **headers}))
+        return COMMANDS, partition_of(int(command.key), self._cluster.partitions), record
 
     def _make_command(self, record: CommandRecord) -> CommandRecord | Rejected:
         try:
@@ -188,24 +209,42 @@ class Router:
         await asyncio.gather(*deliveries)
 
     async def _commit(self, next_offset: int) -> None:
-        """Commit an offset, with the time (ms) before which no later record was forwarded."""
-        self._forwarded = {entry for entry in self._forwarded if entry[0] >= next_offset}
-        since = self._since if self._forwarded else round(time.time() * 1_000)
-        await self._offsets.commit({self._tp: (next_offset, str(since))})
+        """Commit an offset, with the time (ms)."""
+        await self._offsets.commit({self._tp: (next_offset, str(round(time.time() * 1_000)))})
         self.position, self._committed = next_offset, time.monotonic()
 
-    async def _find_forwarded(self) -> None:
-        partitions = [TopicPartition(self._cluster.topic(COMMANDS), p) for p in range(self._cluster.partitions)]
-        starts = await self._offsets.offsets_for_times(dict.fromkeys(partitions, max(self._since - _CLOCK_SKEW_MS, 0)))
-        for tp, end in (await self._offsets.end_offsets(partitions)).items():
-            offset = starts[tp].offset if starts[tp] else end
-            reader = PartitionReader(self._cluster, COMMANDS, tp.partition)
-            try:
-                while offset < end and (page := await reader.read(offset, _BATCH_RECORDS, end)):
-                    offset = page[-1].offset + 1
-                    for command in map(command_of, page):
-                        origin = parse_origin(command)
-                        if origin and origin[0] == self._tp.partition and origin[1] >= self.position:
-                            self._forwarded.add((origin[1], command.headers.get("ce_id", "")))
-            finally:
-                await reader.close()
+    async def _read_arrived(self) -> list[InboxPosition | None]:
+        """Read how far this partition of the inbox has reached each partition of the log."""
+        texts = [await read_inbox_positions(self._log, partition) for partition in range(self._cluster.partitions)]
+        self._arrived = [InboxPositions(text) for text in texts]
+        return [positions.find(self._inbox, self._tp.partition) for positions in self._arrived]
+
+    async def _find_last_batch(self, newest: InboxPosition) -> int:
+        """Return an offset before which all was forwarded, judging by the newest position in the log."""
+        first = (await self._offsets.beginning_offsets([self._tp]))[self._tp]
+        # Other partitions may lack their part of that batch, but of no earlier one.
+        batch_start = max(newest.offset + 1 - _BATCH_OFFSETS, min(first, newest.offset + 1))
+        later = (await self._offsets.offsets_for_times({self._tp: newest.time // 1_000 + 1}))[self._tp]
+        return int(min(batch_start, later.offset if later else self._end, self._end))
+
+    async def _announce_position(self, arrived: Sequence[InboxPosition | None]) -> None:
+        """Send the position to the partitions that lack it, if the log has not seen all that was forwarded."""
+        ends = [position.offset + 1 if position else 0 for position in arrived]
+        if self.position and (not min(ends) or max(ends) < self._start):
+            notice = InboxPosition(self._inbox, self._tp.partition, self.position - 1)
+            lagging = [partition for partition, end in enumerate(ends) if end < self.position]
+            commands = [self._encode(_make_notice(notice, partition)) for partition in lagging]
+            await self._send([self._address(command, {POSITION_HEADER: str(notice)}) for command in commands])
+            self._check_pause = min(2 * self._check_pause, _CHECK_SECONDS)
+            self._check_at = time.monotonic() + self._check_pause
+        else:
+            self._check_pause = _FIRST_CHECK_SECONDS
+            self._check_at = time.monotonic() + _CHECK_SECONDS
+
+
+def _make_notice(position: InboxPosition, slot: int) -> Envelope:
+    """Return a command to carry a position. Sequencers of every release refuse it quietly: its record cannot exist."""
+    secret = secrets.token_bytes(32)
+    command = ExpireRecord(target=RecordTarget(kind="memory", id=make_id(0, slot, secret, 0), cutoff=0, policy=0))
+    identifier = proposal_id(POSITION_HEADER, str(position), str(slot))
+    return Envelope(identifier, "mnemolog", f"{WORKERS}router", slot, secret, command)

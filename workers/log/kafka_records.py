@@ -115,8 +115,7 @@ def group_by_topic(transaction: Transaction) -> dict[str, list[ProducedRecord]]:
     facts = [ProducedRecord(fact.key.encode(), fact.value, headers_of(fact.headers)) for fact in transaction.facts]
     facts += [ProducedRecord(key.encode(), None, []) for key in transaction.tombstones]
     if transaction.control or not facts:
-        headers = {"position": str(transaction.position), "command": transaction.last}
-        facts.append(ProducedRecord(CONTROL_KEY.encode(), b"{}", headers_of(headers)))
+        facts.append(ProducedRecord(CONTROL_KEY.encode(), b"{}", headers_of(transaction.control_headers)))
     outcomes = [ProducedRecord(outcome.key.encode(), outcome.value, []) for outcome in transaction.outcomes]
     letters = [encode_dead_letter(letter) for letter in transaction.dead_letters]
     return {FACTS: facts, OUTCOMES: outcomes, DEAD_LETTERS: letters}

@@ -11,6 +11,7 @@ This is the sequencer's core. It does no I/O of its own, so tests and simulation
 5. A batch ends once it has `WORK_LIMIT` facts and null records, which bounds its time and memory.
 6. A decision that would delete data of a held person is refused. It rests on another slot, which an audit does not see
    when it decides again. So the refusal leaves a dead letter, and a folder's log discards the command (ADR 0034).
+7. So is a decision about a record of the inbox that has arrived before (ADR 0035).
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from mnemolog.domain.erasure import hold, ranges
 from mnemolog.domain.erasure.ranges import Erase, Erased, EraseRange
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.inbox import make_dead_letter, parse_origin
+from mnemolog.domain.inbox_positions import POSITION_HEADER, InboxPosition, InboxPositions
 from mnemolog.domain.values.errors import Corrupt, Malformed, Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.ids import SLOTS, partition_of
@@ -48,13 +50,19 @@ from mnemolog.domain.values.streams import fact_key, kind_of, stream
 from mnemolog.workers.sequencer.state import State
 
 _log = logging.getLogger(__name__)
+_REPLAYED = Rejected(Reason.KEY_REUSED, "this record of the inbox was forwarded before, and counts only once")
+_UNTRUSTED = frozenset({Reason.MALFORMED, Reason.UNSIGNED})
+"""Refusals of commands that no router has sent, so that their inbox position means nothing."""
 
 
 class Sequencer:
     """Decides for one partition. If its transaction fails, it is discarded together with its state."""
 
-    def __init__(self, state: State, rules: Rules, *, partition: int = 0, partitions: int = 1) -> None:
-        """`state` must include all facts of the partition."""
+    def __init__(
+        self, state: State, rules: Rules, *, partition: int = 0, partitions: int = 1, inbox_positions: str = ""
+    ) -> None:
+        """`state` must include all facts of the partition. `inbox_positions` are those of its last record."""
+        self._inbox = InboxPositions(inbox_positions)
         self.state = state
         self.rules = rules
         self._partition = partition
@@ -73,11 +81,14 @@ class Sequencer:
             if len(batch.facts) + len(batch.tombstones) >= WORK_LIMIT:
                 break
         last = str(Position(state.position.epoch, state.position.offset - 1))
+        inbox_positions = str(self._inbox)
         return Transaction(
             state.position,
             state.last_command,
-            # A fact names its command, so the control record is needed only if the last command left none.
-            control=not batch.facts or batch.facts[-1].headers["source"] != last,
+            # A fact names its command, so the control record is needed only if the last command left none. With the
+            # inbox's positions it ends every transaction, so that nobody has to search for it.
+            control=bool(inbox_positions) or not batch.facts or batch.facts[-1].headers["source"] != last,
+            inbox_positions=inbox_positions,
             facts=tuple(batch.facts),
             outcomes=tuple(batch.outcomes),
             tombstones=tuple(batch.tombstones),
@@ -88,22 +99,23 @@ class Sequencer:
 
     def make_control_transaction(self) -> Transaction:
         """Return a transaction with nothing but the control record, which says up to where commands are decided."""
-        return Transaction(self.state.position, self.state.last_command, control=True)
+        return Transaction(self.state.position, self.state.last_command, control=True, inbox_positions=str(self._inbox))
 
     def _sequence_record(self, record: CommandRecord, envelope: Envelope | Exception, batch: _Batch) -> None:
         state = self.state
         source = Position(state.position.epoch, record.offset)
         visible_position = state.position
         result = self._decide_record(record, envelope, source, batch)
-        is_kept = (
-            isinstance(envelope, Envelope) and isinstance(result, list) and self._deletes_held_data(envelope, result)
-        )
-        if is_kept:
-            result = is_held()
+        is_replay = self._advance_inbox(record, result)
+        veto = None
+        if isinstance(envelope, Envelope) and isinstance(result, list):
+            veto = _REPLAYED if is_replay else is_held() if self._deletes_held_data(envelope, result) else None
+        if veto:
+            result = veto
             batch.dead_letters.append(_make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}"))
         state.position = Position(source.epoch, record.offset + 1)
         state.last_command = record.headers.get("ce_id", "")
-        if is_kept or _escapes_erasure(envelope, refused=isinstance(result, Rejected)):
+        if veto or _escapes_erasure(envelope, refused=isinstance(result, Rejected)):
             batch.discard.append(record.offset)
         if result is None:
             return
@@ -117,7 +129,7 @@ class Sequencer:
             visible_position = state.position
         elif isinstance(result, Accepted) and self._was_erased_since(record):
             batch.forget.append(state.last_command)
-        elif isinstance(result, Rejected):
+        elif isinstance(result, Rejected) and not is_replay:
             # Producers that leave the partition to their client do not know where to look for an outcome.
             if origin := parse_origin(record):
                 batch.dead_letters.append(make_dead_letter(*origin, result))
@@ -126,6 +138,16 @@ class Sequencer:
                     _make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}")
                 )
         batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, visible_position, source)))
+
+    def _advance_inbox(self, record: CommandRecord, result: object) -> bool:
+        """Take a command's inbox position, if it has one; return whether the record has arrived before."""
+        text = record.headers.get(POSITION_HEADER)
+        position = InboxPosition.parse(text) if text else None
+        if position is None or (isinstance(result, Rejected) and result.reason in _UNTRUSTED):
+            return False
+        is_replay = self._inbox.covers(position)
+        self._inbox.advance(position, record.time)
+        return is_replay
 
     def _decide_record(
         self, record: CommandRecord, envelope: Envelope | Exception, source: Position, batch: _Batch

@@ -18,7 +18,7 @@ from mnemolog.domain.values.records import CommandRecord, Position, Transaction,
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.position import CommandIntake
-from mnemolog.workers.sequencer.replay import fold_to_end, replay
+from mnemolog.workers.sequencer.replay import fold_to_end, read_inbox_positions, replay
 from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
@@ -87,7 +87,10 @@ class SequencerLoop:
         state = await self._load_state()
         self._standby = None
         record_count = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
-        self._sequencer = Sequencer(state, self._rules, partition=self._partition, partitions=self._partitions)
+        inbox_positions = await read_inbox_positions(self._log, self._partition)
+        self._sequencer = Sequencer(
+            state, self._rules, partition=self._partition, partitions=self._partitions, inbox_positions=inbox_positions
+        )
         self._intake = CommandIntake()
         return record_count
 

@@ -9,13 +9,15 @@ from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position, is_full_page
 from mnemolog.workers.sequencer.position import lost_commands
 from mnemolog.workers.sequencer.state import State
 
 _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _SAVE_EVERY = 5_000
+_TAIL_OFFSETS = 8
+"""Offsets in which the last record is looked for first. Markers and aborted records may follow it."""
 
 
 async def replay(
@@ -57,6 +59,22 @@ async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[
     state.offset = max(state.offset, end)
     on_page(state.offset, state.offset)
     return record_count
+
+
+async def read_inbox_positions(log: Log, partition: int) -> str:
+    """Return the inbox's positions in a partition's last record. It has none if an earlier release wrote it."""
+    end = await log.end(partition)
+    reach = _TAIL_OFFSETS
+    last: FactRecord | None = None
+    below = end
+    while last is None and below:
+        start = first = max(end - reach, 0)
+        while start < below:
+            page = await log.facts(partition, start, _PAGE_FACTS)
+            last = next((record for record in reversed(page) if record.offset < end), last)
+            start = page[-1].offset + 1 if is_full_page(page, _PAGE_FACTS) else below
+        below, reach = first, reach * _TAIL_OFFSETS
+    return last.inbox_positions if last else ""
 
 
 def fold(state: State, record: FactRecord) -> None:

@@ -27,8 +27,9 @@ from itertools import islice
 from pathlib import Path
 
 from mnemolog.audit.log_reader import Differences, pages
-from mnemolog.audit.transfer.export import merge_partitions, open_export, read, read_with_order
+from mnemolog.audit.transfer.export import merge_partitions, open_export, read, read_inbox_positions, read_with_order
 from mnemolog.audit.verification.chain_walk import ChainCheck, LogExtent, verify_extent
+from mnemolog.domain.inbox_positions import InboxPositions
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt, Malformed, MnemologError, Unavailable
@@ -122,7 +123,18 @@ async def _fill_partition(
     if batch:
         await new.log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
     # The control record comes last: a later attempt takes it as proof that the partition is complete.
-    await new.log.commit(partition, Transaction(epoch_start, "", control=True))
+    await new.log.commit(
+        partition, _make_last_transaction(epoch_start, extent.inbox_positions, partition, new.partitions)
+    )
+
+
+def _make_last_transaction(
+    epoch_start: Position, inbox_positions: Sequence[str], partition: int, partitions: int
+) -> Transaction:
+    """Return a new partition's control record, with the inbox's positions in the old partitions that had its slots."""
+    step = min(len(inbox_positions), partitions)
+    inherited = InboxPositions(*inbox_positions[partition % step :: step]) if step else ""
+    return Transaction(epoch_start, "", control=True, inbox_positions=str(inherited))
 
 
 async def _select_facts(
@@ -194,6 +206,7 @@ async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnP
         {int(slot): (slot_head["facts"], slot_head["root"]) for slot, slot_head in manifest.heads.items()},
     )
     epoch_start = Position(manifest.epoch + 1, 0)
+    inbox_positions = read_inbox_positions(folder)
     for partition in range(partitions):
         imported_count = await _count_imported(
             log, partition, (r for r in read(folder) if _is_in_partition(r, partition, partitions)), epoch_start
@@ -209,7 +222,7 @@ async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnP
             await log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
             written += len(batch)
             on_progress(f"import partition {partition}", written, 0)
-        await log.commit(partition, Transaction(epoch_start, "", control=True))
+        await log.commit(partition, _make_last_transaction(epoch_start, inbox_positions, partition, partitions))
     return manifest.facts
 
 

@@ -8,6 +8,7 @@
 3. `manifest.json` is written last: without it, the export was interrupted. It has the filters, counts by type, the
    SHA-256 of the lines, and the number of facts and root of each slot (`heads`), by which a complete export proves
    itself.
+4. A complete export of a log that an inbox has reached has `inbox-positions.txt`, with a line for each partition.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ def parsed_manifest(form: str, build: Callable[..., AnyManifest], raw: bytes) ->
 
 FORMAT = "mnemolog/export/1"
 FACTS, MANIFEST = "facts.jsonl", "manifest.json"
+_INBOX_POSITIONS = "inbox-positions.txt"
 
 Chosen = Callable[[FactRecord], bool]
 
@@ -111,7 +113,11 @@ async def export(
             is_visible = VisibilityFilter(hiding)
             # `is_visible` comes first, because it has to see every record to learn whose each stream is.
             is_exported = lambda record: is_visible(record) and predicate(record)  # noqa: E731 -- it replaces the default
-        return manifest if await _write_facts(log, extent, folder / FACTS, manifest, is_exported) else None
+        if not await _write_facts(log, extent, folder / FACTS, manifest, is_exported):
+            return None
+        if manifest.whole and any(extent.inbox_positions):
+            (folder / _INBOX_POSITIONS).write_bytes("".join(f"{text}\n" for text in extent.inbox_positions).encode())
+        return manifest
 
     await retry_if_disturbed(attempt)
     (folder / MANIFEST).write_bytes(manifest.text() + b"\n")
@@ -162,6 +168,12 @@ def read(folder: Path) -> Iterator[FactRecord]:
             except (ValueError, TypeError, KeyError, AttributeError) as error:
                 message = f"line {number} of {FACTS} is not a fact"
                 raise Malformed(message) from error
+
+
+def read_inbox_positions(folder: Path) -> list[str]:
+    """Return the inbox's positions in each partition of the exported log; nothing if it had none."""
+    file = folder / _INBOX_POSITIONS
+    return text_of(file.read_bytes()).splitlines() if file.exists() else []
 
 
 def open_export(folder: Path) -> ExportManifest:

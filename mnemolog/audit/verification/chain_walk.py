@@ -94,11 +94,13 @@ class ChainCheck:
         self.position = START
         self.last = ""
         """The id of the last command before `position`."""
+        self.inbox_positions = ""
 
     def take(self, records: Iterable[FactRecord]) -> None:
         """Check the next records."""
         for record in records:
             self.end = record.offset + 1
+            self.inbox_positions = record.inbox_positions
             if record.value is None:
                 self._nulls.add(record.key)
             elif record.key == CONTROL_KEY:
@@ -294,12 +296,13 @@ async def continue_check(log: Facts, walk: ChainCheck, on_progress: OnProgress =
 
 @dataclass(frozen=True, slots=True)
 class LogExtent:
-    """How far a log has come: end and position of each partition, heads of the slots, keys of erased facts."""
+    """How far a log has come: end and positions of each partition, heads of the slots, keys of erased facts."""
 
     ends: Sequence[int]
     positions: Sequence[Position]
     heads: Mapping[int, tuple[int, bytes]]
     erased: AbstractSet[str]
+    inbox_positions: Sequence[str]
 
     @property
     def facts(self) -> int:
@@ -319,17 +322,19 @@ async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = i
     erased = set[str]()
     ends = list[int]()
     positions = list[Position]()
+    inbox_positions = list[str]()
     for partition in range(partitions):
         walk = ChainCheck(partition, partitions, differences)
         await continue_check(log, walk, on_progress)
         ends.append(walk.end)
         positions.append(walk.position)
+        inbox_positions.append(walk.inbox_positions)
         heads |= walk.heads()
         erased |= walk.erased
     if differences.count:
         message = f"the log is inconsistent: {differences.said[0]} (mnemolog audit verify lists everything)"
         raise Corrupt(message)
-    return LogExtent(ends, positions, heads, erased)
+    return LogExtent(ends, positions, heads, erased, inbox_positions)
 
 
 def _find_gaps(first: int, present_numbers: list[int]) -> Iterator[tuple[int, int]]:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, Self, TypeVar
 
 CONTROL_KEY = "position"
+INBOX_HEADER = "inbox-positions"
+"""The header of the control record that says how far the inbox has reached the partition."""
 UNREADABLE_HEADER = "\udcff"
 """Stands for the name of a header that is not UTF-8. No valid name decodes to it."""
 CLOCK_HEADER = "clock"
@@ -102,6 +104,11 @@ class FactRecord:
         source = Position.parse(self.headers["source"])
         return Position(source.epoch, source.offset + 1)
 
+    @property
+    def inbox_positions(self) -> str:
+        """The inbox's positions, if this is a control record that has some."""
+        return self.headers.get(INBOX_HEADER, "") if self.key == CONTROL_KEY else ""
+
 
 def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
     """Tell whether a record of the fact topic was sent there by mistake. All readers pass over such a record.
@@ -166,6 +173,7 @@ class Transaction:
     (`control`). `tombstones` are the keys of erased facts. `forget` names the commands that contained the erased data:
     the embedded log overwrites them at once, and Kafka deletes them after the topic's retention time. The same goes
     for the commands at the offsets `discard`: they have texts or names, but no fact leads an erasure to them.
+    `inbox_positions` go into the control record of a log that has an inbox.
     """
 
     position: Position
@@ -177,3 +185,10 @@ class Transaction:
     forget: tuple[str, ...] = ()
     dead_letters: tuple[DeadLetter, ...] = field(default=())
     discard: tuple[int, ...] = ()
+    inbox_positions: str = ""
+
+    @property
+    def control_headers(self) -> dict[str, str]:
+        """The headers of the control record in a log that has an inbox."""
+        headers = {"position": str(self.position), "command": self.last}
+        return headers | {INBOX_HEADER: self.inbox_positions} if self.inbox_positions else headers

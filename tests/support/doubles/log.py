@@ -113,8 +113,7 @@ class MemoryLog:
             raise Fenced(message)
         records = [*transaction.facts, *(FactRecord(key, {}, None) for key in transaction.tombstones)]
         if transaction.control:
-            headers = {"position": str(transaction.position), "command": transaction.last}
-            records.append(FactRecord(CONTROL_KEY, headers, b"{}"))
+            records.append(FactRecord(CONTROL_KEY, transaction.control_headers, b"{}"))
         facts = [replace(record, offset=here.following_fact + n, meant=None) for n, record in enumerate(records)]
         outcomes = {outcome.key: replace(outcome, meant=None) for outcome in transaction.outcomes}
         dead_letters = {letter.key: letter for letter in transaction.dead_letters}

@@ -30,8 +30,10 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
 from tests.support.publishing import inbox_event
+from tests.support.waiting import until
 
 TENANT = "agents"
+GATEWAY_TENANT = "local"
 _PATIENCE = 120.0
 _CLIENTS = 3
 _TICK = 0.05
@@ -48,6 +50,8 @@ class Load:
         self.said: dict[str, str] = {}
         self.memories: dict[str, str] = {}
         self.lately = [0.0] * cluster.partitions
+        self.erased = f"leaver-{uuid.uuid4().hex}"
+        """A person who came through the inbox, and was erased before the load began."""
         self.failures: list[str] = []
         self.published = 0
         self._stopping = threading.Event()
@@ -60,6 +64,7 @@ class Load:
 
     def __enter__(self) -> Self:
         """Begin."""
+        self._add_and_erase_person()
         self.began = time.monotonic()
         for thread in self._threads:
             thread.start()
@@ -72,6 +77,15 @@ class Load:
         self.seconds = time.monotonic() - self.began
         for thread in self._threads:
             thread.join()
+
+    def _add_and_erase_person(self) -> None:
+        with contextlib.closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
+            event = inbox_event(self.erased, user=self.erased, tenant=GATEWAY_TENANT)
+            producer.send(self._cluster.topic(INBOX), event, self.erased.encode()).get(_PATIENCE)
+        turns = itertools.count()
+        with httpx.Client(trust_env=False, timeout=20) as http:
+            until(lambda: self._insist(http, turns, "GET", f"/memories?user={self.erased}")["items"], 0.2)
+            self._insist(http, turns, "DELETE", f"/people/{self.erased}")
 
     def _guard(self, work: Callable[[], None]) -> None:
         try:

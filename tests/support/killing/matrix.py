@@ -3,11 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from functools import partial
 
-from tests.support.killing.load import Load
+from kafka import KafkaAdminClient
+
+from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.topics import COMMANDS
+from mnemolog.process.clock import now
+from mnemolog.producers import Publisher
+from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
+from mnemolog.workers.log.kafka_expiry import delete_old
+from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.processes import PATIENCE, Deployment, Node
 from tests.support.killing.verdict import verdict
 
@@ -28,6 +39,27 @@ def sequencer(deployment: Deployment, load: Load) -> float:
 def router(deployment: Deployment, load: Load) -> float:
     """Kill the router that has the most partitions."""
     return _killed(deployment, load, deployment.holder("router"))
+
+
+def offsets(deployment: Deployment, load: Load) -> float:
+    """Kill all routers and delete their offsets, when neither a command nor the window recalls the erased person."""
+    cluster, slot = deployment.cluster, slot_of(GATEWAY_TENANT, "assistant", load.erased)
+    neighbour = next(name for name in map(str, itertools.count()) if slot_of("other", "assistant", name) == slot)
+    message = {"agent": "assistant", "invoker": neighbour, "group": "g", "role": "USER", "content": "hi"}
+    erased_by = now()
+    with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
+        receipts = [publisher.add_message(**message) for _ in range(Rules().window_size + 1)]
+        decided = publisher.outcome(receipts[-1], 3 * PATIENCE).position.offset
+    asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition_of(slot, cluster.partitions): decided}))
+    routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()
+    for node in routers:
+        node.kill()
+    with closing(KafkaAdminClient(bootstrap_servers=cluster.servers.split(","))) as admin:
+        admin.delete_groups([cluster.group(GROUP)])
+    for node in routers:
+        node.start()
+    asyncio.run(wait_forwarded(cluster, 2 * PATIENCE))
+    return time.monotonic() - began
 
 
 def projector(deployment: Deployment, load: Load) -> float:
@@ -135,7 +167,8 @@ def _well(node: Node, code: int) -> None:
 
 
 ACTS: dict[str, Act] = {
-    act.__name__: act for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, rolling)
+    act.__name__: act
+    for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling)
 }
 NEEDS_NEW_LOG = frozenset({"rolling"})
 """Each run writes some 70,000 facts, which the auditors and the verdict of every later run would read again."""

@@ -1,4 +1,4 @@
-"""What must be true after any kill: nothing lost, nothing doubled, no gap, and views that equal a fold of the log."""
+"""What must be true after any kill: nothing is lost, doubled or back from erasure, and the views equal the log."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections import defaultdict
 
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryErased
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
@@ -41,6 +42,7 @@ async def verdict(deployment: Deployment, load: Load) -> int:
     finally:
         await store.close()
         await log.close()
+    _check_erased(facts, load.erased)
     _whole(facts)
     _kept(facts, load)
     _check_inbox_order(facts)
@@ -50,9 +52,17 @@ async def verdict(deployment: Deployment, load: Load) -> int:
 
 
 def _decoded(records: list[FactRecord]) -> list[Fact]:
-    kept = [record for record in records if record.key != CONTROL_KEY]
+    kept = [record for record in records if record.key != CONTROL_KEY and record.value is not None]
     assert len({record.key for record in kept}) == len(kept), "a fact stands there twice"
     return [decode_fact(record) for record in kept]
+
+
+def _check_erased(facts: list[Fact], person: str) -> None:
+    """The erased person has no second memory. The log still has the first, as Kafka compacts only after an hour."""
+    added = {fact.stream for fact in facts if isinstance(fact.payload, MemoryAdded) and fact.payload.invoker == person}
+    erased = {fact.stream for fact in facts if isinstance(fact.payload, MemoryErased)}
+    assert added, "the person who was to be erased never arrived"
+    assert len(added) == 1, f"an erased person has returned, in {sorted(added - erased)}"
 
 
 def _whole(facts: list[Fact]) -> None:
