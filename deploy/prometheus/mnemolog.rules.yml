@@ -33,6 +33,13 @@ groups:
           summary: "some partitions have no {{ $labels.role }}"
           runbook: docs/operations.md#mnemologpartitionunowned
 
+      - alert: MnemologTopicChanged
+        expr: max(mnemolog_topic_settings_changed) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} settings of the topics were changed, and may lose records or keep erased ones"
+          runbook: docs/operations.md#mnemologtopicchanged
+
       - alert: MnemologProjectionLate
         expr: max by (partition) (mnemolog_lag_seconds{role="projector"}) > 10
         for: 2m

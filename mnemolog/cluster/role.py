@@ -6,10 +6,12 @@ import asyncio
 import logging
 import traceback
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 
 from mnemolog.cluster.clients import cluster
-from mnemolog.domain.values.errors import MnemologError
+from mnemolog.cluster.topic_settings import TopicWatch
+from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, INBOX, OUTCOMES
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.settings.settings import Settings
@@ -20,6 +22,9 @@ from mnemolog.workers.log.kafka_cluster import let_go
 _log = logging.getLogger("mnemolog.runtime.distributed.role")
 _STOPPED_SECONDS = 30.0
 """After how long a partition that has failed is tried again."""
+_CHECK_SECONDS = 30.0
+"""How often the topics' settings and the beginning of the facts are checked."""
+_CHECK_TIMEOUT_SECONDS = 5.0
 _REQUIRED_TOPICS = {
     COMMANDS: frozenset({COMMANDS, FACTS, OUTCOMES, DEAD_LETTERS}),
     FACTS: frozenset({FACTS}),
@@ -58,6 +63,7 @@ class WorkerRole:
         self._open_work = open_work
         kafka = cluster(settings).for_followers()
         self._log = KafkaLog(kafka)
+        self._topic_watch = TopicWatch(kafka, _REQUIRED_TOPICS[topic])
         self._assignment = Assignment(kafka, topic, group or name, self._work, handover, self._list_positions)
         self._partition_work: MonitoredWork | None = None
         self._conditions: dict[int, PartitionHealth] = {}
@@ -65,10 +71,12 @@ class WorkerRole:
     async def run(self) -> None:
         """Join the group and work on the assigned partitions."""
         await self._log.start(_REQUIRED_TOPICS[self._topic])
+        watching = asyncio.create_task(self._topic_watch.run(_CHECK_SECONDS), name="mnemolog-topics")
         try:
             async with self._open_work(self._settings, self._log, self._assignment) as self._partition_work:
                 await self._assignment.run()
         finally:
+            watching.cancel()
             await self._log.close()
             self._closed.set()
 
@@ -87,6 +95,11 @@ class WorkerRole:
     def waiting(self) -> str:
         """What it waits for while it has no partitions."""
         return self._assignment.waiting
+
+    @property
+    def changed_settings(self) -> int:
+        """How many settings of its topics have departed from the declared ones since its start."""
+        return len(self._topic_watch.changes)
 
     def conditions(self) -> Sequence[PartitionHealth]:
         """Return the state of each assigned partition."""
@@ -112,12 +125,30 @@ class WorkerRole:
         if self._partition_work is None:
             return
         condition = self._conditions[partition] = PartitionHealth(partition)
+        work = self._partition_work if self._topic == INBOX else partial(self._work_on_whole_log, self._partition_work)
         try:
-            while not await _attempt(self.name, self._partition_work, condition):  # noqa: ASYNC110 -- nothing tells of a repair
+            while not await _attempt(self.name, work, condition):  # noqa: ASYNC110 -- nothing tells of a repair
                 await asyncio.sleep(_STOPPED_SECONDS)
         finally:
             del self._conditions[partition]
             await self._log.release(partition)
+
+    async def _work_on_whole_log(self, work: MonitoredWork, condition: PartitionHealth) -> None:
+        """Work on a partition as long as its facts have their beginning. Work near their end would never notice."""
+        await self._check_beginning(condition.partition)
+        working = asyncio.ensure_future(work(condition))
+        try:
+            while not (await asyncio.wait([working], timeout=_CHECK_SECONDS))[0]:
+                await self._check_beginning(condition.partition)
+        finally:
+            working.cancel()
+            await asyncio.wait([working])
+        working.result()
+
+    async def _check_beginning(self, partition: int) -> None:
+        with suppress(Unavailable, TimeoutError):  # The work reports a Kafka that is away.
+            async with asyncio.timeout(_CHECK_TIMEOUT_SECONDS):
+                await self._log.check_beginning(partition)
 
 
 async def _attempt(role: str, work: MonitoredWork, condition: PartitionHealth) -> bool:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX, TOPICS
 from mnemolog.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.log.kafka_topics import ExistingTopic
+from mnemolog.workers.log.kafka_topics import ExistingTopic, fetch_topics
 
+_log = logging.getLogger(__name__)
 IN_SYNC = "min.insync.replicas"
 _MAX_MESSAGE_BYTES = "max.message.bytes"
 _INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _MAX_MESSAGE_BYTES})
@@ -87,6 +92,41 @@ def differences(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
     return mismatches + [
         f"{topic.name}: {name} is {value}, expected {topic.settings[name]}" for name, value in differing
     ]
+
+
+class TopicWatch:
+    """Notices settings that depart from the declared ones while a worker runs.
+
+    Differences from before its start do not count: it refuses those that lose records, and others may be accepted.
+    """
+
+    def __init__(self, kafka: Cluster, topics: Collection[str]) -> None:
+        self._kafka = kafka
+        self._topics = topics
+        self._initial: set[str] | None = None
+        self.changes: set[str] = set()
+
+    async def run(self, pause: float) -> None:
+        """Look again after each pause of so many seconds, until cancelled."""
+        while True:
+            with suppress(Unavailable):  # The partitions report a Kafka that is away.
+                await self.look()
+            await asyncio.sleep(pause)
+
+    async def look(self) -> None:
+        """Compare the topics with the declared ones, and log what is new. Raises Unavailable."""
+        existing = await fetch_topics(self._kafka, self._topics)
+        mismatches = {
+            mismatch
+            for topic in declare_topics(self._kafka)
+            if topic.name in existing
+            for mismatch in differences(topic, existing[topic.name])
+        }
+        if self._initial is None:
+            self._initial = mismatches
+        for change in sorted(mismatches - self._initial - self.changes):
+            _log.error("a topic was changed: %s", change)
+        self.changes = mismatches - self._initial
 
 
 def advice(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:

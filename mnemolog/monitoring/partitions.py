@@ -93,6 +93,11 @@ class MonitoredRole(Protocol):
         """What it waits for while it has no partitions."""
         ...
 
+    @property
+    def changed_settings(self) -> int:
+        """How many settings of its topics have departed from the declared ones since its start."""
+        ...
+
     def conditions(self) -> Sequence[PartitionHealth]:
         """Return the state of each assigned partition."""
         ...
@@ -108,6 +113,7 @@ class LocalRole:
     joined = True
     idle = False
     waiting = ""
+    changed_settings = 0
 
     def __init__(self, name: str, conditions: Sequence[PartitionHealth], end: Callable[[int], Awaitable[int]]) -> None:
         """`end` returns the end of a partition's topic."""
@@ -131,6 +137,12 @@ class PartitionMetrics:
         """Create the metrics."""
         self.registry = registry = CollectorRegistry()
         self._shares = Gauge("mnemolog_partitions", "Partitions in this process's share.", ["role"], registry=registry)
+        self._changed_settings = Gauge(
+            "mnemolog_topic_settings_changed",
+            "Settings of a role's topics that have departed from the declared ones since its start.",
+            ["role"],
+            registry=registry,
+        )
         self._working = Gauge(
             "mnemolog_partition_works", "1 while it is worked on, else 0.", _LABELS, registry=registry
         )
@@ -154,6 +166,7 @@ class PartitionMetrics:
                 continue
             conditions = role.conditions()
             self._shares.labels(role.name).set(len(conditions))
+            self._changed_settings.labels(role.name).set(role.changed_settings)
             gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
             for condition, gap in zip(conditions, gaps, strict=True):
                 labels = (role.name, str(condition.partition))

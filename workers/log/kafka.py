@@ -22,7 +22,7 @@ from functools import partial
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthorizationFailedError
 
-from mnemolog.domain.values.errors import Fenced, Malformed, Unavailable
+from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
@@ -170,6 +170,16 @@ class KafkaLog:
                 message = f"{tp.topic} partition {partition} ends at offset {end}, but had reached {known_end}"
                 raise Unavailable(message)
             await asyncio.sleep(_MARKER_PAUSE_SECONDS)
+
+    async def check_beginning(self, partition: int) -> None:
+        """Raise Corrupt if Kafka has deleted a partition's first facts, which compaction never does; or Unavailable."""
+        tp = TopicPartition(self._cluster.topic(FACTS), partition)
+        try:
+            first = (await (await self._get_consumer()).beginning_offsets([tp]))[tp]
+        except KafkaError as error:
+            raise _make_no_answer_error(tp, error) from error
+        if loss := self._cluster.explain_lost_facts(partition, first):
+            raise Corrupt(loss)
 
     async def outcomes(self, partition: int, start: int, limit: int) -> Sequence[tuple[int, OutcomeRecord]]:
         """Return at most `limit` outcomes from offset `start` on, with offsets; wait a little if there are none."""

@@ -13,7 +13,7 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.cluster import ClusterMetadata
 from aiokafka.errors import KafkaError
 
-from mnemolog.domain.values.topics import LARGEST_REQUEST
+from mnemolog.domain.values.topics import FACTS, LARGEST_REQUEST
 from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 _PATIENCE_SECONDS = 5.0
@@ -82,6 +82,16 @@ class Cluster:
         configured_servers = self.servers.split(",")
         return list(
             dict.fromkeys([*configured_servers, *(f"{_format_host(broker.host)}:{broker.port}" for broker in brokers)])
+        )
+
+    def explain_lost_facts(self, partition: int, first: int) -> str:
+        """Return why a partition whose facts begin at this offset cannot be used, or "" if it can."""
+        if not first or (partition, first - 1) in self.skipped:
+            return ""
+        return (
+            f"Kafka has deleted the offsets 0 to {first - 1} of {self.topic(FACTS)} partition {partition}: check the"
+            " topic's settings and restore the log, or go on without them with"
+            f" MNEMOLOG_SKIP_FACTS={partition}@{first - 1}"
         )
 
     def transactional_id(self, partition: int) -> str:

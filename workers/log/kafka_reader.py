@@ -26,6 +26,7 @@ from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import is_full_page, page_of
+from mnemolog.domain.values.topics import FACTS
 from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
 from mnemolog.workers.log.kafka_records import FetchedRecord
 
@@ -155,7 +156,7 @@ class PartitionReader:
     async def _read_from_first_offset(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         """Read from the first offset that the log still has, if that is after `start`.
 
-        Return nothing if `start` is after the end of the log.
+        Return nothing if `start` is after the end of the log. Raises Unavailable if what is missing are facts.
         """
         consumer = await self._open()
         consumer.pause(self._tp)
@@ -163,4 +164,7 @@ class PartitionReader:
         if first <= start:
             await asyncio.sleep(self._cluster.poll)
             return []
+        is_facts = self._tp.topic == self._cluster.topic(FACTS)
+        if is_facts and (loss := self._cluster.explain_lost_facts(self._tp.partition, first)):
+            raise Unavailable(loss)
         return await self._read(first, limit, known_end)

@@ -54,9 +54,17 @@ def test_trouble_behind_a_read_that_is_out_of_range_can_be_waited_out(trouble: K
     """The broker does not say where the topic begins, or has passed that too by then: neither ends a worker."""
 
     async def story() -> None:
-        reader = PartitionReader(Cluster("nowhere:1"), "memory.facts", 0)
+        reader = PartitionReader(Cluster("nowhere:1"), "memory.commands", 0)
         reader._consumer = Consumer(trouble)
         with pytest.raises(Unavailable, match="partition 0 cannot be read"):
             await reader.read(5, 10)
 
     asyncio.run(story())
+
+
+def test_deleted_facts_are_not_passed_over() -> None:
+    """The error names the setting that accepts exactly this loss."""
+    reader = PartitionReader(Cluster("nowhere:1", skipped=frozenset({(0, 50)})), "memory.facts", 0)
+    reader._consumer = Consumer(None)
+    with pytest.raises(Unavailable, match=r"deleted the offsets 0 to 98 .* MNEMOLOG_SKIP_FACTS=0@98"):
+        asyncio.run(reader.read(5, 10))
