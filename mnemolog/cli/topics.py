@@ -56,7 +56,7 @@ async def run(settings: Settings, options: argparse.Namespace, write: Callable[[
     kafka = cluster(settings)
     accepted = getattr(options, "accept", None) or ()
     declared = declare_topics(kafka, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
-    admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers, **kafka.options)
+    admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers, client_id=kafka.client_id, **kafka.options)
     try:
         await admin.start()
         existing = await _describe_declared(admin, declared)

@@ -15,9 +15,12 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.settings.tls import kafka_options, redis_options
 from mnemolog.workers.log.kafka_cluster import Cluster
 
+OPERATOR = "operator"
+"""The role of the command line."""
 
-def cluster(settings: Settings) -> Cluster:
-    """Return the cluster that the settings name. Raises BadConfiguration."""
+
+def cluster(settings: Settings, role: str = OPERATOR) -> Cluster:
+    """Return the cluster that the settings name, for the clients of a role. Raises BadConfiguration."""
     if not settings.kafka:
         message = "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port, separated by commas"
         raise BadConfiguration(message)
@@ -27,6 +30,7 @@ def cluster(settings: Settings) -> Cluster:
         settings.topic_prefix,
         options=kafka_options(settings),
         session=settings.session_seconds,
+        client_id=f"mnemolog-{role}",
         skipped=frozenset((int(match[1]), int(match[2])) for match in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
     )
 

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from typing import Self
 
-from mnemolog.cluster.clients import cluster, store
+from mnemolog.cluster.clients import OPERATOR, cluster, store
 from mnemolog.cluster.commands import KafkaCommands
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
@@ -25,9 +25,9 @@ _STORE_SECONDS = 2.0
 class Connections:
     """Connections to Kafka and Redis. Use them only in the event loop that called `start`."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
         """Does not connect yet. Raises BadConfiguration."""
-        kafka = cluster(settings)
+        kafka = cluster(settings, role)
         self.partitions = kafka.partitions
         self.connected = False
         self._connect_error = "it has not been reached yet"

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from mnemolog.audit.proof.slot_scan import Footprint
-from mnemolog.cluster.clients import app_name, cluster, redis, redis_files, store
+from mnemolog.cluster.clients import OPERATOR, app_name, cluster, redis, redis_files, store
 from mnemolog.cluster.erasure_remains import find_remains
 from mnemolog.cluster.inbox import KafkaInbox
 from mnemolog.domain.codec import decode_outcome
@@ -32,10 +32,11 @@ _log = logging.getLogger("mnemolog.runtime.distributed.deployment")
 class KafkaDeployment:
     """The port `Deployment` for the distributed runtime."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
         """Does not connect yet."""
         self._settings = settings
-        self.inbox = KafkaInbox(settings)
+        self._role = role
+        self.inbox = KafkaInbox(settings, role)
 
     @property
     def partitions(self) -> int:
@@ -50,7 +51,7 @@ class KafkaDeployment:
     @asynccontextmanager
     async def log(self) -> AsyncIterator[Log]:
         """Open the topics for reading."""
-        log = KafkaLog(cluster(self._settings))
+        log = KafkaLog(cluster(self._settings, self._role))
         try:
             yield log
         finally:
@@ -101,7 +102,7 @@ class KafkaDeployment:
         """Open the topic of the usage log."""
         from mnemolog.workers.usage.kafka import KafkaUsage
 
-        usage = KafkaUsage(cluster(self._settings))
+        usage = KafkaUsage(cluster(self._settings, self._role))
         try:
             yield usage
         finally:
@@ -109,7 +110,7 @@ class KafkaDeployment:
 
     async def outcomes(self, last: int) -> AsyncGenerator[Sequence[PartitionOutcome]]:
         """Yield the newest outcomes, then new ones as they come."""
-        async with aclosing(tail_topic(cluster(self._settings), OUTCOMES, last)) as pages:
+        async with aclosing(tail_topic(cluster(self._settings, self._role), OUTCOMES, last)) as pages:
             async for records in pages:
                 yield _decode_outcomes(records)
 
@@ -119,13 +120,21 @@ class KafkaDeployment:
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
         """Return what log, commands and files have of an erasure."""
-        return await find_remains(self._settings, found, commands, await self.find_unpurged())
+        return await find_remains(self._settings, found, commands, [await self._check_redis_files()], self._role)
 
     async def find_unpurged(self) -> Sequence[NotPurged]:
-        """Return whether Redis' files may contain erased data."""
+        """Return whether Redis' files may contain erased data, and how many erased points a Qdrant server has."""
+        if not self._settings.qdrant:
+            return [await self._check_redis_files()]
+        from mnemolog.cluster.erased_points import ErasedPoints
+
+        async with aclosing(ErasedPoints.connect(self._settings, self._role)) as check_points:
+            return [await self._check_redis_files(), await check_points()]
+
+    async def _check_redis_files(self) -> NotPurged:
         files = redis_files(self._settings)
         try:
-            return [await unpurged.redis(files)()]
+            return await unpurged.redis(files)()
         finally:
             await files.close()
 
@@ -134,7 +143,7 @@ class KafkaDeployment:
         from mnemolog.projections.redis_store.client import RedisTransport
         from mnemolog.projections.redis_store.versions import RedisVersions
 
-        log = KafkaLog(cluster(self._settings))
+        log = KafkaLog(cluster(self._settings, self._role))
         views = store(self._settings)
         transport = RedisTransport(redis(self._settings))
         try:

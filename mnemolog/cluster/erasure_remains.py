@@ -10,12 +10,13 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from mnemolog.audit.proof.slot_scan import Footprint
-from mnemolog.cluster.clients import cluster, open_earlier_views
+from mnemolog.cluster.clients import OPERATOR, cluster, open_earlier_views
 from mnemolog.domain.ports.usage import HOUR, UsageFilter
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, USAGE
 from mnemolog.server.retention.unpurged import NotPurged, Remainder
 from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
 from mnemolog.workers.log.kafka_topics import fetch_topics
 from mnemolog.workers.usage.kafka import KafkaUsage
@@ -26,10 +27,10 @@ _COMPACTION = ("max.compaction.lag.ms", "segment.ms")
 
 
 async def find_remains(
-    settings: Settings, footprint: Footprint, commands: int | None, files: Sequence[NotPurged]
+    settings: Settings, footprint: Footprint, commands: int | None, files: Sequence[NotPurged], role: str = OPERATOR
 ) -> Sequence[Remainder]:
     """Return what each topic has, and which of `files` may have something. Raises Unavailable."""
-    kafka = cluster(settings)
+    kafka = cluster(settings, role)
     topics = await fetch_topics(kafka, (COMMANDS, FACTS, INBOX, USAGE))
 
     def describe(place: str, topic: str, counts: Counter[int], contents: str) -> Remainder:
@@ -62,17 +63,17 @@ async def find_remains(
         is_waiting = unpurged.since is not None and unpurged.since <= footprint.time + HOUR
         until = (unpurged.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
         remains.append(Remainder(unpurged.place, int(is_waiting), "Redis has not rewritten them since", until))
-    if lagging := await _find_earlier_views(settings):
+    if lagging := await _find_earlier_views(settings, kafka):
         reason = "views of an earlier release are behind the log; mnemolog projections drop-old deletes them"
         remains.append(Remainder("earlier views", len(lagging), reason, None, lagging))
     return remains
 
 
-async def _find_earlier_views(settings: Settings) -> list[int]:
+async def _find_earlier_views(settings: Settings, kafka: Cluster) -> list[int]:
     """Return the partitions in which the views of an earlier release may not have seen an erasure."""
     async with open_earlier_views(settings) as views:
         offsets = await views.read_offsets()
-    ends = await fetch_ranges(cluster(settings), FACTS) if offsets else []
+    ends = await fetch_ranges(kafka, FACTS) if offsets else []
     return sorted({names.partition for names, offset in offsets.items() if offset < ends[names.partition].stop})
 
 

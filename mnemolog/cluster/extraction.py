@@ -23,8 +23,10 @@ class ExtractionRole:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._connections = Connections(settings)
-        self._assignment = Assignment(cluster(settings).for_followers(), FACTS, "extraction", _hold_partition)
+        self._connections = Connections(settings, "extraction")
+        self._assignment = Assignment(
+            cluster(settings, "extraction").for_followers(), FACTS, "extraction", _hold_partition
+        )
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:

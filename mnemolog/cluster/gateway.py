@@ -60,7 +60,7 @@ def serve(settings: Settings) -> int:
 
 async def _serve(settings: Settings, folder: FolderFiles, listening: socket.socket) -> None:
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
-    connections = Connections(settings)
+    connections = Connections(settings, "gateway")
     connections.signatory.ready()
     watch = Instrumentation(create_tracing("gateway"))
     token_key = _load_token_key(settings, folder)
@@ -85,7 +85,7 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             async def ready() -> Mapping[str, str]:
                 return await connections.check_health() or index.check_health()  # that waits for the same servers
 
-            deployment = KafkaDeployment(settings)
+            deployment = KafkaDeployment(settings, "gateway")
             usage_recorder = recorder(settings, now, secrets.token_bytes)
             roles = [LocalRole("vectors", index.conditions, connections.end)] if isinstance(index, IndexThread) else []
 
@@ -168,7 +168,7 @@ async def _run_own_index(settings: Settings, folder: FolderFiles, watch: Instrum
 
     @asynccontextmanager
     async def open_sources() -> AsyncIterator[tuple[Log, Store]]:
-        log, views = KafkaLog(cluster(settings).for_followers()), store(settings)
+        log, views = KafkaLog(cluster(settings, "gateway").for_followers()), store(settings)
         try:
             yield log, views
         finally:

@@ -8,9 +8,10 @@ import math
 import time
 from bisect import bisect_right
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 
 from mnemolog.audit.fact_index import read_at
-from mnemolog.cluster.clients import cluster
+from mnemolog.cluster.clients import OPERATOR, cluster
 from mnemolog.domain.inbox import parse_origin
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.records import Position
@@ -32,16 +33,16 @@ _COMMANDS_AT_ONCE = 100
 class KafkaInbox:
     """Connects for each question. `backlog_seen` is set whenever an erasure has met a backlog."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
         """Does not connect yet."""
-        self._settings = settings
+        self._cluster = partial(cluster, settings, role)
         self._unforwarded: Mapping[int, range] = {}
         self._fetched_at = -math.inf
         self.backlog_seen = asyncio.Event()
 
     async def read_backlog(self) -> list[int]:
         """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
-        waiting = await find_unforwarded(cluster(self._settings), _ROUTER_SECONDS)
+        waiting = await find_unforwarded(self._cluster(), _ROUTER_SECONDS)
         if not waiting:
             return []
         self.backlog_seen.set()
@@ -52,17 +53,17 @@ class KafkaInbox:
         # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
         if time.monotonic() - self._fetched_at < _FRESH_SECONDS and (count := self._count_before(ends)):
             return count
-        self._unforwarded = await find_unforwarded(cluster(self._settings), 0)
+        self._unforwarded = await find_unforwarded(self._cluster(), 0)
         self._fetched_at = time.monotonic()
         return self._count_before(ends)
 
     async def command_ends(self) -> Sequence[int]:
         """Return the high watermarks of the commands, because some may lie behind an open transaction."""
-        return [offsets.stop for offsets in await fetch_ranges(cluster(self._settings), COMMANDS)]
+        return [offsets.stop for offsets in await fetch_ranges(self._cluster(), COMMANDS)]
 
     async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
         """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
-        log = KafkaLog(cluster(self._settings))
+        log = KafkaLog(self._cluster())
         selected = set(offsets)
         next_offset = 0
         try:
@@ -81,7 +82,7 @@ class KafkaInbox:
 
     async def read_sources(self, partition: int, offsets: Sequence[int]) -> set[int]:
         """Return the packed positions of the commands that have made the facts at these rising offsets."""
-        log = KafkaLog(cluster(self._settings))
+        log = KafkaLog(self._cluster())
         sources = set[int]()
         try:
             while offsets and (facts := await read_at(log, partition, offsets)):

@@ -15,12 +15,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
+from typing import cast
 
 from qdrant_client import AsyncQdrantClient
 
 from mnemolog.cluster.clients import app_name, store
 from mnemolog.cluster.message_requests import RemoteIndexing, serve_requests
-from mnemolog.domain.ports.storage import Embedder, Log, Store, Vectors
+from mnemolog.domain.ports.storage import Embedder, Log, Point, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.monitoring.instrumentation import Instrumentation
@@ -33,6 +34,7 @@ from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
 from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.projections.vectors.message_indexer import MessageIndexer
+from mnemolog.projections.views import keys
 from mnemolog.providers.embedding_model import LazyIndex, load_indexed
 from mnemolog.settings.settings import Settings
 from mnemolog.settings.tls import qdrant_options
@@ -100,6 +102,29 @@ def group(settings: Settings) -> str:
 # ---- a worker --------------------------------------------------------------------------------------------------------
 
 
+class ReservingVectors(IndexedVectors):
+    """Stores a message's vector only if the message still exists after its id was reserved.
+
+    The indexer removes a message after the views have. So it either finds the reservation and leaves a marker, which no
+    late write replaces, or the vector is never written.
+    """
+
+    def __init__(self, index: LazyIndex, views: Store) -> None:
+        super().__init__(index)
+        self._get_index = lambda: cast("QdrantVectors", index.require_index())
+        self._views = views
+
+    async def add(self, partition: int, points: Sequence[Point]) -> None:
+        """Store vectors, unless their messages were erased meanwhile."""
+        await self._get_index().reserve([point.id for point in points])
+        rows = await self._views.rows(partition, [keys.message(point.scope.tenant, point.id) for point in points])
+        await super().add(partition, [point for point, row in zip(points, rows, strict=True) if row is not None])
+
+    async def find_reserved(self, identifiers: Sequence[str]) -> Sequence[str]:
+        """Return those of these messages that have a point, or may still get one."""
+        return await self._get_index().find_reserved(identifiers)
+
+
 @asynccontextmanager
 async def open_index_work(
     watch: Instrumentation, settings: Settings, log: Log, assignment: object
@@ -115,7 +140,8 @@ async def open_index_work(
     DetachedThread(partial(lazy.load, lambda: not ended.is_set()), "mnemolog-model").start()
     views = store(settings)
     threads = ThreadPoolExecutor(1, thread_name_prefix="mnemolog-embedding")
-    messages = MessageIndexer(views, IndexedVectors(lazy), lazy, threads)
+    reserving = ReservingVectors(lazy, views)
+    messages = MessageIndexer(views, reserving, lazy, threads)
     watch.metrics.message_backlog.set_function(messages.count_backlog)
     partitions: set[int] = set()
     serving = asyncio.create_task(serve_requests(lazy, messages, partitions), name="mnemolog-message-requests")
@@ -131,7 +157,16 @@ async def open_index_work(
             if not lazy.ready:
                 raise Unready(lazy.check_health().get("search", ""))
             views.expect(partition, await log.end(partition))  # or a partition without facts would seem lost
-            return Indexer(log, views, lazy, lazy, partition, EmbeddingBudget(threads), indexed=note_batch)
+            return Indexer(
+                log,
+                views,
+                lazy,
+                lazy,
+                partition,
+                EmbeddingBudget(threads),
+                indexed=note_batch,
+                select_messages=reserving.find_reserved,
+            )
 
         partitions.add(partition)
         try:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from mnemolog.cluster.clients import cluster, redis_files
@@ -35,6 +36,7 @@ from mnemolog.workers.log.kafka_expiry import delete_old
 from mnemolog.workers.usage.kafka import KafkaUsage
 
 _log = logging.getLogger("mnemolog.runtime.distributed.retention")
+_ROLE = "retention"
 _PAUSE_SECONDS = 5.0
 _EXPIRE_SECONDS = 60.0
 _MARK_SECONDS = 3_600.0
@@ -48,7 +50,7 @@ class UsageFollower:
     ) -> None:
         """`usage` and `store` belong to the caller, who closes them."""
         self._store = store
-        self._cluster = cluster(settings).for_followers()
+        self._cluster = cluster(settings, _ROLE).for_followers()
         self._offsets = FollowedOffsets(_locate_erasures_file(settings))
         self._usage = usage
         self._pause = pause
@@ -96,14 +98,22 @@ class RetainingRole:
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Does not connect yet."""
         self._settings = settings
-        self._connections = Connections(settings)
-        self._usage = KafkaUsage(cluster(settings))
+        self._connections = Connections(settings, _ROLE)
+        self._usage = KafkaUsage(cluster(settings, _ROLE))
         connections = self._connections
         self._files = redis_files(settings)
         ports = RetentionPorts(
-            self._propose, connections.store, self._usage, connections.partitions, inbox=KafkaInbox(settings)
+            self._propose, connections.store, self._usage, connections.partitions, inbox=KafkaInbox(settings, _ROLE)
         )
-        self._retention_loop = build_retention_loop(settings, ports, now, watch.metrics, [redis(self._files)])
+        places = [redis(self._files)]
+        self._clients = AsyncExitStack()
+        if settings.qdrant:
+            from mnemolog.cluster.erased_points import ErasedPoints
+
+            points = ErasedPoints.connect(settings, _ROLE)
+            self._clients.push_async_callback(points.aclose)
+            places.append(points)
+        self._retention_loop = build_retention_loop(settings, ports, now, watch.metrics, places)
         self._usage_follower = UsageFollower(settings, self._usage, store=connections.store)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
@@ -113,7 +123,7 @@ class RetainingRole:
         # With an age of 0 the loop never runs, and only the topic's retention deletes commands.
         while age := round(self._settings.command_hours * HOUR):
             try:
-                await expire_commands(cluster(self._settings), self._connections.store, now() - age)
+                await expire_commands(cluster(self._settings, _ROLE), self._connections.store, now() - age)
             except Unavailable as error:
                 _log.warning("decided commands stay longer than MNEMOLOG_COMMAND_HOURS: %s", error)
             await asyncio.sleep(min(max(age / SECOND, 1.0), _EXPIRE_SECONDS))
@@ -129,6 +139,7 @@ class RetainingRole:
                 expiring.cancel()
                 following.cancel()
         finally:
+            await self._clients.aclose()
             await self._files.close()
             await self._usage.close()
             await self._connections.close()

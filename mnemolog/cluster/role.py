@@ -61,7 +61,7 @@ class WorkerRole:
         self._settings = settings
         self._topic = topic
         self._open_work = open_work
-        kafka = cluster(settings).for_followers()
+        kafka = cluster(settings, name).for_followers()
         self._log = KafkaLog(kafka)
         self._topic_watch = TopicWatch(kafka, _REQUIRED_TOPICS[topic])
         self._assignment = Assignment(kafka, topic, group or name, self._work, handover, self._list_positions)

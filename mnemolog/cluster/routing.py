@@ -54,7 +54,7 @@ class RouterRole(WorkerRole):
 
     async def _find_inbox(self) -> bool:
         try:
-            exists = await has_inbox(cluster(self._settings))
+            exists = await has_inbox(cluster(self._settings, self.name))
         except Unavailable as error:
             _log.warning("the router waits: %s", error)
             return False
@@ -66,7 +66,7 @@ class RouterRole(WorkerRole):
 
 @asynccontextmanager
 async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
-    kafka, encode = cluster(settings).for_followers(), Signatory(settings).encode
+    kafka, encode = cluster(settings, "router").for_followers(), Signatory(settings).encode
     log = KafkaLog(kafka)  # The role's own log closes a partition's readers when the inbox's of that number is revoked.
 
     async def work(condition: PartitionHealth) -> None:

@@ -143,6 +143,11 @@ class Metrics:
             ["place"],
             registry=registry,
         )
+        self.open_erasures = Gauge(
+            "mnemolog_erasures_waiting",
+            "Erasures that are not finished, such as those that wait for the inbox or a legal hold.",
+            registry=registry,
+        )
         self.used = Counter("mnemolog_usage_recorded", "Reads counted in the usage log.", registry=registry)
         self.unused = Counter(
             "mnemolog_usage_dropped",

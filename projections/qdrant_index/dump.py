@@ -60,13 +60,17 @@ class QdrantDump:
 
     async def count_stored(self, identifiers: Sequence[str]) -> int:
         """Count the points with these ids."""
-        count = 0
+        return len(await self.find_stored(identifiers))
+
+    async def find_stored(self, identifiers: Sequence[str]) -> list[str]:
+        """Return those of these ids that have a point, once for each collection that has one."""
+        stored_ids: list[str] = []
         for name in await self._list_collections():
             for start in range(0, len(identifiers), _PAGE_POINTS):
                 with translate_errors():
                     records = await self._client.retrieve(name, identifiers[start : start + _PAGE_POINTS], [GONE])
-                count += sum(GONE not in (record.payload or {}) for record in records)
-        return count
+                stored_ids += [str(record.id) for record in records if GONE not in (record.payload or {})]
+        return stored_ids
 
     async def _list_collections(self) -> Sequence[str]:
         return (

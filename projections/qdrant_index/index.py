@@ -4,7 +4,8 @@ A worker may have lost its partition without knowing it, and the collection may 
 every write has a condition, which the server checks:
 
 1. A point replaces only an older version (`update_filter`), so late writes do no harm.
-2. A removed id stays for an hour as a marker without scope, version and vector. No upsert replaces a marker.
+2. A removed id stays for an hour as a marker without scope, version and vector. No upsert replaces a marker. Most
+   messages never get a point, so one is reserved first, and only reserved ids need a marker.
 3. A checkpoint is written after its batch, and only if the stored checkpoint is still the one that the writer has seen.
    So it cannot hide that the collection was lost.
 4. A write is complete once the server has applied it and has it in its write-ahead log.
@@ -186,6 +187,18 @@ class QdrantVectors:
             str(record.id) for record in await self._retrieve(identifiers, OWNER) if OWNER in (record.payload or {})
         }
         return [identifier for identifier in identifiers if identifier in stored_ids]
+
+    async def reserve(self, identifiers: Sequence[str]) -> None:
+        """Show that these ids may get a point. To readers, a reservation is a marker. Raises Unavailable."""
+        fields = {GONE: int(self._clock()), VERSION: -1}
+        points = [models.PointStruct(id=id_, vector=self._make_zero_vector(), payload=fields) for id_ in identifiers]
+        await self._write(
+            [models.UpsertOperation(upsert=models.PointsList(points=points, update_filter=_match_older_version(0)))]
+        )
+
+    async def find_reserved(self, identifiers: Sequence[str]) -> Sequence[str]:
+        """Return those of these ids that have a point or a reservation. Raises Unavailable."""
+        return [str(record.id) for record in await self._retrieve(identifiers, VERSION) if record.payload]
 
     async def count(self) -> int:
         """Return the number of points, without markers and checkpoints. Raises Unavailable."""

@@ -69,6 +69,8 @@ _LOOKAHEAD_PAUSE_SECONDS = 0.2
 Between = Callable[[], Awaitable[None]]
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
 """Called with the records of a batch and the seconds that it took, for metrics."""
+SelectMessages = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
+"""Returns those of these ids of erased messages that have a point, or may still get one."""
 
 
 class EmbeddingBudget(NamedTuple):
@@ -94,7 +96,7 @@ class _Text(NamedTuple):
 class Indexer:
     """Indexes one partition; used by one task."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 -- the optional ones are passed by name
         self,
         log: Log,
         store: Store,
@@ -104,6 +106,7 @@ class Indexer:
         room: EmbeddingBudget = EmbeddingBudget(),  # noqa: B008 -- immutable
         *,
         indexed: OnIndexed = lambda *_: None,
+        select_messages: SelectMessages | None = None,
     ) -> None:
         """Facts come from `log`, scopes from `store`; `indexed` is called after each batch."""
         self._log = log
@@ -113,6 +116,7 @@ class Indexer:
         self._partition = partition
         self._budget = room
         self._indexed = indexed
+        self._select_messages = select_messages
         self.offset = -1
         self.failed = 0
         self.behind = 0
@@ -165,7 +169,9 @@ class Indexer:
         self.offset = records[-1].offset + 1
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
         if removed_ids or any(map(_is_about_memory, records)) or self.offset - self._stored_offset > _CHECKPOINT_FACTS:
-            await self._vectors.apply(self._partition, points, sorted(removed_ids), self.offset)
+            await self._vectors.apply(
+                self._partition, points, await self._list_removals(records, removed_ids), self.offset
+            )
             self._stored_offset = self.offset
         for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
             self._ahead.pop(identifier, None)
@@ -174,6 +180,14 @@ class Indexer:
         if self.behind:
             await self._look_ahead(end)
         return len(records)
+
+    async def _list_removals(self, records: Sequence[FactRecord], removed_ids: set[str]) -> list[str]:
+        """Return the ids that these records remove, without the messages that the index will never have."""
+        if self._select_messages is None or not removed_ids:
+            return sorted(removed_ids)
+        _, messages = changes([record for record in records if not _is_about_memory(record)])
+        selected = await self._select_messages(sorted(messages)) if messages else ()
+        return sorted((removed_ids - messages).union(selected))
 
     async def _has_only_markers(self, start: int, end: int) -> bool:
         """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
@@ -239,7 +253,9 @@ class Indexer:
                 return
             texts, removed_ids = changes(records)
             if removed_ids:  # Removals come first, as embedding may wait for an endpoint.
-                await self._vectors.apply(self._partition, (), sorted(removed_ids), self._stored_offset)
+                await self._vectors.apply(
+                    self._partition, (), await self._list_removals(records, removed_ids), self._stored_offset
+                )
                 self._removed_ids |= removed_ids
             short = {identifier: entry for identifier, entry in texts.items() if len(entry[-1]) <= _PRIORITY_CHARACTERS}
             scoped = [text for text in await self._attach_scopes(short) if not self._is_ahead(text)] if short else []

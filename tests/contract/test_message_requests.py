@@ -9,6 +9,7 @@ import pytest
 
 from mnemolog.cluster import qdrant
 from mnemolog.cluster.clients import app_name
+from mnemolog.cluster.erased_points import ErasedPoints
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Scope
@@ -19,6 +20,7 @@ from mnemolog.process.clock import now
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.qdrant_index.client import models_in
 from mnemolog.projections.qdrant_index.dump import QdrantDump
+from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.search import ScopedSearch
 from mnemolog.server.operator import envelope_of
 from mnemolog.settings.settings import Settings
@@ -175,5 +177,80 @@ def test_a_request_names_no_person_and_waits_for_a_worker(tell):
             site.worker_model.gate.set()
             await until(partial(site.has_points, 100))
             assert not await read_requests()
+
+    tell(story)
+
+
+async def erase_and_wait(site, message):
+    """Erase a message, and wait until the worker has passed that."""
+    await site.send(sample_commands.delete_message(message))
+    index = QdrantDump(site.client, app_name(site.settings))
+
+    async def has_passed():
+        return await index.checkpoint(0) == await site.log.end(0)
+
+    await until(has_passed)
+
+
+async def list_messages(site):
+    return [record.headers["ce_subject"].removeprefix("message/") for record in await site.log.facts(0, 0, 100)]
+
+
+def test_a_message_that_was_never_embedded_leaves_no_marker(tell):
+    async def story(site):
+        await site.say("never searched")
+        async with site.run_worker():
+            (message,) = await list_messages(site)
+            await erase_and_wait(site, message)
+        assert not await site.client.retrieve(site.collection, [message])
+
+    tell(story)
+
+
+@pytest.mark.parametrize("late_step", ["reserve", "apply"])
+def test_guarantee_7_a_message_that_is_erased_while_it_is_embedded_gets_no_vector(tell, monkeypatch, late_step):
+    async def story(site):
+        await site.say("green tea")
+        (message,) = await list_messages(site)
+        original, written = getattr(QdrantVectors, late_step), asyncio.Event()
+
+        async def erase_first(index, *arguments):
+            if message in str(arguments[: 1 if late_step == "reserve" else 2]):
+                await erase_and_wait(site, message)
+            await original(index, *arguments)
+
+        add = qdrant.ReservingVectors.add
+
+        async def add_and_tell(*arguments):
+            await add(*arguments)
+            written.set()
+
+        monkeypatch.setattr(QdrantVectors, late_step, erase_first)
+        monkeypatch.setattr(qdrant.ReservingVectors, "add", add_and_tell)
+        async with site.run_worker(), site.run_gateway() as search:
+            await search.find_messages(ANN, MessageQuestion("tea"))
+            async with asyncio.timeout(120):
+                await written.wait()
+        assert await site.count_points() == 0
+
+    tell(story)
+
+
+def test_erased_points_count_as_not_gone_until_a_worker_removes_them(tell):
+    async def story(site):
+        check = ErasedPoints(site.log, QdrantDump(site.client, app_name(site.settings)), 1)
+        await site.send(sample_commands.add_memory("likes tea"))
+        assert (await check()).amount == 0, "there is no collection yet"
+        async with site.run_worker():
+            await until(partial(site.has_points, 1))
+        (fact,) = await site.log.facts(0, 0, 1)
+        before = now()
+        await site.send(sample_commands.delete_memory(fact.headers["ce_subject"]))
+        for _ in range(2):
+            place, amount, since = await check()
+            assert (place, amount, before <= since <= now()) == ("vectors", 1, True)
+        async with site.run_worker():
+            await until(partial(site.has_points, 0))
+        assert await check() == ("vectors", 0, None)
 
     tell(story)

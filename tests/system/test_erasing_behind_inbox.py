@@ -89,6 +89,8 @@ def test_guarantee_7_people_owners_and_conversations(stack):
     http.post("/memories", json={"user": "ann", "text": "later by HTTP"}).raise_for_status()
     publish(stack, memory_event("ann", "later by the inbox"), message_event("bob", "trip", "later said"))
     assert http.get(f"/audit/erasures/{erased['id']}").json()["reason"] == "lag"
+    metrics = {"url": "/metrics", "headers": {"authorization": "Bearer figures"}}
+    until(lambda: "mnemolog_erasures_waiting 4.0" in stack.worker.http.get(**metrics).text, pause=0.5)
 
     stack.gateway.stop()  # So it is the retention worker that finishes them.
     job.commit_transaction(60)

@@ -190,4 +190,5 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         with Redis.from_url(redis.url) as keys:
             assert {key.split(b":")[1] for key in keys.keys("*{p*")} == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
+        stack.run("retention", "status")
         assert "nothing differs" in stack.run("audit", "verify", "--jobs", "2")

@@ -214,6 +214,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
     def _create_consumer(self) -> AIOKafkaConsumer:
         consumer = AIOKafkaConsumer(
             bootstrap_servers=self._cluster.known,
+            client_id=self._cluster.client_id,
             group_id=self._group,
             enable_auto_commit=False,
             auto_offset_reset="latest",

@@ -56,6 +56,8 @@ class Cluster:
     """Seconds without a heartbeat after which a group gives a member's partitions to others."""
     skipped: frozenset[tuple[int, int]] = frozenset()
     """Partition and offset of the damaged facts that the operator has told all readers to pass over."""
+    client_id: str = "mnemolog"
+    """The name of every client in the brokers' metrics, logs and quotas."""
 
     def __post_init__(self) -> None:
         """Prepare the client library."""
@@ -107,6 +109,7 @@ class Cluster:
         return with_timeout(
             AIOKafkaConsumer(
                 bootstrap_servers=self.known,
+                client_id=self.client_id,
                 group_id=group and self.group(group),
                 enable_auto_commit=False,
                 auto_offset_reset="none",
@@ -123,6 +126,7 @@ class Cluster:
         return with_timeout(
             AIOKafkaProducer(
                 bootstrap_servers=self.known,
+                client_id=self.client_id,
                 enable_idempotence=True,
                 acks="all",
                 linger_ms=0,
@@ -135,7 +139,7 @@ class Cluster:
 
     def admin(self) -> AIOKafkaAdminClient:
         """Return a client that asks for topics and their settings."""
-        return with_timeout(AIOKafkaAdminClient(bootstrap_servers=self.known, **self.options))
+        return with_timeout(AIOKafkaAdminClient(bootstrap_servers=self.known, client_id=self.client_id, **self.options))
 
     async def start_client(self, client: _Client) -> _Client:
         """Start a client and remember the brokers that it knows; close it if that fails."""

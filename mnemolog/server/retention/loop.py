@@ -88,6 +88,7 @@ class RetentionLoop:
         self._log_report("timers", await self._run_and_count("timers", self._tick()))
         now = self._clock()
         if self._people is not None:
+            self._metrics.open_erasures.set(await self._people.count_open_erasures())
             await self._people.step(now)
         night = self._nightly.last(now)
         last_swept = self._last_run.read()

@@ -29,6 +29,10 @@ class PeopleUpkeep:
             self._probed_at = now
         await self._people.resume(before=now - _HEAD_START_MICROSECONDS, probe=probe)
 
+    async def count_open_erasures(self) -> int:
+        """Return how many erasures of all tenants are not finished."""
+        return sum(note.what != "hold" for note in await self._people.views.notes())
+
     async def resume_erasures(self) -> None:
         """Go on with all open erasures now."""
         await self._people.resume()

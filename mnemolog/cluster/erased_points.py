@@ -1,0 +1,71 @@
+"""Count the points of erased memories and messages that a Qdrant server still has, because its workers are behind."""
+
+from __future__ import annotations
+
+import logging
+from typing import Self
+
+from mnemolog.cluster.clients import app_name, cluster
+from mnemolog.cluster.qdrant import create_qdrant_client
+from mnemolog.domain.aggregates.memory import MemoryDeleted, MemoryErased
+from mnemolog.domain.aggregates.message import MessageErased
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.times import from_text
+from mnemolog.projections.qdrant_index.client import CollectionMissing
+from mnemolog.projections.qdrant_index.dump import QdrantDump
+from mnemolog.projections.vectors.indexer import changes
+from mnemolog.server.retention.unpurged import VECTORS, NotPurged
+from mnemolog.settings.settings import Settings
+from mnemolog.workers.log.kafka import KafkaLog
+
+_log = logging.getLogger(__name__)
+_REMOVALS = frozenset(kind.TYPE for kind in (MemoryDeleted, MemoryErased, MessageErased))
+_PAGE_FACTS = 1_000
+_PAGES_AT_ONCE = 20
+"""How much of a partition one check reads. The next goes on from there."""
+_QDRANT_SECONDS = 5
+
+
+class ErasedPoints:
+    """A place where erased data waits. It looks for removals in the facts after the index's checkpoints."""
+
+    def __init__(self, log: KafkaLog, index: QdrantDump, partitions: int) -> None:
+        self._log = log
+        self._index = index
+        self._offsets = [0] * partitions
+        self._erased_at: dict[str, int] = {}
+
+    @classmethod
+    def connect(cls, settings: Settings, role: str) -> Self:
+        """Return the check for the servers in the settings, with clients of its own. Nothing is sent yet."""
+        index = QdrantDump(create_qdrant_client(settings, _QDRANT_SECONDS), app_name(settings))
+        return cls(KafkaLog(cluster(settings, role)), index, settings.partitions)
+
+    async def aclose(self) -> None:
+        """Close the clients."""
+        await self._index.close()
+        await self._log.close()
+
+    async def __call__(self) -> NotPurged:
+        """Return how many points wait, and since when. While a server is away, return what was last known."""
+        try:
+            for partition in range(len(self._offsets)):
+                await self._read_removals(partition)
+            stored_ids = await self._index.find_stored(list(self._erased_at))
+            self._erased_at = {identifier: self._erased_at[identifier] for identifier in stored_ids}
+        except CollectionMissing:
+            self._erased_at.clear()
+        except Unavailable as error:
+            _log.warning("erased vectors cannot be counted: %s", error)
+        return NotPurged(VECTORS, len(self._erased_at), min(self._erased_at.values(), default=None))
+
+    async def _read_removals(self, partition: int) -> None:
+        offset = max(self._offsets[partition], await self._index.checkpoint(partition) or 0)
+        end = await self._log.end(partition)
+        for _ in range(_PAGES_AT_ONCE):
+            records = await self._log.facts(partition, offset, _PAGE_FACTS) if offset < end else ()
+            for record in records:
+                if record.headers.get("ce_type") in _REMOVALS:
+                    _, removed_ids = changes([record])
+                    self._erased_at |= dict.fromkeys(removed_ids, from_text(record.headers["ce_time"]))
+            offset = self._offsets[partition] = records[-1].offset + 1 if records else max(offset, end)
