@@ -111,7 +111,7 @@ class ReservingVectors(IndexedVectors):
 
     def __init__(self, index: LazyIndex, views: Store) -> None:
         super().__init__(index)
-        self._get_index = lambda: cast("QdrantVectors", index.require_index())
+        self._lazy = index
         self._views = views
 
     async def add(self, partition: int, points: Sequence[Point]) -> None:
@@ -123,6 +123,9 @@ class ReservingVectors(IndexedVectors):
     async def find_reserved(self, identifiers: Sequence[str]) -> Sequence[str]:
         """Return those of these messages that have a point, or may still get one."""
         return await self._get_index().find_reserved(identifiers)
+
+    def _get_index(self) -> QdrantVectors:
+        return cast("QdrantVectors", self._lazy.require_index())
 
 
 @asynccontextmanager

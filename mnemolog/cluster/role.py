@@ -78,6 +78,7 @@ class WorkerRole:
         finally:
             watching.cancel()
             await self._log.close()
+            await asyncio.wait([watching], timeout=_CHECK_TIMEOUT_SECONDS)
             self._closed.set()
 
     async def stop(self) -> None:

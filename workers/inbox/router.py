@@ -16,7 +16,7 @@ import logging
 import secrets
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
@@ -27,7 +27,7 @@ from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.inbox import ORIGIN, TOO_LARGE, admit_record, make_dead_letter
 from mnemolog.domain.inbox_positions import POSITION_HEADER, InboxPosition, InboxPositions, sort_by_age
 from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.ids import make_id, partition_of, proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord
@@ -93,7 +93,7 @@ class Router:
         self._producer = producer
         self._reader = PartitionReader(cluster, INBOX, partition)
         self._inbox = ""
-        self._arrived: Sequence[InboxPositions] = ()
+        self._arrived: list[InboxPositions] = []
         """The positions in each partition of the log, when they were last read."""
         self._start = self._end = self.position = 0
         self._committed = self._check_at = time.monotonic()
@@ -215,8 +215,10 @@ class Router:
 
     async def _read_arrived(self) -> list[InboxPosition | None]:
         """Read how far this partition of the inbox has reached each partition of the log."""
-        texts = [await read_inbox_positions(self._log, partition) for partition in range(self._cluster.partitions)]
-        self._arrived = [InboxPositions(text) for text in texts]
+        self._arrived = [InboxPositions()] * self._cluster.partitions
+        for partition in range(self._cluster.partitions):
+            with suppress(Corrupt):  # A damaged fact stops its own partition, and must not stop the inbox.
+                self._arrived[partition] = InboxPositions(await read_inbox_positions(self._log, partition))
         return [positions.find(self._inbox, self._tp.partition) for positions in self._arrived]
 
     async def _find_last_batch(self, newest: InboxPosition) -> int:
