@@ -6,9 +6,11 @@ import pytest
 from aiokafka import TopicPartition
 from aiokafka.admin import RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
+from redis import Redis
 
 from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import FACTS, TOPICS
+from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
@@ -55,5 +57,8 @@ def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_a
         assert len(http.get("/memories", params={"user": ANN}).json()["items"]) == 2
 
         redis.flush()
-        until(lambda: http.get("/memories", params={"user": BOB}).is_success, pause=0.5)
+        lost, whole = (PartitionKeys(f"{cluster.prefix}mnemolog", "1", number).checkpoint for number in range(2))
+        with Redis.from_url(redis.url) as keys:
+            until(lambda: keys.exists(whole), pause=0.5)
+            assert not keys.exists(lost)
         assert http.get("/memories", params={"user": ANN}).status_code == 503
