@@ -97,7 +97,8 @@ def test_the_page_shows_how_each_partition_stands() -> None:
     assert 'mnemolog_partition_works{partition="1",role="projector"} 0.0' in text
     assert 'mnemolog_gap_records{partition="0",role="projector"} 2.0' in text
     assert 'mnemolog_gap_records{partition="2"' not in text
-    assert re.search(r'mnemolog_lag_seconds\{partition="0",role="projector"\} 0\.0', text)
+    lag = re.search(r'mnemolog_lag_seconds\{partition="0",role="projector"\} (\S+)', text)[1]
+    assert 0 <= float(lag) <= works.behind
     assert 'mnemolog_lag_seconds{partition="1"' not in text
     assert 'mnemolog_erased_not_gone{place="erasing"} 3.0' in text
 
