@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 import pytest
+from kafka import KafkaAdminClient
 
 from tests.support import qdrants
 from tests.support.brokers import Kafka
@@ -29,7 +31,7 @@ def deployment(kafka: Kafka, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 @pytest.mark.parametrize(
-    "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant"]
+    "kind", ["router", "sequencer", "projector", "vectors", "gateway", "freeze", "redis", "qdrant", "offsets"]
 )
 def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_doubles_nothing(
     deployment: Deployment, kind: str, record_property: Callable[[str, object], None]
@@ -39,3 +41,11 @@ def test_guarantee_9_a_process_killed_frozen_or_restarted_under_load_loses_and_d
     record_property("standstill_seconds", round(still, 1))
     record_property("commands_per_second", round(rate))
     assert facts > 0
+
+
+def test_the_broker_can_tell_the_roles_apart(deployment: Deployment) -> None:
+    """By the `client.id` of their groups' members."""
+    with closing(KafkaAdminClient(bootstrap_servers=deployment.cluster.servers)) as admin:
+        groups = admin.describe_groups([deployment.cluster.group(role) for role in ("router", "sequencer")])
+    client_ids = {member["client_id"] for group in groups.values() for member in group["members"]}
+    assert client_ids == {"mnemolog-router", "mnemolog-sequencer"}

@@ -1,0 +1,64 @@
+"""Changed topic settings and deleted facts are noticed while workers run."""
+
+import asyncio
+
+import pytest
+from aiokafka import TopicPartition
+from aiokafka.admin import RecordsToDelete
+from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
+from redis import Redis
+
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.domain.values.topics import FACTS, TOPICS
+from mnemolog.projections.redis_store.plan import PartitionKeys
+from tests.support.system.stack import Stack
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+ANN, BOB = (next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2))
+
+
+async def delete_first_fact(cluster):
+    """Allow deletion, and delete as Kafka's retention would."""
+    topic = cluster.topic(FACTS)
+    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == FACTS]
+    admin = cluster.admin()
+    await admin.start()
+    try:
+        changed = settings | {"cleanup.policy": "compact,delete"}
+        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, changed)])
+        resource = ConfigResource(ConfigResourceType.TOPIC, topic, {"cleanup.policy": None})
+        while "compact,delete" not in str(await admin.describe_configs([resource])):  # noqa: ASYNC110 -- Kafka tells nobody
+            await asyncio.sleep(0.1)
+        await admin.delete_records({TopicPartition(topic, 0): RecordsToDelete(1)})
+    finally:
+        await admin.close()
+
+
+def count_changed_settings(worker):
+    page = worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
+    return float(page.partition('mnemolog_topic_settings_changed{role="projector"} ')[2].split()[0])
+
+
+def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_answer(kafka, redis, tmp_path):
+    cluster = kafka.topics(2)
+    with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:
+        worker, gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth")
+        worker.wait_ready()
+        http = gateway.wait_ready().http
+        for user, text in ((ANN, "has a nut allergy"), (ANN, "likes tea"), (BOB, "likes coffee")):
+            http.post("/memories", json={"user": user, "text": text}).raise_for_status()
+        assert count_changed_settings(worker) == 0
+
+        asyncio.run(delete_first_fact(cluster))
+        for role in ("sequencer", "projector"):
+            until(lambda role=role: "has stopped: Kafka has deleted" in worker.read_health()[role]["0"], pause=1)
+        until(lambda: count_changed_settings(worker) == 1, pause=1)
+        assert len(http.get("/memories", params={"user": ANN}).json()["items"]) == 2
+
+        redis.flush()
+        lost, whole = (PartitionKeys(f"{cluster.prefix}mnemolog", "1", number).checkpoint for number in range(2))
+        with Redis.from_url(redis.url) as keys:
+            until(lambda: keys.exists(whole), pause=0.5)
+            assert not keys.exists(lost)
+        assert http.get("/memories", params={"user": ANN}).status_code == 503
