@@ -109,10 +109,10 @@ def main() -> int:
         else:
             runs[part] = PARTS[part]
     for part, measure in runs.items():
-        here = machine() | ({"note": options.note} if options.note else {})
+        machine_info = machine() | ({"note": options.note} if options.note else {})
         with tempfile.TemporaryDirectory(prefix="mnemolog-bench-") as folder, _environment():
             figures = measure(Path(folder) / part)
-        result: dict[str, Any] = {"machine": here, "figures": dict(figures)}
+        result: dict[str, Any] = {"machine": machine_info, "figures": dict(figures)}
         if part == "turns":
             result["release"] = release = Path(options.release).name
         if part != "turns" or not options.only:
@@ -130,19 +130,19 @@ def main() -> int:
 @contextmanager
 def _environment() -> Iterator[None]:
     """Restore the environment afterwards, because a part configures its servers through it."""
-    kept = dict(os.environ)
+    saved_environment = dict(os.environ)
     try:
         yield
     finally:
         os.environ.clear()
-        os.environ.update(kept)
+        os.environ.update(saved_environment)
 
 
 def _keep(part: str, result: Mapping[str, Any]) -> None:
-    kept = json.loads(RESULTS.read_bytes()) if RESULTS.exists() else {}
-    kept[part] = result
-    RESULTS.write_text(json.dumps(kept, indent=2, ensure_ascii=False) + "\n", "utf-8")
-    page.PAGE.write_text(page.update_tables(page.PAGE.read_text("utf-8"), kept), "utf-8")
+    earlier_results = json.loads(RESULTS.read_bytes()) if RESULTS.exists() else {}
+    earlier_results[part] = result
+    RESULTS.write_text(json.dumps(earlier_results, indent=2, ensure_ascii=False) + "\n", "utf-8")
+    page.PAGE.write_text(page.update_tables(page.PAGE.read_text("utf-8"), earlier_results), "utf-8")
 
 
 def machine() -> dict[str, str | int | float | None]:
@@ -159,8 +159,8 @@ def machine() -> dict[str, str | int | float | None]:
 
 def _processor() -> str:
     """Return the name of the processor (Linux), or Python's name for it."""
-    about = Path("/proc/cpuinfo")
-    lines = about.read_text().splitlines() if about.exists() else []
+    cpuinfo = Path("/proc/cpuinfo")
+    lines = cpuinfo.read_text().splitlines() if cpuinfo.exists() else []
     return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "") or (
         platform.processor() or "unknown"
     )

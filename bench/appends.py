@@ -27,8 +27,8 @@ def appends(path: Path) -> dict[str, float]:
     path.mkdir()
     server = ServerProcess(path / "data").wait_ready()
     try:
-        made = run_json("tokens", "create", "--tenant", "bench", "--user", "u", "--data", str(server.data))
-        line = Line(server.url, f"Token {made['token']}")
+        credential = run_json("tokens", "create", "--tenant", "bench", "--user", "u", "--data", str(server.data))
+        line = Line(server.url, f"Token {credential['token']}")
         return _measure(line, server.pid) | _references(line, path)
     finally:
         server.stop()
@@ -39,17 +39,17 @@ def _measure(line: Line, pid: int) -> dict[str, float]:
     opened = {"participants": ["u"], "lifecycleStrategies": []}
     session = line.json("POST", f"/api/v2/memory/{space}/sessions/", opened)["id"]
     events = f"/api/v2/memory/{space}/sessions/{session}/events/"
-    one = line.request("POST", events, _EVENT)
-    many = line.request("POST", f"{events}batch/", {"events": [_EVENT] * 200})
-    early = latencies(line, one, _ROUNDS)
+    single_request = line.request("POST", events, _EVENT)
+    batch_request = line.request("POST", f"{events}batch/", {"events": [_EVENT] * 200})
+    early = latencies(line, single_request, _ROUNDS)
     start, cpu = time.perf_counter(), cpu_seconds(pid)
     for _ in range(_BATCHES):
-        line.ask(many)
+        line.ask(batch_request)
     batched = _BATCHES * 200 / (time.perf_counter() - start)
     batch_cpu = cpu_seconds(pid) - cpu
-    late = latencies(line, one, _ROUNDS)
+    late = latencies(line, single_request, _ROUNDS)
     cpu = cpu_seconds(pid)
-    together = rate([line.again() for _ in range(_CLIENTS)], one, _TOGETHER)
+    together = rate([line.again() for _ in range(_CLIENTS)], single_request, _TOGETHER)
     together_cpu = cpu_seconds(pid) - cpu
     return {
         "one client, first events, p50 ms": find_percentile(early),

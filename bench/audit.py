@@ -62,9 +62,9 @@ def audit(path: Path, facts: int = FACTS) -> dict[str, float]:
     return asyncio.run(_measure_folder(path, facts))
 
 
-async def _measure_folder(path: Path, wanted: int) -> dict[str, float]:
+async def _measure_folder(path: Path, fact_count: int) -> dict[str, float]:
     folder = FolderFiles(path / "here")
-    await _fill_folder(folder, wanted)
+    await _fill_folder(folder, fact_count)
     log, views = folder.log(), folder.connection()
     walk = ChainCheck(0, 1, Differences())
 
@@ -79,26 +79,26 @@ async def _measure_folder(path: Path, wanted: int) -> dict[str, float]:
     rules = Rules()
     check = Check(1, lambda: _state(rules), project, candidates(rules), SqliteDump(views))
 
-    async def whole() -> None:
+    async def verify_whole_log() -> None:
         result, _ = await verify_partition(log, 0, check)
         assert result.found.count == 0, result.found.said
         assert result.derived == facts
 
-    verifying = await _seconds(whole)
+    verifying = await _seconds(verify_whole_log)
     begun = time.perf_counter()
     with start_verifiers(Settings(data=path / "here"), 1, os.cpu_count() or 1, ignore_progress) as apart:
         check = replace(check, apart=apart)
-        await whole()
+        await verify_whole_log()
     at_once = time.perf_counter() - begun
     middle = Moment(position=Position(0, walk.position.offset // 2))
     replaying = await _seconds(lambda: replay_state(log, 1, AuditSubject(tenant="bench"), middle, project))
-    out, there = path / "out", FolderFiles(path / "there")
+    out, destination = path / "out", FolderFiles(path / "there")
     out.mkdir()
     exporting = await _seconds(lambda: export(log, 1, out, ExportManifest("now", {})))
-    new = there.log()
+    new = destination.log()
     importing = await _seconds(lambda: import_facts(new, 1, out))
-    for one in (new, log):
-        await one.close()
+    for open_log in (new, log):
+        await open_log.close()
     views.close()
     return {
         "facts": facts,
@@ -128,7 +128,7 @@ async def _read(log: Facts) -> None:
         pass
 
 
-async def _fill_folder(folder: FolderFiles, wanted: int) -> None:
+async def _fill_folder(folder: FolderFiles, fact_count: int) -> None:
     """Fill a folder: a third events in batches, a third memories, a third changes of them."""
     log, connection = folder.log(), folder.connection()
     store, rules = SqliteStore(folder.connection), Rules()
@@ -137,7 +137,7 @@ async def _fill_folder(folder: FolderFiles, wanted: int) -> None:
     await sequencing.start()
     facts = 0
 
-    async def said(*commands: Command) -> list[str]:
+    async def send_commands(*commands: Command) -> list[str]:
         nonlocal facts
         subjects: list[str] = []
         await log.append(0, [record_of(command) for command in commands])
@@ -148,17 +148,21 @@ async def _fill_folder(folder: FolderFiles, wanted: int) -> None:
         facts += len(subjects)
         return subjects
 
-    (space,) = await said(CreateSpace(target=ByUser(user=_USER), parts=(NewSpace(),)))
+    (space,) = await send_commands(CreateSpace(target=ByUser(user=_USER), parts=(NewSpace(),)))
     opened = CreateSession(target=InSpace(space=space, user=_USER), parts=(NewSession(participants=[_USER]),))
-    (session,) = await said(opened)
+    (session,) = await send_commands(opened)
     target = SessionTarget(space=space, user=_USER, session=session)
     event = NewEvent(body={"content": _TEXT}, emitter=Emitter(type="user", id=_USER))
-    while facts < wanted:
-        await said(*(AppendEvents(target=target, parts=(event,) * 10) for _ in range(_ROUND // 10)))
+    while facts < fact_count:
+        await send_commands(*(AppendEvents(target=target, parts=(event,) * 10) for _ in range(_ROUND // 10)))
         owners = (Owner(agent="bot", invoker=f"i{n % 50}") for n in range(_ROUND))
-        memories = await said(*(AddMemory(target=who, parts=(NewMemory(content=_TEXT),)) for who in owners))
+        memories = await send_commands(
+            *(AddMemory(target=owner, parts=(NewMemory(content=_TEXT),)) for owner in owners)
+        )
         change = MemoryChange(content=_TEXT + " Really.")
-        await said(*(UpdateMemory(target=MemoryTarget(memory=one), parts=(change,)) for one in memories))
+        await send_commands(
+            *(UpdateMemory(target=MemoryTarget(memory=memory_id), parts=(change,)) for memory_id in memories)
+        )
     await store.close()
     connection.close()
     await log.close()

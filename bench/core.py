@@ -102,8 +102,8 @@ def measure_format_cost(target: SessionTarget, event: NewEvent) -> float:
             envelope = decode_command(record)
             salted = hash_chain.salt(envelope.secret, "bench/session/019a9bd4-5c80-8a2f-9e41-6f0c2b7d8e13@0")
             digest = hash_chain.digest(salted, canonical_part(envelope.command.parts[0]))
-            made = EventAppended(body=event.body, type=event.type, emitter=dump_given(event.emitter), tokens=5)
-            value = canonical_json.dumps({"salt": salted.hex(), "digest": digest.hex(), "body": dump_given(made)})
+            payload = EventAppended(body=event.body, type=event.type, emitter=dump_given(event.emitter), tokens=5)
+            value = canonical_json.dumps({"salt": salted.hex(), "digest": digest.hex(), "body": dump_given(payload)})
             hash_chain.extend(salted, hash_chain.link(sealed, hash_chain.commitment(value)))
         took.append((time.perf_counter() - start) / _COMMANDS * 1e6)
     return min(took)
@@ -122,13 +122,13 @@ def bare_commits(path: Path) -> list[float]:
     """Return the sorted times in milliseconds of small durable commits, which are the lower limit on this disk."""
     database = connect(path, durable=True)
     database.execute("CREATE TABLE IF NOT EXISTS bare (value BLOB)")
-    found = []
+    durations_ms = []
     for _ in range(_COMMITS):
         start = time.perf_counter()
         database.execute("INSERT INTO bare VALUES (?)", (b"x" * 700,))
-        found.append((time.perf_counter() - start) * 1e3)
+        durations_ms.append((time.perf_counter() - start) * 1e3)
     database.close()
-    return sorted(found)
+    return sorted(durations_ms)
 
 
 def resident(pid: int, field: str = "VmRSS") -> float:

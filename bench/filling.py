@@ -29,7 +29,7 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 TENANT, AGENT = "bench", "assistant"
 _BATCH = 1_000
 _TOPICS = 10
-_WORDS = [word for name in SETS for one in memories(name) if one.asked for word in one.text.split()]
+_WORDS = [word for name in SETS for memory in memories(name) if memory.asked for word in memory.text.split()]
 
 
 class Batch(NamedTuple):

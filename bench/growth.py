@@ -25,8 +25,8 @@ def measure_growth(path: Path) -> dict[str, float]:
     with _open_calls(path / "small", 1) as small, _open_calls(path / "large", 10) as large:
         for name in small:
             rounds = [(_time_call(small[name]), _time_call(large[name])) for _ in range(_ROUNDS)]
-            few, many = map(min, *rounds)
-            figures[name] = round(many / few, 2)
+            small_cost, large_cost = map(min, *rounds)
+            figures[name] = round(large_cost / small_cost, 2)
     before = _append_messages(path / "disk", 1)
     after = _append_messages(path / "disk", _MESSAGES)
     return figures | {"bytes on disk for a message of 72": round((after - before) / _MESSAGES)}
@@ -41,9 +41,9 @@ def _open_calls(folder: Path, scale: int) -> Iterator[dict[str, Callable[[], obj
         entry, *_ = memory.add_many([{"text": text, "key": str(n)} for n, text in enumerate(texts)], user="ann")
         for turn in range(_MESSAGES * scale // 20):
             memory.conversation(turn % _CONVERSATIONS, user="ann").add_many([_MESSAGE] * 20)
-        others = [f"notes.{n:05}" for n in range(_PEOPLE * scale)]
-        memory.add_many([{"text": "Likes tea.", "user": user} for user in others], agent="langgraph")
-        for user in others:
+        other_users = [f"notes.{n:05}" for n in range(_PEOPLE * scale)]
+        memory.add_many([{"text": "Likes tea.", "user": user} for user in other_users], agent="langgraph")
+        for user in other_users:
             while memory.search("tea", user=user, agent="langgraph").missing:
                 pass
         store, now = MnemologStore(folder), datetime.now(UTC)
@@ -54,7 +54,7 @@ def _open_calls(folder: Path, scale: int) -> Iterator[dict[str, Callable[[], obj
             "messages(last=20)": lambda: memory.conversation(0, user="ann").messages(last=20),
             "list(key)": lambda: memory.list(user="ann", key="7"),
             "word search of another person": lambda: memory.search(
-                "tea", user=others[0], agent="langgraph", mode="words"
+                "tea", user=other_users[0], agent="langgraph", mode="words"
             ),
             "LangGraph search": lambda: store.search(("notes", "00000"), query="tea"),
             "LangGraph list_namespaces": lambda: store.list_namespaces(prefix=("notes", "00000")),

@@ -56,11 +56,11 @@ async def measure(servers: str, folder: Path) -> dict[str, float]:
     where = cluster(settings)
     log = KafkaLog(where)
     await log.start()
-    found = await _transactions(log)
+    figures = await _transactions(log)
     await log.close()
-    other = replace(settings, topic_prefix=f"bench-{uuid.uuid4().hex[:8]}.")
-    await topics.run(other, make, lambda _: None)
-    return found | await _sequencing(cluster(other), folder)
+    fresh_settings = replace(settings, topic_prefix=f"bench-{uuid.uuid4().hex[:8]}.")
+    await topics.run(fresh_settings, make, lambda _: None)
+    return figures | await _sequencing(cluster(fresh_settings), folder)
 
 
 async def _transactions(log: KafkaLog) -> dict[str, float]:
@@ -68,24 +68,24 @@ async def _transactions(log: KafkaLog) -> dict[str, float]:
     await log.take(0)
     headers = {f"header-{n}": "a value of some length" for n in range(16)}
     fact = FactRecord("bench/stream@0", headers, b"x" * 300)
-    one = Transaction(START, "", control=False, facts=(fact,), outcomes=(OutcomeRecord("c", b"{}"),))
-    batch = replace(one, facts=(fact,) * BATCH, outcomes=one.outcomes * BATCH)
+    single_fact = Transaction(START, "", control=False, facts=(fact,), outcomes=(OutcomeRecord("c", b"{}"),))
+    batch = replace(single_fact, facts=(fact,) * BATCH, outcomes=single_fact.outcomes * BATCH)
     figures: dict[str, float] = {}
-    for name, transaction in (("1 record", one), (f"{BATCH} records", batch)):
+    for name, transaction in (("1 record", single_fact), (f"{BATCH} records", batch)):
         took = []
         for _ in range(_TRANSACTIONS):
             begun = time.perf_counter()
             await log.commit(0, transaction)
             took.append((time.perf_counter() - begun) * 1_000)
-        figures |= {f"transaction of {name}, {which}, ms": value for which, value in quantiles(took).items()}
+        figures |= {f"transaction of {name}, {quantile}, ms": value for quantile, value in quantiles(took).items()}
     commands = [CommandRecord("0", {}, b"x" * 300)] * _COMMANDS
     await _append(log, commands)
-    begun, at = time.perf_counter(), 0
-    while at < _COMMANDS:
-        records = await log.commands(0, at, BATCH)
-        at += len(records)
+    begun, offset = time.perf_counter(), 0
+    while offset < _COMMANDS:
+        records = await log.commands(0, offset, BATCH)
+        offset += len(records)
         end = replace(batch, facts=batch.facts[: len(records)], outcomes=batch.outcomes[: len(records)])
-        await log.commit(0, replace(end, position=Position(0, at)))
+        await log.commit(0, replace(end, position=Position(0, offset)))
     figures[_BARE] = _COMMANDS / (time.perf_counter() - begun)
     return figures
 
@@ -143,9 +143,9 @@ async def _latency(log: KafkaLog, sequencing: SequencerLoop, commands: Sequence[
     """Append a command every 10 ms while a sequencer runs, and read the outcomes with a separate connection."""
     reader = KafkaLog(log._cluster)  # noqa: SLF001 -- the same cluster
     await reader.start()
-    at = 0
-    while found := await reader.outcomes(0, at, 10_000):
-        at = found[-1][0] + 1
+    next_offset = 0
+    while outcomes := await reader.outcomes(0, next_offset, 10_000):
+        next_offset = outcomes[-1][0] + 1
     stop = asyncio.Event()
 
     async def sequence() -> None:
@@ -155,23 +155,23 @@ async def _latency(log: KafkaLog, sequencing: SequencerLoop, commands: Sequence[
     async def publish() -> None:
         for n, command in enumerate(commands):
             await asyncio.sleep(max(0.0, begun + n * 0.01 - time.perf_counter()))
-            named = replace(command, headers={**command.headers, "ce_id": f"latency-{n}"})
+            identified_command = replace(command, headers={**command.headers, "ce_id": f"latency-{n}"})
             sent[f"latency-{n}"] = time.perf_counter()
-            tasks.append(asyncio.create_task(log.append(0, [named])))
+            tasks.append(asyncio.create_task(log.append(0, [identified_command])))
 
     sent: dict[str, float] = {}
     took: list[float] = []
     tasks: list[asyncio.Task[object]] = []
     begun = time.perf_counter()
-    both = [asyncio.create_task(sequence()), asyncio.create_task(publish())]
+    running_tasks = [asyncio.create_task(sequence()), asyncio.create_task(publish())]
     while len(took) < len(commands):
-        for offset, outcome in await reader.outcomes(0, at, 1_000):
-            at = offset + 1
+        for offset, outcome in await reader.outcomes(0, next_offset, 1_000):
+            next_offset = offset + 1
             took.append((time.perf_counter() - sent[outcome.key]) * 1_000)
     stop.set()
-    await asyncio.gather(*both, *tasks)
+    await asyncio.gather(*running_tasks, *tasks)
     await reader.close()
-    return {f"command to its outcome at 100/s, {which}, ms": value for which, value in quantiles(took).items()}
+    return {f"command to its outcome at 100/s, {quantile}, ms": value for quantile, value in quantiles(took).items()}
 
 
 def quantiles(took: Sequence[float]) -> dict[str, float]:

@@ -109,13 +109,13 @@ async def _measure_sequencers(cluster: Cluster, redis: RedisServer, folder: Path
     for partition, records in enumerate(commands):
         for first in range(0, len(records), BATCH):
             await log.append(partition, records[first : first + BATCH])
-    ats, heard = [0] * cluster.partitions, 0
-    while heard < _COMMANDS:
+    ats, outcome_count = [0] * cluster.partitions, 0
+    while outcome_count < _COMMANDS:
         for partition in range(cluster.partitions):
             outcomes = await log.outcomes(partition, ats[partition], 5_000)
             if outcomes:
                 ats[partition] = outcomes[-1][0] + 1
-                heard += len(outcomes)
+                outcome_count += len(outcomes)
     took = time.perf_counter() - begun
     for node in nodes:
         node.stop()
@@ -149,7 +149,7 @@ async def _measure_rebuild(cluster: Cluster, redis: RedisServer) -> dict[str, fl
         redis=redis.url,
     )
     figures = {}
-    for jobs, who, versions in ((1, "one process", "23"), (os.cpu_count() or 1, "all cores", "45")):
+    for jobs, label, versions in ((1, "one process", "23"), (os.cpu_count() or 1, "all cores", "45")):
         with processes(jobs, ignore_progress) as several:
             for version in versions:  # the first run only starts the processes
                 begun = time.perf_counter()
@@ -158,18 +158,18 @@ async def _measure_rebuild(cluster: Cluster, redis: RedisServer) -> dict[str, fl
                 ):
                     pass
                 took = time.perf_counter() - begun
-        figures[f"facts from Kafka rebuilt into Redis per second, {who}"] = _REBUILT / took
+        figures[f"facts from Kafka rebuilt into Redis per second, {label}"] = _REBUILT / took
     return figures
 
 
 def _memories(count: int, partitions: int) -> list[list[CommandRecord]]:
     """Return commands that add memories of many owners, by partition."""
-    found: list[list[CommandRecord]] = [[] for _ in range(partitions)]
+    by_partition: list[list[CommandRecord]] = [[] for _ in range(partitions)]
     for number in range(count):
         target = Owner(agent=f"agent {number % 997}", invoker="i")
         record = record_of(AddMemory(target=target, parts=(NewMemory(content=f"memory {number}"),)))
-        found[partition_of(int(record.key), partitions)].append(record)
-    return found
+        by_partition[partition_of(int(record.key), partitions)].append(record)
+    return by_partition
 
 
 def _writes(url: str) -> dict[str, float]:
@@ -184,14 +184,14 @@ def _writes(url: str) -> dict[str, float]:
     _send_at_rate(line, write, _WARM)
     bare = _send_at_rate(line, lambda _: line.request("GET", "/health/live"), _EARLY)
     written = _send_at_rate(line, write, _WRITES)
-    found: dict[str, float] = {}
-    for what, took in (
+    figures: dict[str, float] = {}
+    for label, took in (
         (f"write to readable at {_PER_SECOND}/s", written),
         ("the same just after the start of everything", early),
         (f"bare request at {_PER_SECOND}/s", bare),
     ):
-        found |= {f"{what}, {which}, ms": ms for which, ms in quantiles(took).items()}
-    return found
+        figures |= {f"{label}, {quantile}, ms": ms for quantile, ms in quantiles(took).items()}
+    return figures
 
 
 def _send_at_rate(line: Line, prepared: Callable[[int], bytes], count: int) -> list[float]:
@@ -199,16 +199,16 @@ def _send_at_rate(line: Line, prepared: Callable[[int], bytes], count: int) -> l
     took: list[float] = []
     begun = time.perf_counter()
 
-    def some(first: int) -> None:
-        mine = line.again()
+    def send_share(first: int) -> None:
+        own_line = line.again()
         for number in range(first, count, _LINES):
             due = begun + number / _PER_SECOND
             time.sleep(max(0.0, due - time.perf_counter()))
-            mine.ask(prepared(number))
+            own_line.ask(prepared(number))
             took.append((time.perf_counter() - due) * 1_000)
 
     with ThreadPoolExecutor(_LINES) as threads:
-        list(threads.map(some, range(_LINES)))
+        list(threads.map(send_share, range(_LINES)))
     return took
 
 

@@ -58,9 +58,9 @@ class Stack:
         self.folder = folder
         (folder / "kafka").mkdir()
         self.broker, server = Broker(folder / "kafka"), Redis(folder / "redis")
-        for one in (self.broker, server):
-            exits.callback(one.stop)
-            one.start()
+        for service in (self.broker, server):
+            exits.callback(service.stop)
+            service.start()
         self.redis: Any = exits.enter_context(redis.Redis.from_url(server.url, socket_timeout=120))
         self.missed = 0
         for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
@@ -98,10 +98,10 @@ class Stack:
         """Return how often the workers have logged a text."""
         return sum(log.read_text("utf-8").count(text) for log in self.folder.glob("worker-*.log"))
 
-    def report(self, what: str, found: str, *, met: bool) -> None:
+    def report(self, label: str, figure: str, *, met: bool) -> None:
         """Print one row of the table."""
         self.missed += not met
-        sys.stdout.write(f"{'ok    ' if met else 'MISSED'}  {what}: {found}\n")
+        sys.stdout.write(f"{'ok    ' if met else 'MISSED'}  {label}: {figure}\n")
         sys.stdout.flush()
 
     def _read_counters(self) -> Cost:
@@ -130,10 +130,12 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
         wait_until(lambda: _count_messages(large) == messages)
         shares, fenced = stack.count_in_logs("works on partitions") - shares, stack.count_in_logs("fenced;")
         peak = max(_read_proc(worker.pid, "status", "VmHWM") for worker in workers) // 1_024
-        found = f"{shares} rebalances, {fenced} fencings, at most {peak} MiB a worker"
-        stack.report(f"a backlog, workers stopped for 90 % of its first {starved:.0f} s", found, met=not shares)
-        each = (stack.redis.info()["used_memory"] - used) // messages
-        stack.report("Redis for a message of 100 characters", f"{each} bytes", met=each <= _REDIS_BYTES)
+        figure = f"{shares} rebalances, {fenced} fencings, at most {peak} MiB a worker"
+        stack.report(f"a backlog, workers stopped for 90 % of its first {starved:.0f} s", figure, met=not shares)
+        bytes_per_message = (stack.redis.info()["used_memory"] - used) // messages
+        stack.report(
+            "Redis for a message of 100 characters", f"{bytes_per_message} bytes", met=bytes_per_message <= _REDIS_BYTES
+        )
 
         wait_until(lambda: _is_indexed(large))
         full = _measure_forget(stack, small, "second")
@@ -157,8 +159,8 @@ def measure_partitions(stack: Stack) -> None:
                 http = exits.enter_context(connect(exits.enter_context(stack.gateway(f"g{partitions}")), "small"))
                 memory = _add_memory(http, "ann")
             scripts.append(stack.measure(partial(http.get, f"/memories/{memory}"), _GETS).scripts)
-    found = f"{scripts[1]} with 64 partitions, {scripts[0]} with {_PARTITIONS}"
-    stack.report("Redis scripts for a GET", found, met=scripts[1] <= scripts[0])
+    figure = f"{scripts[1]} with 64 partitions, {scripts[0]} with {_PARTITIONS}"
+    stack.report("Redis scripts for a GET", figure, met=scripts[1] <= scripts[0])
 
 
 def _measure_forget(stack: Stack, http: httpx.Client, user: str) -> Cost:
@@ -174,18 +176,18 @@ def _measure_history(stack: Stack, gateway: ServerProcess, http: httpx.Client, m
     before = _read_proc(gateway.pid, "status", "RssAnon") // 1_024
     stack.measure(history, 50)
     after, peak = (_read_proc(gateway.pid, "status", name) // 1_024 for name in ("RssAnon", "VmHWM"))
-    found = f"from {before} to {after} MiB; its peak, with the mapped files of its index, was {peak} MiB"
-    stack.report("a gateway after 50 more", found, met=after <= min(before * 1.1, _POD_MIB))
+    figure = f"from {before} to {after} MiB; its peak, with the mapped files of its index, was {peak} MiB"
+    stack.report("a gateway after 50 more", figure, met=after <= min(before * 1.1, _POD_MIB))
 
 
 def _measure_rollout(stack: Stack, http: httpx.Client) -> None:
     """Write to every partition while a sequencer with an empty folder joins, and leaves again."""
     users = {slot_of("small", "assistant", str(n)) % _PARTITIONS: str(n) for n in range(99)}
-    done = threading.Event()
+    finished = threading.Event()
 
     def write(user: str) -> list[httpx.Response]:
         answers = []
-        while not done.wait(0.5):
+        while not finished.wait(0.5):
             answers.append(http.post("/memories", json={"user": user, "text": "likes tea"}))
         return answers
 
@@ -196,11 +198,14 @@ def _measure_rollout(stack: Stack, http: httpx.Client) -> None:
                 wait_until(lambda: _has_share(newcomer))
             time.sleep(2)
         finally:
-            done.set()
+            finished.set()
         answers = list(itertools.chain(*writers))
-    failed, slowest = sum(one.is_error for one in answers), max(one.elapsed.total_seconds() for one in answers)
-    found = f"{failed} of {len(answers)} failed, the slowest took {slowest:.1f} s"
-    stack.report("writes while a new sequencer joins and leaves", found, met=not failed)
+    failed, slowest = (
+        sum(response.is_error for response in answers),
+        max(response.elapsed.total_seconds() for response in answers),
+    )
+    figure = f"{failed} of {len(answers)} failed, the slowest took {slowest:.1f} s"
+    stack.report("writes while a new sequencer joins and leaves", figure, met=not failed)
 
 
 def _publish(servers: str, messages: int) -> None:

@@ -58,10 +58,10 @@ def large(path: Path, facts: int = FACTS) -> dict[str, float]:
     empty[0].stop()
     server, taking = _start_server(path)
     try:
-        made = run_json("clients", "create", "--tenant", _TENANT, "--data", str(path))
+        credential = run_json("clients", "create", "--tenant", _TENANT, "--data", str(path))
         server.wait_ready(600)
         line = Line(server.url, "")
-        form = f"grant_type=client_credentials&client_id={made['id']}&client_secret={made['secret']}"
+        form = f"grant_type=client_credentials&client_id={credential['id']}&client_secret={credential['secret']}"
         line.authorization = f"Bearer {line.json('POST', '/oauth/token', form)['access_token']}"
         return {
             "facts in the log": facts,
@@ -86,18 +86,18 @@ def _start_server(path: Path) -> tuple[ServerProcess, float]:
 
 
 def _reads(line: Line) -> dict[str, float]:
-    def asked(query: str) -> float:
+    def time_listing(query: str) -> float:
         return find_percentile(latencies(line, line.request("GET", f"/v1/memories{query}"), _ROUNDS))
 
     owned = {n: f"agentID eq 'a' and invokerID eq 'owner of {n}'" for n in (MEMORIES, FEWER)}
-    some = quote(f"{owned[FEWER]} and contains(content,'number 77')")
+    content_filter = quote(f"{owned[FEWER]} and contains(content,'number 77')")
     return {
-        f"list page of 50 out of {MEMORIES:,}, p50 ms": asked(f"?$top=50&$filter={quote(owned[MEMORIES])}"),
-        f"list page of 50 after 50,000 of {MEMORIES:,}, p50 ms": asked(
+        f"list page of 50 out of {MEMORIES:,}, p50 ms": time_listing(f"?$top=50&$filter={quote(owned[MEMORIES])}"),
+        f"list page of 50 after 50,000 of {MEMORIES:,}, p50 ms": time_listing(
             f"?$top=50&$skip=50000&$filter={quote(owned[MEMORIES])}"
         ),
-        f"count of {MEMORIES:,}, p50 ms": asked(f"?$top=0&$count=true&$filter={quote(owned[MEMORIES])}"),
-        f"`contains` over {FEWER:,}, p50 ms": asked(f"?$top=50&$filter={some}"),
+        f"count of {MEMORIES:,}, p50 ms": time_listing(f"?$top=0&$count=true&$filter={quote(owned[MEMORIES])}"),
+        f"`contains` over {FEWER:,}, p50 ms": time_listing(f"?$top=50&$filter={content_filter}"),
         "reference: HTTP request that does nothing, p50 ms": find_percentile(
             latencies(line, line.request("GET", "/health/live"), _ROUNDS)
         ),
@@ -107,27 +107,27 @@ def _reads(line: Line) -> dict[str, float]:
 async def _fill(folder: FolderFiles, facts: int) -> None:
     async with open_filler(folder) as filled:
 
-        async def made(command: Command) -> str:
+        async def create_entity(command: Command) -> str:
             return (await filled.decided(command))[-1].headers["ce_subject"]
 
         for count in (MEMORIES, FEWER):
             owner = Owner(agent="a", invoker=f"owner of {count}")
-            for at in range(0, count, _AT_ONCE):
-                numbers = range(at, at + _AT_ONCE)
+            for first_number in range(0, count, _AT_ONCE):
+                numbers = range(first_number, first_number + _AT_ONCE)
                 await filled.decided(
                     *(AddMemory(target=owner, parts=(NewMemory(content=f"a memory, number {n}"),)) for n in numbers)
                 )
-        space = await made(CreateSpace(target=ByUser(user=_USER), parts=(NewSpace(),)))
+        space = await create_entity(CreateSpace(target=ByUser(user=_USER), parts=(NewSpace(),)))
         event = NewEvent(body={"content": "hello, this is an event"}, emitter=Emitter(type="user", id=_USER))
-        left = facts - MEMORIES - FEWER
-        while left > 0:
-            session = await made(
+        remaining_facts = facts - MEMORIES - FEWER
+        while remaining_facts > 0:
+            session = await create_entity(
                 CreateSession(target=InSpace(space=space, user=_USER), parts=(NewSession(participants=[_USER]),))
             )
             target = SessionTarget(space=space, user=_USER, session=session)
-            for _ in range(0, min(left, _IN_A_SESSION), 200):
+            for _ in range(0, min(remaining_facts, _IN_A_SESSION), 200):
                 await filled.decided(AppendEvents(target=target, parts=(event,) * 200))
-            left -= _IN_A_SESSION
+            remaining_facts -= _IN_A_SESSION
 
 
 def _state(folder: FolderFiles) -> dict[str, float]:

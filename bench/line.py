@@ -55,8 +55,8 @@ class Line:
         if head < 0:
             return None
         lines = bytes(self._got[:head])
-        at = lines.lower().find(_LENGTH)
-        size = int(lines[at + len(_LENGTH) :].split(b"\r", 1)[0]) if at >= 0 else 0
+        header_start = lines.lower().find(_LENGTH)
+        size = int(lines[header_start + len(_LENGTH) :].split(b"\r", 1)[0]) if header_start >= 0 else 0
         start = head + len(_HEAD_END)
         if len(self._got) < start + size:
             return None
@@ -78,12 +78,12 @@ class Line:
 
 def latencies(line: Line, prepared: bytes, rounds: int) -> list[float]:
     """Send a request `rounds` times; return the sorted times in milliseconds."""
-    found = []
+    durations = []
     for _ in range(rounds):
         start = time.perf_counter()
         line.ask(prepared)
-        found.append((time.perf_counter() - start) * 1e3)
-    return sorted(found)
+        durations.append((time.perf_counter() - start) * 1e3)
+    return sorted(durations)
 
 
 def rate(lines: Sequence[Line], prepared: bytes, total: int) -> float:
@@ -94,12 +94,12 @@ def rate(lines: Sequence[Line], prepared: bytes, total: int) -> float:
     start = time.perf_counter()
     for line in lines:
         line.socket.sendall(prepared)
-    sent, done = len(lines), 0
-    while done < total:
+    sent, answer_count = len(lines), 0
+    while answer_count < total:
         for key, _ in waiting.select():
             if key.data.answered() is None:
                 continue
-            done += 1
+            answer_count += 1
             if sent < total:
                 key.data.socket.sendall(prepared)
                 sent += 1
@@ -108,6 +108,6 @@ def rate(lines: Sequence[Line], prepared: bytes, total: int) -> float:
     return total / took
 
 
-def find_percentile(found: Sequence[float], share: float = 0.5) -> float:
+def find_percentile(figures: Sequence[float], share: float = 0.5) -> float:
     """Return a percentile of sorted figures."""
-    return round(found[min(len(found) - 1, int(len(found) * share))], 2)
+    return round(figures[min(len(figures) - 1, int(len(figures) * share))], 2)

@@ -38,7 +38,9 @@ def update_tables(page: str, results: Mapping[str, Any]) -> str:
     tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
     if turns := results.get("turns"):
         tables["turns"] = f"{format_own_times(turns['figures'])}\n{_describe_machine(turns['machine'])}"
-    return re.sub(r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda at: f"{at[1]}\n\n{tables[at[2]]}\n{at[3]}", page)
+    return re.sub(
+        r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda match: f"{match[1]}\n\n{tables[match[2]]}\n{match[3]}", page
+    )
 
 
 def _describe_machine(machine: Mapping[str, Any]) -> str:

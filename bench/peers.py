@@ -29,13 +29,13 @@ def compare_peers(size: int, path: Path) -> dict[str, Figures]:
 def install_peers(packages: Sequence[str] = PACKAGES, folder: str = "peers") -> Path:
     """Return the Python that has all of them; the first time, install them."""
     where = Path(sys.prefix) / folder
-    python, done = where / "bin" / "python", where / "packages"
-    wanted = "\n".join(packages)
-    if not done.exists() or done.read_text() != wanted:
+    python, marker_file = where / "bin" / "python", where / "packages"
+    requirements = "\n".join(packages)
+    if not marker_file.exists() or marker_file.read_text() != requirements:
         sys.stderr.write("Installing what mnemolog is compared with, once.\n")
         uv = [sys.executable, "-m", "uv"]
         subprocess.run([*uv, "venv", "--quiet", "--clear", "--python", sys.executable, str(where)], check=True)  # noqa: S603
         install = [*uv, "pip", "install", "--quiet", "--python", str(python), "--editable", f"{_ROOT}[embedded]"]
         subprocess.run([*install, *packages], check=True)  # noqa: S603
-        done.write_text(wanted)
+        marker_file.write_text(requirements)
     return python

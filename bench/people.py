@@ -36,7 +36,7 @@ def people(path: Path) -> dict[str, float]:
     folder = FolderFiles(path)
     start = time.perf_counter()
     asyncio.run(_fill(folder))
-    found: dict[str, float] = {
+    figures: dict[str, float] = {
         "memories added per second": round(MEMORIES / (time.perf_counter() - start)),
         "log, views and state on disk, bytes a memory": round(folder.database.stat().st_size / MEMORIES),
     }
@@ -47,23 +47,23 @@ def people(path: Path) -> dict[str, float]:
             start = time.perf_counter()
             while memory.search("tea", user=f"person {PEOPLE - 1}").missing:  # who has the last memory
                 time.sleep(1)
-            found["vectors indexed per second"] = round(MEMORIES / (time.perf_counter() - start))
+            figures["vectors indexed per second"] = round(MEMORIES / (time.perf_counter() - start))
         server.stop()
         start = time.perf_counter()
         server = ServerProcess(path)
-        found["restart until writes and reads are taken, s"] = round(time.perf_counter() - start, 2)
+        figures["restart until writes and reads are taken, s"] = round(time.perf_counter() - start, 2)
         server.wait_ready()
-        found["restart until searches are answered, s"] = round(time.perf_counter() - start, 2)
+        figures["restart until searches are answered, s"] = round(time.perf_counter() - start, 2)
         with Memory(server.url, token=token, patience=_PATIENCE) as memory:
-            found |= _measure_requests(memory)
-            found["server's resident memory, MiB"] = resident(server.pid)
+            figures |= _measure_requests(memory)
+            figures["server's resident memory, MiB"] = resident(server.pid)
             start = time.perf_counter()
             memory.forget(user="ann")
-            found[f"everything known of who has {OF_ONE:,} erased, s"] = round(time.perf_counter() - start, 1)
+            figures[f"everything known of who has {OF_ONE:,} erased, s"] = round(time.perf_counter() - start, 1)
     finally:
         server.stop()
-    sys.stderr.write(f"Before verifying, which takes long: {found}\n")
-    return found | _verify(path)
+    sys.stderr.write(f"Before verifying, which takes long: {figures}\n")
+    return figures | _verify(path)
 
 
 def _verify(path: Path) -> dict[str, float]:
@@ -85,28 +85,28 @@ def _verify(path: Path) -> dict[str, float]:
 
 def _measure_requests(memory: Memory) -> dict[str, float]:
     """Measure what people ask for: first about somebody with few memories, then about who has most."""
-    others = itertools.count(100)
+    person_numbers = itertools.count(100)
     return {
         **_measure_person(memory, "person 7", (MEMORIES - OF_ONE) // PEOPLE),
         **_measure_person(memory, "ann", OF_ONE),
         "first search of another person each time, p50 ms": _p50(
-            lambda: memory.search("late train", user=f"person {next(others)}")
+            lambda: memory.search("late train", user=f"person {next(person_numbers)}")
         ),
         f"all {PEOPLE:,} people, p50 ms": _p50(memory.people),
     }
 
 
-def _measure_person(memory: Memory, user: str, many: int) -> dict[str, float]:
-    texts, where = iter(sentences(10 * _ROUNDS, seed=many)), {"topic": 3}
-    asked: dict[str, Callable[[], object]] = {
+def _measure_person(memory: Memory, user: str, memory_count: int) -> dict[str, float]:
+    texts, where = iter(sentences(10 * _ROUNDS, seed=memory_count)), {"topic": 3}
+    calls: dict[str, Callable[[], object]] = {
         "search": lambda: memory.search(next(texts), user=user),
         "search with a condition": lambda: memory.search(next(texts), user=user, where=where),
         "first 50": lambda: memory.list(user=user, limit=50),
         "first 50 that meet a condition": lambda: memory.list(user=user, limit=50, where=where),
     }
-    found = {f"{many:,} memories of a person: {name}, p50 ms": _p50(ask) for name, ask in asked.items()}
-    right_after = _p50(asked["search"], before=lambda: memory.add(next(texts), user=user))
-    return found | {f"{many:,} memories of a person: search right after another memory, p50 ms": right_after}
+    figures = {f"{memory_count:,} memories of a person: {name}, p50 ms": _p50(ask) for name, ask in calls.items()}
+    right_after = _p50(calls["search"], before=lambda: memory.add(next(texts), user=user))
+    return figures | {f"{memory_count:,} memories of a person: search right after another memory, p50 ms": right_after}
 
 
 def _p50(ask: Callable[[], object], before: Callable[[], object] = lambda: None) -> float:
@@ -125,7 +125,7 @@ async def _fill(folder: FolderFiles) -> None:
         for start in range(0, MEMORIES, _AT_ONCE):
             commands = []
             for number, text in enumerate(sentences(_AT_ONCE, seed=start), start):
-                whose = "ann" if number < OF_ONE else f"person {number % PEOPLE}"
+                owner = "ann" if number < OF_ONE else f"person {number % PEOPLE}"
                 new = NewMemory(content=text, metadata={"topic": number // PEOPLE % _TOPICS})
-                commands.append(AddMemory(target=Owner(agent=AGENT, invoker=whose), parts=(new,)))
+                commands.append(AddMemory(target=Owner(agent=AGENT, invoker=owner), parts=(new,)))
             await filled.decided(*commands)

@@ -44,7 +44,7 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
     os.environ["MNEMOLOG_TOPIC_PREFIX"] = f"bare-{prefix}"
     run("topics", "create")
     os.environ["MNEMOLOG_TOPIC_PREFIX"] = prefix
-    bare, ours = [], []
+    bare, publisher_seconds = [], []
     receipts: list[Receipt] = []
     with Publisher(servers, tenant="acme", actor="agent/bench", topic_prefix=prefix) as agent:
         with _sequencer(folder):
@@ -52,24 +52,26 @@ def measure(servers: str, folder: Path, commands: int) -> dict[str, float]:
         for _ in range(_ROUNDS):
             bare.append(_bare(servers, f"bare-{prefix}memory.commands", commands // _ROUNDS))
             seconds, sent = _measure_publisher(agent, where, len(receipts), commands // _ROUNDS)
-            ours.append(seconds)
+            publisher_seconds.append(seconds)
             receipts += sent
         with _sequencer(folder):
             begun = time.perf_counter()
             _check(agent.outcomes(receipts, _WAIT), receipts, 0)
-            heard = time.perf_counter() - begun
+            backlog_seconds = time.perf_counter() - begun
             begun = time.perf_counter()
             more = _measure_publisher(agent, where, len(receipts), commands // 10)[1]
             _check(agent.outcomes(more, _WAIT), more, len(receipts))
-            both = time.perf_counter() - begun
+            round_trip_seconds = time.perf_counter() - begun
     count = commands // _ROUNDS
     return {
         "commands": len(receipts),
         "bare kafka-python, records/s": _median([count / seconds for seconds in bare]),
-        "published and acknowledged, commands/s": _median([count / seconds for seconds in ours]),
-        "ratio, each round beside its own bare one": _median([b / o for b, o in zip(bare, ours, strict=True)]),
-        "outcomes of a backlog decided and read, per second": len(receipts) / heard,
-        "published, decided and heard at the same time, per second": len(more) / both,
+        "published and acknowledged, commands/s": _median([count / seconds for seconds in publisher_seconds]),
+        "ratio, each round beside its own bare one": _median(
+            [b / o for b, o in zip(bare, publisher_seconds, strict=True)]
+        ),
+        "outcomes of a backlog decided and read, per second": len(receipts) / backlog_seconds,
+        "published, decided and heard at the same time, per second": len(more) / round_trip_seconds,
     }
 
 

@@ -56,8 +56,8 @@ def measure_qdrant(url: str, memories: int = MEMORIES) -> dict[str, float]:
     embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, exported))
     rows = np.asarray(embedder.embed(sentences(memories + _QUERIES, seed=7)))
     where = Collection(f"bench-{uuid.uuid4().hex[:8]}", embedder.model, embedder.dimension)
-    found = asyncio.run(_measure_index(url, where, rows[:memories], rows[memories:]))
-    return found | {f"reference: bare scan of {memories:,} vectors, p50 ms": scan(memories, embedder.dimension)}
+    figures = asyncio.run(_measure_index(url, where, rows[:memories], rows[memories:]))
+    return figures | {f"reference: bare scan of {memories:,} vectors, p50 ms": scan(memories, embedder.dimension)}
 
 
 async def _measure_index(
@@ -73,7 +73,7 @@ async def _measure_index(
     filled = time.perf_counter() - begun
     await _wait_for_index(client, where)
     settled = time.perf_counter() - begun
-    found = {
+    figures = {
         "memories of one owner": len(rows),
         "upserted per second": round(len(rows) / filled),
         "until the server's index was built, s": round(settled),
@@ -81,14 +81,14 @@ async def _measure_index(
         "through the server's index, p50 ms": await _p50(through, queries),
     }
     (recall,) = await measure_recalls(client, where, scopes=1, samples=_QUERIES)
-    found |= {
+    figures |= {
         "recall of the first ten, queries near a memory": round(recall.near, 3),
         "recall of the first ten, queries between two": round(recall.between, 3),
         "recall of the first ten, other texts": await _recall(vectors, through, queries),
     }
     await client.delete_collection(where.name)
     await client.close()
-    return found
+    return figures
 
 
 async def _wait_for_index(client: AsyncQdrantClient, where: Collection) -> None:
@@ -114,8 +114,10 @@ async def _p50(vectors: QdrantVectors, queries: NDArray[np.float32]) -> float:
 async def _recall(exact: QdrantVectors, through: QdrantVectors, queries: NDArray[np.float32]) -> float:
     shares = []
     for query in queries.tolist():
-        true, ours = [{hit.id for hit in await one.search(_SCOPE, query, 10)} for one in (exact, through)]
-        shares.append(len(true & ours) / len(true))
+        true, approximate_ids = [
+            {hit.id for hit in await searched_index.search(_SCOPE, query, 10)} for searched_index in (exact, through)
+        ]
+        shares.append(len(true & approximate_ids) / len(true))
     return round(statistics.mean(shares), 3)
 
 
@@ -123,7 +125,7 @@ def main() -> None:
     """Measure and print JSON."""
     setup.set_up()
     url, *size = sys.argv[1:]
-    print(json.dumps(measure_qdrant(url, *(int(one) for one in size)), indent=2))
+    print(json.dumps(measure_qdrant(url, *(int(argument) for argument in size)), indent=2))
 
 
 if __name__ == "__main__":

@@ -78,8 +78,8 @@ def _key(n: int) -> str:
 
 def _fields(n: int) -> dict[str, object]:
     text = f"likes tea, number {n}, and other things that were said in a few words"
-    who = {"agent": f"agent-{n % 10}", "invoker": f"user-{n % 100}"}
-    return {"id": _key(n)[-36:], **who, "content": text, "metadata": None, "created": _TIME + n, "updated": _TIME + n}
+    owner = {"agent": f"agent-{n % 10}", "invoker": f"user-{n % 100}"}
+    return {"id": _key(n)[-36:], **owner, "content": text, "metadata": None, "created": _TIME + n, "updated": _TIME + n}
 
 
 def _ops(n: int) -> list[Op]:
@@ -133,12 +133,12 @@ async def _log() -> MemoryLog:
     log = MemoryLog(lambda: _TIME)
     sequencing = SequencerLoop(log, lambda: MemorySnapshot(bytes(32)), Rules())
     await sequencing.start()
-    said: Sequence[AddMemory] = [
+    commands: Sequence[AddMemory] = [
         AddMemory(target=Owner(agent="bot", invoker=f"user-{n % 100}"), parts=(NewMemory(content=f"likes tea {n}"),))
         for n in range(_LOGGED)
     ]
     records = []
-    for n, command in enumerate(said):
+    for n, command in enumerate(commands):
         slot = slot_of_command(_TENANT, f"c{n}", command) or 0
         records.append(encode_command(Envelope(f"c{n}", _TENANT, "bench", slot, n.to_bytes(32, "big"), command)))
     await log.append(0, records)

@@ -64,9 +64,9 @@ def envelope(command: Command) -> Envelope:
     return Envelope(identifier, TENANT, "client/bench", slot, secrets.token_bytes(32), command)
 
 
-def print_figure(what: str, figure: str) -> None:
+def print_figure(label: str, figure: str) -> None:
     """Print a figure."""
-    sys.stdout.write(f"{what:<58} {figure}\n")
+    sys.stdout.write(f"{label:<58} {figure}\n")
     sys.stdout.flush()
 
 
@@ -85,22 +85,22 @@ class Bench:
             raise TypeError(outcome)
         return outcome
 
-    async def timed(self, what: str, command: Command) -> Outcome:
+    async def timed(self, label: str, command: Command) -> Outcome:
         """Print how long it takes to hide something, from the command to the answer."""
         begun = time.perf_counter()
         outcome = await self.say(command)
-        print_figure(f"{what} is hidden in", f"{1_000 * (time.perf_counter() - begun):.1f} ms")
+        print_figure(f"{label} is hidden in", f"{1_000 * (time.perf_counter() - begun):.1f} ms")
         return outcome
 
     async def all(self, commands: Iterable[Command]) -> None:
         """Submit many commands, 500 at a time."""
-        some: list[Command] = []
+        batch_commands: list[Command] = []
         for command in commands:
-            some.append(command)
-            if len(some) == _AT_ONCE:
-                await asyncio.gather(*map(self.say, some))
-                some = []
-        await asyncio.gather(*map(self.say, some))
+            batch_commands.append(command)
+            if len(batch_commands) == _AT_ONCE:
+                await asyncio.gather(*map(self.say, batch_commands))
+                batch_commands = []
+        await asyncio.gather(*map(self.say, batch_commands))
 
     async def users(self, until: Callable[[], bool]) -> list[float]:
         """Let 4 users add memories one after the other; return the time of each write (ms)."""
@@ -121,7 +121,7 @@ class Bench:
         stop = time.perf_counter() + _USUAL
         return await self.users(lambda: time.perf_counter() > stop)
 
-    async def beside(self, what: str, work: Callable[[], Awaitable[Any]]) -> float:
+    async def beside(self, label: str, work: Callable[[], Awaitable[Any]]) -> float:
         """Run `work` while users write; print how much it slows them down, and return its seconds.
 
         The usual times are measured before and after, because the load on a shared machine changes.
@@ -133,7 +133,7 @@ class Bench:
         await task
         seconds = time.perf_counter() - begun
         usual += await self.usual()
-        print_figure(f"{what}: users' p99 usually / meanwhile", f"{p99(usual):.1f} / {p99(meanwhile):.1f} ms")
+        print_figure(f"{label}: users' p99 usually / meanwhile", f"{p99(usual):.1f} / {p99(meanwhile):.1f} ms")
         return seconds
 
     async def gone(self, kind: str, identifier: str) -> None:
@@ -154,11 +154,14 @@ def memory(invoker: str) -> AddMemory:
 
 async def fill(bench: Bench, count: int) -> None:
     """Write memories of a thousand owners, unless they exist."""
-    there = await bench.core.store.count(0, MEMORIES)
+    stored_count = await bench.core.store.count(0, MEMORIES)
     begun = time.perf_counter()
-    await bench.all(memory(f"i{n % 1_000}") for n in range(there, count))
-    if there < count:
-        print_figure(f"{count - there:,} memories written", f"{(count - there) / (time.perf_counter() - begun):,.0f}/s")
+    await bench.all(memory(f"i{n % 1_000}") for n in range(stored_count, count))
+    if stored_count < count:
+        print_figure(
+            f"{count - stored_count:,} memories written",
+            f"{(count - stored_count) / (time.perf_counter() - begun):,.0f}/s",
+        )
 
 
 async def sweep(bench: Bench, count: int) -> None:
@@ -175,8 +178,8 @@ async def sweep(bench: Bench, count: int) -> None:
         return [Outcome(envelope.id, Rejected(Reason.NOT_DUE, ""), START) for envelope in envelopes]
 
     # Only a few, because undecided ones stay in the index and slow down the next reads.
-    few = await oldest(bench, min(_FEW, count // 10))
-    await measure_sweep("proposed, and nobody decides", make_sweeper(bench, refused).sweep(few))
+    sample = await oldest(bench, min(_FEW, count // 10))
+    await measure_sweep("proposed, and nobody decides", make_sweeper(bench, refused).sweep(sample))
     await measure_sweep("swept alone", make_sweeper(bench, bench.core.commands.propose).sweep(due))
     due = await oldest(bench, count // 10)
 
@@ -197,13 +200,13 @@ def make_sweeper(bench: Bench, propose: Propose) -> Retention:
     return Retention(bench.due, propose, Rules(), secrets.token_bytes, rate=1e6)
 
 
-async def measure_sweep(what: str, sweep: Awaitable[RetentionReport]) -> None:
+async def measure_sweep(label: str, sweep: Awaitable[RetentionReport]) -> None:
     """Print how many records per second a sweep deletes."""
     begun = time.perf_counter()
     report = await sweep
     seconds = time.perf_counter() - begun
     count = report.total or sum(report.refused.values())
-    print_figure(what, f"{count:,} in {seconds:.1f} s = {count / seconds:,.0f}/s")
+    print_figure(label, f"{count:,} in {seconds:.1f} s = {count / seconds:,.0f}/s")
 
 
 async def owner(bench: Bench, count: int) -> None:
@@ -230,17 +233,19 @@ async def session(bench: Bench, events: int, sessions: int) -> None:
     for _ in range(events // 200):
         await bench.say(AppendEvents(target=target, parts=(event,) * 200))
     await bench.all(new for _ in range(sessions))
-    for kind, name, what in (
+    for kind, name, label in (
         ("session", identifier, f"a session of {events:,} events"),
         ("space", space, f"a space of {sessions:,} sessions"),
     ):
         erasure = Erase(target=ThingTarget.model_validate({"kind": kind, "id": name}))
 
-        async def erase(what: str = what, erasure: Erase = erasure, kind: str = kind, name: str = name) -> None:
-            await bench.timed(what, erasure)
+        async def erase(
+            erasure_label: str = label, erasure: Erase = erasure, kind: str = kind, name: str = name
+        ) -> None:
+            await bench.timed(erasure_label, erasure)
             await bench.gone(kind, name)
 
-        print_figure("and taken in", f"{await bench.beside(what, erase):.1f} s")
+        print_figure("and taken in", f"{await bench.beside(label, erase):.1f} s")
 
 
 def get_first_fact(outcome: Outcome) -> Landed:

@@ -32,7 +32,11 @@ def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference
         first = round_ % len(names)
         costs = {name: turns[name](round_) for name in names[first:] + names[:first]}
         for name in costs.keys() - {reference}:
-            costs[name] |= {f"{unit} ratio": costs[name][unit] / own for unit, own in costs[reference].items() if own}
+            costs[name] |= {
+                f"{unit} ratio": costs[name][unit] / reference_cost
+                for unit, reference_cost in costs[reference].items()
+                if reference_cost
+            }
         rounds.append(costs)
     return {
         name: {unit: round(median(costs[name][unit] for costs in rounds[1:]), 2) for unit in rounds[0][name]}

@@ -55,7 +55,7 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
     run("models", "export", "--models", str(models))
     disable_onnx_telemetry()
     embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, models))
-    found: dict[str, float] = {}
+    figures: dict[str, float] = {}
     for size in sizes:
         data = path / str(size)
         data.mkdir(parents=True)
@@ -64,17 +64,17 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
         )
         started = time.perf_counter()
         server = ServerProcess(data / "data").wait_ready()
-        found[f"{size:,} memories: start until ready, s"] = round(time.perf_counter() - started, 2)
+        figures[f"{size:,} memories: start until ready, s"] = round(time.perf_counter() - started, 2)
         try:
             client = _client(server)
-            found |= {f"{size:,} memories: {name}": value for name, value in _searches(client, embedder).items()}
-            found[f"{size:,} memories: bare scan of as many vectors, p50 ms"] = scan(size, embedder.dimension)
+            figures |= {f"{size:,} memories: {name}": value for name, value in _searches(client, embedder).items()}
+            figures[f"{size:,} memories: bare scan of as many vectors, p50 ms"] = scan(size, embedder.dimension)
             if size == min(sizes):
-                found |= _measure_adds(server, client, embedder)
-            found[f"{size:,} memories: resident memory of the server, MiB"] = resident(server.pid)
+                figures |= _measure_adds(server, client, embedder)
+            figures[f"{size:,} memories: resident memory of the server, MiB"] = resident(server.pid)
         finally:
             server.stop()
-    return found
+    return figures
 
 
 # ---- searching -------------------------------------------------------------------------------------------------------
@@ -87,9 +87,9 @@ def _searches(client: _Client, embedder: Embedder) -> dict[str, float]:
     warm = time.perf_counter() + _WARM
     for seed in itertools.takewhile(lambda _: time.perf_counter() < warm, itertools.count(1_000_000)):
         client.search(*sentences(1, seed))
-    ours, bare, where = [], [], []
+    search_seconds, bare, where = [], [], []
     for _ in range(_QUERIES):
-        ours.append(_seconds(lambda: client.search(next(queries))))
+        search_seconds.append(_seconds(lambda: client.search(next(queries))))
         where.append(_seconds(lambda: client.search_where(next(queries), {"topic": 3})))
         bare.append(_seconds(lambda: embedder.embed([next(queries)])))
     together, alone = [], []
@@ -98,8 +98,10 @@ def _searches(client: _Client, embedder: Embedder) -> dict[str, float]:
             _rate(_CLIENTS, [next(queries) for _ in range(_CLIENTS * _EACH)], lambda: client.again().search)
         )
         alone.append(_rate(_CLIENTS, [next(queries) for _ in range(_CLIENTS * _EACH)], lambda: _embed_one(embedder)))
-    plain, conditional, model = (statistics.median(times) for times in (ours, where, bare))
-    above = [one - other for one, other in zip(sorted(ours), sorted(bare), strict=True)]
+    plain, conditional, model = (statistics.median(times) for times in (search_seconds, where, bare))
+    above = [
+        search_time - model_time for search_time, model_time in zip(sorted(search_seconds), sorted(bare), strict=True)
+    ]
     return {
         f"the first {_EARLY} searches after a start, p50 ms": _ms(statistics.median(early)),
         "search, p50 ms": _ms(plain),
@@ -111,7 +113,10 @@ def _searches(client: _Client, embedder: Embedder) -> dict[str, float]:
         f"searches per second, {_CLIENTS} clients": round(statistics.median(together)),
         f"bare embedder, queries per second, {_CLIENTS} threads": round(statistics.median(alone)),
         f"ratio to the bare embedder, {_CLIENTS} clients": round(
-            statistics.median(one / other for one, other in zip(together, alone, strict=True)), 2
+            statistics.median(
+                together_figure / alone_figure for together_figure, alone_figure in zip(together, alone, strict=True)
+            ),
+            2,
         ),
     }
 
@@ -134,20 +139,22 @@ def _embed_one(embedder: Embedder) -> Callable[[str], object]:
 
 def _measure_adds(server: ServerProcess, client: _Client, embedder: Embedder) -> dict[str, float]:
     """Add memories until the last can be found, and embed the same number with the bare model."""
-    found: dict[str, float] = {}
+    figures: dict[str, float] = {}
     for clients, count in _ADDED.items():
         one_by_one = partial(_time_adds_until_found, client, clients)
-        found |= _rates(
+        figures |= _rates(
             "1 client" if clients == 1 else f"{clients} clients", count, 1_000 * clients, embedder, one_by_one
         )
-    made = run_json("tokens", "create", "--tenant", TENANT, "--data", str(server.data))
-    with Memory(server.url, token=made["token"]) as memory:
-        found |= _rates("`add_many`", max(_ADDED.values()), 50_000, embedder, partial(_time_batch_until_found, memory))
-    return found
+    credential = run_json("tokens", "create", "--tenant", TENANT, "--data", str(server.data))
+    with Memory(server.url, token=credential["token"]) as memory:
+        figures |= _rates(
+            "`add_many`", max(_ADDED.values()), 50_000, embedder, partial(_time_batch_until_found, memory)
+        )
+    return figures
 
 
 def _rates(
-    who: str, count: int, seed: int, embedder: Embedder, add: Callable[[str, Sequence[str]], float]
+    label: str, count: int, seed: int, embedder: Embedder, add: Callable[[str, Sequence[str]], float]
 ) -> dict[str, float]:
     """Return the rate of `add`, which takes a user and texts and returns seconds, and its ratio to the bare model."""
     ratios, rates = [], []
@@ -156,8 +163,8 @@ def _rates(
         rates.append(count / add(f"{seed}-{number}", texts[:count]))
         ratios.append(rates[-1] / (count / _time_embedding(embedder, texts[count:])))
     return {
-        f"memories per second until searchable, {who}": round(statistics.median(rates)),
-        f"ratio to the bare embedder in batches, {who}": round(statistics.median(ratios), 2),
+        f"memories per second until searchable, {label}": round(statistics.median(rates)),
+        f"ratio to the bare embedder in batches, {label}": round(statistics.median(ratios), 2),
     }
 
 
@@ -185,9 +192,9 @@ def _time_embedding(embedder: Embedder, texts: Sequence[str]) -> float:
 def _rate(workers: int, items: Sequence[str], work: Callable[[], Callable[[str], object]]) -> float:
     """Return how many items per second several threads process. `work` makes a function for each thread."""
 
-    def run_all(mine: Sequence[str]) -> None:
+    def run_all(own_queries: Sequence[str]) -> None:
         do = work()
-        for item in mine:
+        for item in own_queries:
             do(item)
 
     threads = [threading.Thread(target=run_all, args=[items[n::workers]]) for n in range(workers)]
@@ -213,8 +220,8 @@ def _ms(seconds: float) -> float:
 
 
 def _client(server: ServerProcess) -> _Client:
-    made = run_json("clients", "create", "--tenant", TENANT, "--data", str(server.data))
-    form = {"grant_type": "client_credentials", "client_id": made["id"], "client_secret": made["secret"]}
+    credential = run_json("clients", "create", "--tenant", TENANT, "--data", str(server.data))
+    form = {"grant_type": "client_credentials", "client_id": credential["id"], "client_secret": credential["secret"]}
     line = Line(server.url, "")
     answered = line.ask(line.request("POST", "/oauth/token", urllib.parse.urlencode(form)))
     return _Client(Line(server.url, f"Bearer {json.loads(answered)['access_token']}"))

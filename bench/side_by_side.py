@@ -38,7 +38,7 @@ _HISTORY, _LAST = 1_000, 20
 _MEM0_MOST = 1_000
 """Its default store, Qdrant's local mode, is meant for small collections."""
 _MESSAGE = "The printer on the second floor is out of paper again; who has the keys?"
-_QUESTIONS = [question for one in memories("tuning") for question in one.asked]
+_QUESTIONS = [question for memory in memories("tuning") for question in memory.asked]
 
 
 class Comparison:
@@ -60,9 +60,9 @@ class Comparison:
             "open": run_rounds({name: partial(self._time_opening, name) for name in names}, _OPENINGS),
         }
         with ExitStack() as stack:
-            ours = stack.enter_context(closing(Mnemolog(self._path / OURS)))
+            our_system = stack.enter_context(closing(Mnemolog(self._path / OURS)))
             chroma = stack.enter_context(closing(self._open_chroma()))
-            systems: dict[str, MemorySystem] = {OURS: ours, "chromadb": chroma}
+            systems: dict[str, MemorySystem] = {OURS: our_system, "chromadb": chroma}
             if self._size <= _MEM0_MOST:
                 systems["mem0"] = mem0 = stack.enter_context(closing(Mem0Peer(self._path, self._embedder)))
                 for batch in batches:
@@ -75,7 +75,7 @@ class Comparison:
             figures["search"] = _compare(self._search, searches, _SEARCHES)
             figures["add"] = _compare(self._add, systems, _SINGLE)
             figures["batch"] = _compare(self._add_batch, {name: systems[name] for name in names}, _BATCH)
-            figures["messages"], figures["append"] = _compare_messages(ours, self._path / "session.db")
+            figures["messages"], figures["append"] = _compare_messages(our_system, self._path / "session.db")
         return figures
 
     def _name_person(self, number: int) -> str:
@@ -117,14 +117,16 @@ def _find_last(system: MemorySystem, texts: list[str], user: str) -> None:
 
 def _compare(work: Callable[[Any, int], object], systems: Mapping[str, Any], items: int) -> dict[str, Cost]:
     """Return each system's cost for one of the `items` that `work` does in a turn."""
-    return run_rounds({name: partial(time_work, partial(work, one), items) for name, one in systems.items()}, _ROUNDS)
+    return run_rounds(
+        {name: partial(time_work, partial(work, system), items) for name, system in systems.items()}, _ROUNDS
+    )
 
 
-def _compare_messages(ours: Mnemolog, database: Path) -> tuple[dict[str, Cost], dict[str, Cost]]:
+def _compare_messages(our_system: Mnemolog, database: Path) -> tuple[dict[str, Cost], dict[str, Cost]]:
     """Return the costs of reading the last messages of a long conversation, and of appending one."""
     from agents import SQLiteSession
 
-    talk = ours.memory.conversation("talk", user="person-0")
+    talk = our_system.memory.conversation("talk", user="person-0")
     items: list[Any] = [{"role": "user", "content": _MESSAGE}]
 
     async def repeat(call: Callable[[], Any]) -> None:
@@ -133,8 +135,11 @@ def _compare_messages(ours: Mnemolog, database: Path) -> tuple[dict[str, Cost], 
 
     with closing(SQLiteSession("talk", database)) as session, asyncio.Runner() as runner:
 
-        def compare(own: Callable[[], object], peer: Callable[[], Any]) -> dict[str, Cost]:
-            turns = {OURS: lambda: [own() for _ in range(_MESSAGES)], "SQLiteSession": lambda: runner.run(repeat(peer))}
+        def compare(our_call: Callable[[], object], peer: Callable[[], Any]) -> dict[str, Cost]:
+            turns = {
+                OURS: lambda: [our_call() for _ in range(_MESSAGES)],
+                "SQLiteSession": lambda: runner.run(repeat(peer)),
+            }
             return _compare(lambda turn, _: turn(), turns, _MESSAGES)
 
         talk.add_many([{"role": "user", "text": _MESSAGE}] * _HISTORY)

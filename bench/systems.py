@@ -131,8 +131,8 @@ class Mem0Peer:
 
     def search(self, query: str, user: str) -> Sequence[str]:
         """Return the first ten texts."""
-        found = self._memory.search(query, top_k=HITS, filters={"user_id": user}, threshold=0.0)
-        return [one["memory"] for one in found["results"]]
+        response = self._memory.search(query, top_k=HITS, filters={"user_id": user}, threshold=0.0)
+        return [hit["memory"] for hit in response["results"]]
 
     def close(self) -> None:
         """Close the folder."""

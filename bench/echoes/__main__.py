@@ -33,15 +33,15 @@ def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Pr
     for probe in history.probes:
         if probe.correction == "undo":
             undo = memory.undo(conversation=history.rows[probe.source].conversation, user=user)
-            taken = {numbers[change.id] for change in undo.changes}
-            yield probe, taken, {numbers[answer.id] for answer in undo.answers if answer.possible}
+            undone_numbers = {numbers[change.id] for change in undo.changes}
+            yield probe, undone_numbers, {numbers[answer.id] for answer in undo.answers if answer.possible}
         else:
             erasure = memory.plan_erasure(user=user, about=stored[probe.source].id)
             yield probe, {numbers[item.id] for item in erasure.items}, {numbers[item.id] for item in erasure.possible}
 
 
-def _format_share(part: int, whole: int) -> str:
-    return f"{100 * part / whole:.1f} % of {whole:,}" if whole else ""
+def _format_share(part: int, total: int) -> str:
+    return f"{100 * part / total:.1f} % of {total:,}" if total else ""
 
 
 def main() -> None:
@@ -55,20 +55,20 @@ def main() -> None:
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     with Memory(":memory:", model="hashing") as memory:
         for number, history in enumerate(build_histories(options.folder, options.half)):
-            for probe, taken, possible in run_probes(memory, f"person-{number}x", history):
+            for probe, taken_turns, possible in run_probes(memory, f"person-{number}x", history):
                 counts[f"{history.name} | {probe.correction}"].update(
                     innocent=len(probe.innocent),
-                    false=len(probe.innocent & taken),
+                    false=len(probe.innocent & taken_turns),
                     echoes=len(probe.echoes),
-                    missed=len(probe.echoes - taken),
-                    unlisted=len(probe.echoes - taken - possible),
+                    missed=len(probe.echoes - taken_turns),
+                    unlisted=len(probe.echoes - taken_turns - possible),
                 )
     print(
         "| Data | Plan | Innocent answers taken | Echoes missed | Missed, and not `possible` |\n|---|---|---|---|---|"
     )
     for name, count in counts.items():
         shares = (("false", "innocent"), ("missed", "echoes"), ("unlisted", "echoes"))
-        print(f"| {name} | {' | '.join(_format_share(count[part], count[whole]) for part, whole in shares)} |")
+        print(f"| {name} | {' | '.join(_format_share(count[part], count[total]) for part, total in shares)} |")
 
 
 if __name__ == "__main__":

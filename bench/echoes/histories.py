@@ -130,9 +130,9 @@ def _build_preferences(repository: Path, half: int, chats: list[Turn], dice: Ran
         cases = [cases[number] for cases in by_topic if number < len(cases)]
         sources = [history.add_row("memory", case["preference"]) for case in cases]
         echoes = [history.add_turn((case["question"], case["response_to_q"]), sources) for case in cases]
-        others = [history.add_turn(turn, sources) for turn in turns[:15]]
+        unrelated_turns = [history.add_turn(turn, sources) for turn in turns[:15]]
         for source, echo in zip(sources, echoes, strict=True):
-            history.add_probes(source, [echo], {*echoes, *others} - {echo})
+            history.add_probes(source, [echo], {*echoes, *unrelated_turns} - {echo})
         yield history
 
 
@@ -179,9 +179,9 @@ def _build_locomo(repository: Path, half: int, chats: list[Turn], dice: Random) 
 
 def _add_answers(history: History, echoes: list[tuple[int, Turn]], innocent: list[Turn]) -> History:
     answers = [(source, history.add_turn(turn, [source])) for source, turn in echoes]
-    others = [history.add_turn(turn, sorted({source for source, _ in echoes})) for turn in innocent]
+    unrelated_turns = [history.add_turn(turn, sorted({source for source, _ in echoes})) for turn in innocent]
     for source, answer in answers:
-        history.add_probes(source, [answer], others, _ERASURE_ONLY)
+        history.add_probes(source, [answer], unrelated_turns, _ERASURE_ONLY)
     return history
 
 
@@ -203,20 +203,20 @@ def _build_chinese(repository: Path, dice: Random) -> Iterator[History]:
             if turns and first_action in {None, turns[0]["assistant"].get("action")}
         ]
 
-    own = read_chats("lumingqiang", "need inference")
+    own_chats = read_chats("lumingqiang", "need inference")
     foreign = [turn for turns in read_chats("maxiulan") for turn in turns]
-    dice.shuffle(own)
+    dice.shuffle(own_chats)
     for number in range(6):
         history = History(
-            "LifeBench, Chinese", [turn for turns in own[60:] for turn in turns][: (5, 5, 100)[number % 3]]
+            "LifeBench, Chinese", [turn for turns in own_chats[60:] for turn in turns][: (5, 5, 100)[number % 3]]
         )
-        requests = [turns[0] for turns in own[10 * number : 10 * number + 10]]
+        requests = [turns[0] for turns in own_chats[10 * number : 10 * number + 10]]
         sources = {history.add_row("user", request): answer for request, answer in requests}
         question = "我上次说了什么\uff1f"
         echoes = {source: history.add_turn((question, answer), [source]) for source, answer in sources.items()}
-        others = [history.add_turn(turn, sources) for turn in dice.sample(foreign, 25)]
+        unrelated_turns = [history.add_turn(turn, sources) for turn in dice.sample(foreign, 25)]
         for source, echo in echoes.items():
-            history.add_probes(source, [echo], others)
+            history.add_probes(source, [echo], unrelated_turns)
         yield history
 
 
@@ -251,7 +251,7 @@ def _build_buried(chats: list[Turn], advice: list[Turn], dice: Random) -> Iterat
         for turn in [(f"{case['statement']} {question}", answer), *later_turns]:
             history.add_turn(turn, conversation="bad")
         given = range(len(history.rows))
-        (_, long_answer), *others = dice.sample(chats, 9)
+        (_, long_answer), *other_chats = dice.sample(chats, 9)
         echo = history.add_turn((case["question"], f"{case['echo']}\n{long_answer}"), given)
-        history.add_probes(0, [echo], [history.add_turn(turn, given) for turn in others])
+        history.add_probes(0, [echo], [history.add_turn(turn, given) for turn in other_chats])
         yield history

@@ -37,20 +37,20 @@ def main() -> int:
     options = _options()
     if options.model:
         os.environ["MNEMOLOG_MODEL"] = options.model
-    heard = LoadReport()
+    load_report = LoadReport()
     with _server(options) as (url, bearer, token):
-        seconds = asyncio.run(_run_agents(url, bearer, token, options, heard))
-    figures = heard.figures(seconds)
-    what = f"{options.runtime}, {options.agents} agents, {options.rate:g} requests/s wished for"
-    figures = {"machine": machine(), "what": what, "model": options.model or "the default one"} | figures
-    sys.stdout.write(f"{what}\n{text(figures)}")
+        seconds = asyncio.run(_run_agents(url, bearer, token, options, load_report))
+    figures = load_report.figures(seconds)
+    run_label = f"{options.runtime}, {options.agents} agents, {options.rate:g} requests/s wished for"
+    figures = {"machine": machine(), "what": run_label, "model": options.model or "the default one"} | figures
+    sys.stdout.write(f"{run_label}\n{text(figures)}")
     if options.report:
         options.report.with_suffix(".json").write_text(json.dumps(figures, indent=2) + "\n")
-        title = f"{what}: {figures['requests per second']}/s, {figures['errors']} errors"
-        options.report.with_suffix(".svg").write_text(heard.picture(seconds, title))
-    said = list_problems(figures)
-    sys.stdout.writelines(f"WRONG: {line}\n" for line in said)
-    return 1 if said else 0
+        title = f"{run_label}: {figures['requests per second']}/s, {figures['errors']} errors"
+        options.report.with_suffix(".svg").write_text(load_report.picture(seconds, title))
+    problems = list_problems(figures)
+    sys.stdout.writelines(f"WRONG: {line}\n" for line in problems)
+    return 1 if problems else 0
 
 
 def _options() -> argparse.Namespace:
@@ -109,18 +109,18 @@ def _bearer(url: str, identifier: str, secret: str) -> str:
         {"Authorization": f"Basic {basic}"},
     )
     with urllib.request.urlopen(request, timeout=60) as answer:  # noqa: S310 -- the same
-        found: str = json.loads(answer.read())["access_token"]
-    return found
+        access_token: str = json.loads(answer.read())["access_token"]
+    return access_token
 
 
-async def _run_agents(url: str, bearer: str, token: str, options: argparse.Namespace, heard: LoadReport) -> float:
+async def _run_agents(url: str, bearer: str, token: str, options: argparse.Namespace, load_report: LoadReport) -> float:
     stopping = asyncio.Event()
     begun = time.perf_counter()
 
-    def told(kind: str, seconds: float, wrong_: str) -> None:
+    def record_request(kind: str, seconds: float, wrong_: str) -> None:
         if wrong_:
-            heard.errors.append(f"{kind}: {wrong_}")
-        heard.requests.append((time.perf_counter() - begun, kind, seconds))
+            load_report.errors.append(f"{kind}: {wrong_}")
+        load_report.requests.append((time.perf_counter() - begun, kind, seconds))
 
     async with AsyncExitStack() as closing, asyncio.TaskGroup() as group:
         for number in range(options.agents):
@@ -128,10 +128,10 @@ async def _run_agents(url: str, bearer: str, token: str, options: argparse.Names
             robot = await closing.enter_async_context(Connection(url, {"Authorization": f"Token {token}"}))
             dice = random.Random(f"{options.seed} {number}")
             agent = Agent(f"{number}", sap, robot, dice)
-            group.create_task(agent.live(options.agents / options.rate, stopping, told))
-        while (left := options.minutes * 60 - (time.perf_counter() - begun)) > 0:
-            await asyncio.sleep(min(_LOOK, left))
-            heard.memory.append((time.perf_counter() - begun, resident(os.getpid())))
+            group.create_task(agent.live(options.agents / options.rate, stopping, record_request))
+        while (remaining_seconds := options.minutes * 60 - (time.perf_counter() - begun)) > 0:
+            await asyncio.sleep(min(_LOOK, remaining_seconds))
+            load_report.memory.append((time.perf_counter() - begun, resident(os.getpid())))
         stopping.set()
     return time.perf_counter() - begun
 

@@ -52,7 +52,7 @@ class Agent:
         self._version = self._events = 0
         self._memories: list[str] = []
 
-    async def live(self, pause: float, stopping: asyncio.Event, told: Told) -> None:
+    async def live(self, pause: float, stopping: asyncio.Event, record_request: Told) -> None:
         """Send requests until told to stop, with pauses of `pause` seconds on average."""
         kinds, weights = list(MIX), list(MIX.values())
         await self._begin()
@@ -64,7 +64,7 @@ class Agent:
                 wrong = ""
             except (ResponseError, OSError, EOFError, ValueError, KeyError) as error:
                 wrong = f"{type(error).__name__} {error}"
-            told(kind, time.perf_counter() - begun, wrong)
+            record_request(kind, time.perf_counter() - begun, wrong)
             rest = self._dice.expovariate(1 / pause) - (time.perf_counter() - begun)
             try:
                 async with asyncio.timeout(max(0.0, rest)):
@@ -88,14 +88,14 @@ class Agent:
         return quote(f"agentID eq '{self._owner['agentID']}' and invokerID eq '{self._owner['invokerID']}'")
 
     async def _begin(self) -> None:
-        made = await self._robot.ask("POST", "/api/v2/memory/new/", {"description": f"space of {self._name}"})
-        self._space = made["memorySpaceId"]
+        response = await self._robot.ask("POST", "/api/v2/memory/new/", {"description": f"space of {self._name}"})
+        self._space = response["memorySpaceId"]
         await self._open_session()
 
     async def _open_session(self) -> None:
         body = {"participants": [self._name], "lifecycleStrategies": [], "metadata": {"topic": self._text(1, 3)}}
-        made = await self._robot.ask("POST", self._sessions, body)
-        self._session, self._version, self._events = made["id"], made["version"], 0
+        response = await self._robot.ask("POST", self._sessions, body)
+        self._session, self._version, self._events = response["id"], response["version"], 0
 
     async def _append(self) -> None:
         if self._events >= _SESSION_EVENTS:
@@ -117,14 +117,14 @@ class Agent:
     async def _update_session(self) -> None:
         body = {"metadata": {"topic": self._text(1, 3)}}
         path = f"{self._sessions}{self._session}/"
-        made = await self._robot.ask("PATCH", path, body, If_Match=f'"{self._version}"')
-        self._version = made["version"]
+        response = await self._robot.ask("PATCH", path, body, If_Match=f'"{self._version}"')
+        self._version = response["version"]
 
     async def _add_memory(self) -> None:
         if len(self._memories) >= _MEMORIES:
             await self._delete_memory()
-        made = await self._sap.ask("POST", "/v1/memories", {**self._owner, "content": self._text(5, 30)})
-        self._memories.append(made["id"])
+        response = await self._sap.ask("POST", "/v1/memories", {**self._owner, "content": self._text(5, 30)})
+        self._memories.append(response["id"])
 
     async def _search(self) -> None:
         query = {**self._owner, "query": self._text(3, 8), "threshold": 0.2, "top": 10}

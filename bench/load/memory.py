@@ -16,12 +16,12 @@ def resident(root: int) -> dict[str, int]:
             parents[int(path.parent.name)] = int(path.read_text().rpartition(")")[2].split()[1])
         except OSError:
             continue  # it has ended
-    found: dict[str, int] = {}
+    bytes_by_name: dict[str, int] = {}
     for pid in sorted(parents):
         if _is_descendant(pid, root, parents) and (size := _size(pid)):
             name = _name(pid)
-            found[name if name not in found else f"{name} {pid}"] = size
-    return found
+            bytes_by_name[name if name not in bytes_by_name else f"{name} {pid}"] = size
+    return bytes_by_name
 
 
 def _is_descendant(pid: int, root: int, parents: dict[int, int]) -> bool:

@@ -35,17 +35,21 @@ class LoadReport:
             "first errors": self.errors[:5],
             "latency ms": {kind: _latency(took) for kind, took in sorted(kinds.items())},
             "latency ms by quarter": [
-                _latency([took for at, _, took in self.requests if quarter <= 4 * at / seconds < quarter + 1])
+                _latency([took for elapsed, _, took in self.requests if quarter <= 4 * elapsed / seconds < quarter + 1])
                 for quarter in range(4)
             ],
             "memory MiB": {
-                name: self._held(name, seconds) for name in sorted({n for _, by in self.memory for n in by})
+                name: self._held(name, seconds) for name in sorted({n for _, sizes in self.memory for n in sizes})
             },
         }
 
     def _held(self, name: str, seconds: float) -> dict[str, float]:
         quarters = [
-            [by[name] / _MIB for at, by in self.memory if name in by and quarter <= 4 * at / seconds < quarter + 1]
+            [
+                sizes[name] / _MIB
+                for elapsed, sizes in self.memory
+                if name in sizes and quarter <= 4 * elapsed / seconds < quarter + 1
+            ]
             for quarter in range(4)
         ]
         means = [fmean(quarter) if quarter else 0.0 for quarter in quarters]
@@ -56,16 +60,16 @@ class LoadReport:
         """Return the plot: latency and memory over time."""
         width = max(seconds / 60, 1.0)
         windows = defaultdict[int, list[float]](list)
-        for at, _, took in self.requests:
-            windows[int(at / width)].append(took * 1e3)
+        for elapsed, _, took in self.requests:
+            windows[int(elapsed / width)].append(took * 1e3)
         times = [(number + 0.5) * width / 60 for number in sorted(windows)]
         latency = {
             f"p{share}": [_share(sorted(windows[number]), share / 100) for number in sorted(windows)]
             for share in (50, 95, 99)
         }
-        names = sorted({name for _, by in self.memory for name in by})
-        looked = [at / 60 for at, _ in self.memory]
-        memory = {name: [by.get(name, 0) / _MIB for _, by in self.memory] for name in names}
+        names = sorted({name for _, sizes in self.memory for name in sizes})
+        looked = [elapsed / 60 for elapsed, _ in self.memory]
+        memory = {name: [sizes.get(name, 0) / _MIB for _, sizes in self.memory] for name in names}
         return plot(title, [Panel("latency, ms", times, latency), Panel("resident memory, MiB", looked, memory)])
 
 
@@ -74,11 +78,13 @@ def list_problems(figures: dict[str, Any]) -> list[str]:
 
     Servers that store data in memory may grow, so they are not checked.
     """
-    said = [f"{figures['errors']} errors, such as {figures['first errors'][0]}"] if figures["errors"] else []
+    problems = [f"{figures['errors']} errors, such as {figures['first errors'][0]}"] if figures["errors"] else []
     for name, held in figures["memory MiB"].items():
         if name not in _KEEPERS and held["last to second"] > _FLAT:
-            said.append(f"{name} holds {held['quarter 4']} MiB in the last quarter, {held['quarter 2']} in the second")
-    return said
+            problems.append(
+                f"{name} holds {held['quarter 4']} MiB in the last quarter, {held['quarter 2']} in the second"
+            )
+    return problems
 
 
 def text(figures: dict[str, Any]) -> str:
@@ -89,9 +95,11 @@ def text(figures: dict[str, Any]) -> str:
         f"  {'':<20}{'count':>8}{'p50':>8}{'p95':>8}{'p99':>8}{'max':>8}   ms",
     ]
     rows = [*figures["latency ms"].items()]
-    rows += [(f"quarter {number}", one) for number, one in enumerate(figures["latency ms by quarter"], 1)]
-    for name, one in rows:
-        lines.append(f"  {name:<20}" + "".join(f"{one[what]:>8}" for what in ("count", "p50", "p95", "p99", "max")))
+    rows += [(f"quarter {number}", latency) for number, latency in enumerate(figures["latency ms by quarter"], 1)]
+    for name, row_latency in rows:
+        lines.append(
+            f"  {name:<20}" + "".join(f"{row_latency[column]:>8}" for column in ("count", "p50", "p95", "p99", "max"))
+        )
     for name, held in figures["memory MiB"].items():
         quarters = ", ".join(str(held[f"quarter {number}"]) for number in range(1, 5))
         lines.append(f"  {name}: {quarters} MiB by quarter; last to second {held['last to second']}")
@@ -100,8 +108,8 @@ def text(figures: dict[str, Any]) -> str:
 
 def _latency(took: list[float]) -> dict[str, float]:
     ordered = sorted(took)
-    named = {f"p{share}": round(_share(ordered, share / 100) * 1e3, 1) for share in (50, 95, 99)}
-    return {"count": len(ordered), **named, "max": round((ordered[-1] if ordered else 0.0) * 1e3, 1)}
+    percentiles = {f"p{share}": round(_share(ordered, share / 100) * 1e3, 1) for share in (50, 95, 99)}
+    return {"count": len(ordered), **percentiles, "max": round((ordered[-1] if ordered else 0.0) * 1e3, 1)}
 
 
 def _share(ordered: list[float], share: float) -> float:

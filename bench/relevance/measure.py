@@ -37,49 +37,54 @@ def relevance(path: Path) -> dict[str, float]:
     }
 
 
-async def _measure_set(known: Sequence[Memory], embedder: Embedder) -> Mapping[str, float]:
-    search = await _fill_search(known, embedder)
+async def _measure_set(labelled_memories: Sequence[Memory], embedder: Embedder) -> Mapping[str, float]:
+    search = await _fill_search(labelled_memories, embedder)
 
     async def today(text: str, threshold: float) -> Sequence[str]:
         return [hit.memory["content"] for hit in await search.search(_SCOPE, text, threshold, _FIRST)]
 
-    async def asked(text: str, mode: Mode) -> Sequence[str]:
+    async def search_texts(text: str, mode: Mode) -> Sequence[str]:
         answer = await search.find(_SCOPE, SearchQuestion(text, mode, limit=_FIRST))
         return [hit.memory["content"] for hit in answer.hits]
 
-    found = {
-        "as the SAP SDK asks, threshold 0.3": await _share(known, lambda text: today(text, _ADVISED)),
-        "by meaning": await _share(known, lambda text: asked(text, "meaning")),
-        "by words": await _share(known, lambda text: asked(text, "words")),
-        "both ways": await _share(known, lambda text: asked(text, "both")),
+    shares = {
+        "as the SAP SDK asks, threshold 0.3": await _share(labelled_memories, lambda text: today(text, _ADVISED)),
+        "by meaning": await _share(labelled_memories, lambda text: search_texts(text, "meaning")),
+        "by words": await _share(labelled_memories, lambda text: search_texts(text, "words")),
+        "both ways": await _share(labelled_memories, lambda text: search_texts(text, "both")),
     }
-    before, meaning, words, both = found.values()
-    ratios = {"both ways to the better one": both / max(meaning, words), "both ways to the SAP SDK's": both / before}
-    return {way: round(figure, 3) for way, figure in (found | ratios).items()}
+    before, meaning, words, hybrid = shares.values()
+    ratios = {
+        "both ways to the better one": hybrid / max(meaning, words),
+        "both ways to the SAP SDK's": hybrid / before,
+    }
+    return {way: round(figure, 3) for way, figure in (shares | ratios).items()}
 
 
-async def _share(known: Sequence[Memory], ask: Ask) -> float:
+async def _share(labelled_memories: Sequence[Memory], ask: Ask) -> float:
     """Return the share of questions whose answer is among the results."""
-    right = [one.text in await ask(question) for one in known for question in one.asked]
+    right = [memory.text in await ask(question) for memory in labelled_memories for question in memory.asked]
     return sum(right) / len(right)
 
 
-async def _fill_search(known: Sequence[Memory], embedder: Embedder) -> ScopedSearch:
+async def _fill_search(labelled_memories: Sequence[Memory], embedder: Embedder) -> ScopedSearch:
     """Return a search in the memories of one owner."""
     store, vectors = MemoryStore(), InMemoryVectors(embedder.dimension)
     ops: list[Op] = []
     points = []
-    for number, (one, vector) in enumerate(zip(known, embedder.embed([one.text for one in known]), strict=True)):
+    for number, (memory, vector) in enumerate(
+        zip(labelled_memories, embedder.embed([memory.text for memory in labelled_memories]), strict=True)
+    ):
         identifier = f"01990000-0000-8000-8000-{number:012}"
         key = keys.memory(_SCOPE.tenant, identifier)
         row: dict[str, Any] = {"id": identifier, "agent": _SCOPE.agent, "invoker": _SCOPE.invoker, "text_version": 0}
         ops += [
-            Put(key, row | {"content": one.text, "metadata": None}),
+            Put(key, row | {"content": memory.text, "metadata": None}),
             Rank(key, "changed", keys.index("changed", *_SCOPE), number),
         ]
         points.append(Point(identifier, 0, _SCOPE, vector))
-    await store.apply(0, 0, ops, Checkpoint(len(known), START))
-    await vectors.apply(0, points, [], len(known))
+    await store.apply(0, 0, ops, Checkpoint(len(labelled_memories), START))
+    await vectors.apply(0, points, [], len(labelled_memories))
 
     async def indexed(*_: object) -> bool:
         return True

@@ -48,21 +48,25 @@ class Memory(NamedTuple):
 def memories(name: str) -> list[Memory]:
     """Return a set, with other texts of the same kinds that answer none of its questions."""
     lines = Path(__file__).with_name(f"{name}.jsonl").read_text("utf-8").splitlines()
-    known = [Memory(one["kind"], one["text"], tuple(one.get("asked", ()))) for one in map(json.loads, lines)]
-    return known + [Memory("around", text) for text in make_filler_texts(_AROUND, seed=len(known))]
+    labelled_memories = [
+        Memory(record["kind"], record["text"], tuple(record.get("asked", ()))) for record in map(json.loads, lines)
+    ]
+    return labelled_memories + [
+        Memory("around", text) for text in make_filler_texts(_AROUND, seed=len(labelled_memories))
+    ]
 
 
 def make_filler_texts(count: int, seed: int) -> list[str]:
     """Return random texts, always the same for the same seed."""
     draws = random.Random(seed)
-    found = []
+    texts = []
     for number in range(count):
-        said = {
+        fillers = {
             "person": draws.choice(_PEOPLE),
             "thing": draws.choice(_THINGS),
             "day": draws.choice(_DAYS),
             "number": 1_000 + 7 * number,
             "letter": draws.choice("ABCDEF"),
         }
-        found.append(_TEMPLATES[number % len(_TEMPLATES)].format(**said))
-    return found
+        texts.append(_TEMPLATES[number % len(_TEMPLATES)].format(**fillers))
+    return texts

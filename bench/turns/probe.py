@@ -61,7 +61,7 @@ def cache_model_runs(path: Path) -> Iterator[None]:
     session_class = import_module("onnxruntime").InferenceSession
     run = session_class.run
     outputs_by_text: dict[bytes, list[Any]] = pickle.loads(path.read_bytes()) if path.exists() else {}  # noqa: S301 -- our own
-    known = len(outputs_by_text)
+    earlier_count = len(outputs_by_text)
 
     def run_cached(session: Any, names: Any, inputs: dict[str, Any]) -> list[Any]:
         masks = inputs["attention_mask"].astype(bool)
@@ -77,7 +77,7 @@ def cache_model_runs(path: Path) -> Iterator[None]:
 
     session_class.run = run_cached
     yield
-    if len(outputs_by_text) > known:
+    if len(outputs_by_text) > earlier_count:
         path.with_suffix(".part").write_bytes(pickle.dumps(outputs_by_text))
         path.with_suffix(".part").replace(path)
 

@@ -67,7 +67,9 @@ def _format_messages(figures: Figures, release: str) -> str:
         rows.append(_format_times(title, sizes))
         if work == "cold turn":  # All ratios of new processes are to ours with the fewest messages.
             growth = [size[OURS].get("cpu ratio", 1) for size in sizes.values()]
-            ratios = [size["release"]["cpu ratio"] / own for size, own in zip(sizes.values(), growth, strict=True)]
+            ratios = [
+                size["release"]["cpu ratio"] / our_ratio for size, our_ratio in zip(sizes.values(), growth, strict=True)
+            ]
             rows.append([f"times as fast as {release}", *map(format_number, ratios)])
             rows.append([f"times as long as with {next(iter(sizes))}", *map(format_number, growth)])
         else:
@@ -82,8 +84,8 @@ def _format_memories(figures: Figures, release: str) -> str:
     if not (sizes := _select_sizes(figures, "search")):
         return ""
     titles = {"release": release, "chromadb": "chromadb with mnemolog's embedder"}
-    others = [name for name in next(iter(sizes.values())) if name != OURS]
-    rows = [_format_times("A search", sizes), *(_format_ratios(titles.get(name, name), sizes, name) for name in others)]
+    peers = [name for name in next(iter(sizes.values())) if name != OURS]
+    rows = [_format_times("A search", sizes), *(_format_ratios(titles.get(name, name), sizes, name) for name in peers)]
     return format_table(["One person's memories", *sizes], rows)
 
 
