@@ -131,7 +131,10 @@ class Signer:
             message = f"the grant of the key {file.id} is of another key, tenant or actor than the key file says"
             raise Invalid(message)
         now = self._clock()
-        self._grant, self._expires_at, self._renew_at = text, expiry, now + max(0, expiry - now) // 2
+        self._grant = text
+        self._expires_at = expiry
+        # Renewal is due halfway to the expiry, which leaves time to try again if it fails.
+        self._renew_at = now + max(0, expiry - now) // 2
 
 
 def spoken_as(signer: Signer, tenant: str, actor: str) -> tuple[str, str]:

@@ -63,15 +63,15 @@ class StoreQueries:
         return cast("MemoryRow | None", await self._read_visible(tenant, identifier, names.memory(tenant, identifier)))
 
     async def memories(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MemoryRow]:
         """Return memories by time of creation, then id."""
         place = None if after is None else (after.created, names.memory(tenant, after.id))
-        return cast("Sequence[MemoryRow]", await self._select_memories(tenant, wanted).page(skip, limit, place))
+        return cast("Sequence[MemoryRow]", await self._select_memories(tenant, row_filter).page(skip, limit, place))
 
-    async def count_memories(self, tenant: str, wanted: Filter) -> int:
+    async def count_memories(self, tenant: str, row_filter: Filter) -> int:
         """Count memories."""
-        return await self._select_memories(tenant, wanted).count()
+        return await self._select_memories(tenant, row_filter).count()
 
     async def message(self, tenant: str, identifier: str) -> MessageRow | None:
         """Return a message by its id, or None."""
@@ -80,22 +80,22 @@ class StoreQueries:
         )
 
     async def messages(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MessageRow]:
         """Return messages by time of creation, then id."""
         place = None if after is None else (after.created, names.message(tenant, after.id))
-        selection = await self._select("messages", tenant, wanted)
+        selection = await self._select("messages", tenant, row_filter)
         return cast("Sequence[MessageRow]", await selection.page(skip, limit, place))
 
-    async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
+    async def latest_messages(self, tenant: str, row_filter: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last messages of one agent and invoker, in the order in which they were created."""
-        return cast("Sequence[MessageRow]", await (await self._select("messages", tenant, wanted)).latest(last))
+        return cast("Sequence[MessageRow]", await (await self._select("messages", tenant, row_filter)).latest(last))
 
     async def list_conversations(
-        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, limit: int, after: PageEnd | None = None
     ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first."""
-        conversations = await list_conversations(await self._select("conversations", tenant, wanted), limit, after)
+        conversations = await list_conversations(await self._select("conversations", tenant, row_filter), limit, after)
         return [await self._add_title(tenant, conversation) for conversation in conversations]
 
     async def title(self, tenant: str, agent: str, invoker: str, group: str) -> str | None:
@@ -110,9 +110,9 @@ class StoreQueries:
             after = page[0][:2]
         return None
 
-    async def count_messages(self, tenant: str, wanted: Filter) -> int:
+    async def count_messages(self, tenant: str, row_filter: Filter) -> int:
         """Count messages."""
-        return await (await self._select("messages", tenant, wanted)).count()
+        return await (await self._select("messages", tenant, row_filter)).count()
 
     async def policy(self, tenant: str) -> PolicyRow:
         """Return the retention policy; if it was never set, one that keeps everything."""
@@ -143,34 +143,34 @@ class StoreQueries:
         return cast("SessionRow", row) if row and row["space"] == space else None
 
     async def sessions(
-        self, tenant: str, space: str, wanted: SessionFilter, skip: int, limit: int
+        self, tenant: str, space: str, session_filter: SessionFilter, skip: int, limit: int
     ) -> CountedPage[SessionRow]:
         """Return the sessions of a space by time of creation."""
         partition = self._find_id_partition(space)
         if partition is None:
             return CountedPage([], 0)
         index = names.index("sessions", tenant, space)
-        matches = match_fields(deduplication_key=wanted.deduplication_key)
-        if not wanted.participants and not wanted.description:
+        matches = match_fields(deduplication_key=session_filter.deduplication_key)
+        if not session_filter.participants and not session_filter.description:
             rows = await self._store.page(partition, index, skip=skip, limit=limit, matches=matches)
             total = await self._store.count(partition, index, matches)
             return CountedPage(cast("Sequence[SessionRow]", [row for _, _, row in rows]), total)
-        indexes = {names.by_invoker("sessions", tenant, user) for user in wanted.participants} or {index}
+        indexes = {names.by_invoker("sessions", tenant, user) for user in session_filter.participants} or {index}
         sources = [Source(partition, name, matches + match_fields(space=space)) for name in indexes]
-        matching_rows = [row for _, _, row in await merge_pages(self._store, sources) if _fits(row, wanted)]
+        matching_rows = [row for _, _, row in await merge_pages(self._store, sources) if _fits(row, session_filter)]
         return CountedPage(cast("Sequence[SessionRow]", matching_rows[skip : skip + limit]), len(matching_rows))
 
-    async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
+    async def events(self, tenant: str, session: str, event_filter: EventFilter) -> CountedPage[EventRow]:
         """Return events of a session, ascending by sequence id."""
         partition = self._find_id_partition(session)
         if partition is None:
             return CountedPage([], 0)
-        kind = ("type", wanted.type) if wanted.type is not None else ()
+        kind = ("type", event_filter.type) if event_filter.type is not None else ()
         index = names.index("events", tenant, session, *kind)
-        if wanted.last is None:
-            rows = await self._store.page(partition, index, skip=wanted.skip, limit=wanted.limit)
+        if event_filter.last is None:
+            rows = await self._store.page(partition, index, skip=event_filter.skip, limit=event_filter.limit)
         else:
-            rows = (await self._store.page(partition, index, limit=wanted.last, newest_first=True))[::-1]
+            rows = (await self._store.page(partition, index, limit=event_filter.last, newest_first=True))[::-1]
         total = await self._store.count(partition, index)
         return CountedPage(cast("Sequence[EventRow]", [row for _, _, row in rows]), total)
 

@@ -53,7 +53,7 @@ class Citer:
 
         If the earlier lines have all of the sentence that the others have, and more, then it comes from them.
         """
-        words = {word: _find_terms(word, asked=True) for word in sentence.split() if self._is_telling(word)}
+        words = {word: _find_terms(word, is_query=True) for word in sentence.split() if self._is_telling(word)}
         shared = [
             (line, +Counter({word: _count_shared(word, word_terms, line_terms) for word, word_terms in words.items()}))
             for line, line_terms in self._user_lines
@@ -98,8 +98,8 @@ class Citer:
         return bare_word not in self._speakers and not is_stop_word(word)
 
 
-def _find_terms(text: str, *, asked: bool = False) -> set[int]:
-    return set((terms([text], asked=asked) >> TEXT_BITS).tolist())
+def _find_terms(text: str, *, is_query: bool = False) -> set[int]:
+    return set((terms([text], asked=is_query) >> TEXT_BITS).tolist())
 
 
 def _count_shared(word: str, word_terms: set[int], line_terms: set[int]) -> int:

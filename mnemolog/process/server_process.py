@@ -52,13 +52,14 @@ class ServerProcess:
             raise
 
     def _read_url(self) -> str:
-        lines = self._process.stdout
-        first_line = lines.readline() if lines else ""
+        """Wait for the server's first line, "mnemolog serves URL from …", and return the URL. Raises Unavailable."""
+        stdout = self._process.stdout
+        first_line = stdout.readline() if stdout else ""
         if " serves " not in first_line:
             message = f"the server did not start; see {self._log.name}"
             raise Unavailable(message)
-        if lines:  # keep reading, or the server would block when the pipe is full
-            threading.Thread(target=_drain_pipe, args=[lines], daemon=True).start()
+        if stdout:  # keep reading, or the server would block when the pipe is full
+            threading.Thread(target=_drain_pipe, args=[stdout], daemon=True).start()
         return first_line.split(" serves ")[1].split(" ")[0]
 
     def wait_ready(self, seconds: float = _READY_SECONDS) -> Self:
@@ -95,9 +96,9 @@ class ServerProcess:
         return self._process.pid
 
 
-def _drain_pipe(lines: IO[str]) -> None:
-    with lines:
-        lines.read()
+def _drain_pipe(stdout: IO[str]) -> None:
+    with stdout:
+        stdout.read()
 
 
 def run(*arguments: str) -> str:

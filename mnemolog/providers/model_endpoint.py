@@ -135,6 +135,10 @@ class ModelEndpoint:
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
+        """Turn a failed exchange into NoReply.
+
+        The cause is cut off, because a logged traceback would show its message, which may quote the URL or a header.
+        """
         try:
             yield
         except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
@@ -142,7 +146,7 @@ class ModelEndpoint:
         except (TimeoutError, httpx2.TimeoutException):
             reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
             raise NoReply(reason, reached=True, timed_out=True) from None
-        except (httpx2.HTTPError, ValueError) as error:
+        except (httpx2.HTTPError, ValueError) as error:  # `http_client.check_size` raises the ValueError.
             reason = f"its answer broke off, or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
             raise NoReply(reason, reached=True) from None
 

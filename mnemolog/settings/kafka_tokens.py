@@ -88,7 +88,7 @@ def _get_cache(settings: Settings) -> TokenCache:
 
 
 def request_token(settings: Settings) -> tuple[str, float]:
-    """Get a token with the client credentials grant (RFC 6749, 4.4). Raises Unavailable."""
+    """Get a token and its lifetime in seconds by the client credentials grant (RFC 6749, 4.4). Raises Unavailable."""
     import httpx2
 
     from mnemolog.http_client import create_client
@@ -114,12 +114,16 @@ def request_token(settings: Settings) -> tuple[str, float]:
 
 
 def sign_for_msk(settings: Settings) -> tuple[str, float]:
-    """Sign a token with the credentials that AWS' default chain finds. Raises Unavailable."""
+    """Sign a token with the credentials that AWS' default chain finds; return it and its lifetime in seconds.
+
+    Raises Unavailable.
+    """
     from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
 
     try:
-        token, expires_ms = MSKAuthTokenProvider.generate_auth_token(settings.kafka_aws_region)
+        token, expires_at_ms = MSKAuthTokenProvider.generate_auth_token(settings.kafka_aws_region)
     except Exception as error:  # noqa: BLE001 -- without credentials, the signer fails with an AttributeError
         message = f"no AWS credentials could sign it ({type(error).__name__})"
         raise Unavailable(message) from None
-    return token, expires_ms / 1_000 - time.time()
+    # The signer gives the time of expiry, in milliseconds since the epoch.
+    return token, expires_at_ms / 1_000 - time.time()

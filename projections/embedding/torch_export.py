@@ -36,7 +36,6 @@ _LIBRARIES = ("torch", "transformers", "sentence-transformers", "onnx", "onnxrun
 _FIELDS = ("input_ids", "attention_mask", "token_type_ids")
 _EXPORTER_LOGGERS = ("torch.onnx", "onnxscript", "onnx_ir")
 _OPSET = 18
-_SLUG = 60
 _SENTENCES = (
     "Clouds block sunlight",
     "The user prefers dark mode and metric units.",
@@ -61,7 +60,7 @@ def write(model: str, folder: Path) -> None:
     """Export a model into a folder, and verify the result. Raises UnexportableError."""
     original = SentenceTransformerEmbedder(model)
     torch_model = original._model  # noqa: SLF001 -- the model to export
-    inputs = _list_inputs(torch_model)
+    input_names = _list_input_names(torch_model)
     texts = samples(original._window or 512)  # noqa: SLF001 -- some texts must be longer than the window
     expected = np.asarray(original.embed(texts))
     tokenizer = torch_model.tokenizer
@@ -70,7 +69,7 @@ def write(model: str, folder: Path) -> None:
         dimension=original.dimension,
         window=original._window,  # noqa: SLF001 -- both must split texts in the same way
         prompt=torch_model.prompts.get(torch_model.default_prompt_name or "", ""),
-        inputs=inputs,
+        inputs=input_names,
         padding={"input_ids": int(tokenizer.pad_token_id or 0), "token_type_ids": int(tokenizer.pad_token_type_id)},
         left=tokenizer.padding_side == "left",
         proof={text: expected[n].tolist() for n, text in enumerate(texts[:2])},
@@ -79,21 +78,21 @@ def write(model: str, folder: Path) -> None:
     (folder / TOKENIZER).write_text(tokenizer.backend_tokenizer.to_str(), "utf-8")
     (folder / MANIFEST).write_text(manifest.text(), "utf-8")
     try:
-        _export_graph(folder, torch_model, inputs, texts, expected, dynamo=False)
+        _export_graph(folder, torch_model, input_names, texts, expected, dynamo=False)
     except UnexportableError as error:
         _log.info("%s: %s; trying torch's other exporter", model, error)
-        _export_graph(folder, torch_model, inputs, texts, expected, dynamo=True)
+        _export_graph(folder, torch_model, input_names, texts, expected, dynamo=True)
 
 
 def _export_graph(
-    folder: Path, torch_model: Any, inputs: Sequence[str], texts: Sequence[str], expected: Any, *, dynamo: bool
+    folder: Path, torch_model: Any, input_names: Sequence[str], texts: Sequence[str], expected: Any, *, dynamo: bool
 ) -> None:
     """Write the graph with one of torch's two exporters, and verify it. Raises UnexportableError.
 
     The older exporter needs a sixth of the time; the newer one supports more models.
     """
     try:
-        _trace(torch_model, inputs, folder / GRAPH, dynamo=dynamo)
+        _write_graph(torch_model, input_names, folder / GRAPH, dynamo=dynamo)
     except Exception as error:
         message = f"it cannot be exported: {str(error).strip().partition(chr(10))[0] or type(error).__name__}"
         raise UnexportableError(message) from error
@@ -103,8 +102,8 @@ def _export_graph(
         raise UnexportableError(str(error).replace(str(folder), "the draft")) from error
 
 
-def _list_inputs(torch_model: Any) -> list[str]:
-    """Return the inputs of the model. Raises UnexportableError for features that would not be exported correctly."""
+def _list_input_names(torch_model: Any) -> list[str]:
+    """Return the names of the model's inputs. Raises UnexportableError for what would not be exported correctly."""
     first = torch_model[0]
     if type(first).__name__ != "Transformer" or getattr(torch_model.tokenizer, "backend_tokenizer", None) is None:
         message = (
@@ -128,36 +127,42 @@ def _list_inputs(torch_model: Any) -> list[str]:
     return [name for name in _FIELDS if name in input_names]
 
 
-def _trace(torch_model: Any, inputs: Sequence[str], file: Path, *, dynamo: bool) -> None:
-    """Write the model's graph: token ids in, normalised vectors out, for any number and length of texts."""
-    torch = import_module("torch")
+def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dynamo: bool) -> None:
+    """Write the model's graph to `file`: token ids in, normalised vectors out, for any number and length of texts."""
+    torch = import_module("torch")  # This hides the optional package from the type checker.
 
-    class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # torch is known by name only
+    class ExportedModel(torch.nn.Module):  # type: ignore[name-defined,misc] # mypy does not see torch
         """The model as one function."""
 
         def __init__(self) -> None:
             """Take the model's modules in."""
             super().__init__()
-            self.loaded = torch_model
+            self.model = torch_model
 
-        def forward(self, *values: Any) -> Any:
+        def forward(self, *tensors: Any) -> Any:
             """Return the normalised vectors."""
-            vectors = self.loaded(dict(zip(inputs, values, strict=True)))["sentence_embedding"]
-            if self.loaded.truncate_dim is not None:
-                vectors = vectors[..., : self.loaded.truncate_dim]
+            vectors = self.model(dict(zip(input_names, tensors, strict=True)))["sentence_embedding"]
+            if self.model.truncate_dim is not None:
+                vectors = vectors[..., : self.model.truncate_dim]
             return torch.nn.functional.normalize(vectors, p=2, dim=1)
 
     example = torch_model.tokenizer(["hello, world", "a longer text", "dark mode and metric units"], padding=True)
-    arguments = tuple(torch.tensor(example[name], dtype=torch.int64) for name in inputs)
-    names = {"input_names": list(inputs), "output_names": ["vectors"], "opset_version": _OPSET}
+    arguments = tuple(torch.tensor(example[name], dtype=torch.int64) for name in input_names)
+    options = {"input_names": list(input_names), "output_names": ["vectors"], "opset_version": _OPSET}
+    # Each exporter has its own way to say that the number and the length of the texts may vary.
     if dynamo:
         dynamic = torch.export.Dim.DYNAMIC
-        shapes = {"dynamic_shapes": (tuple({0: dynamic, 1: dynamic} for _ in inputs),), "external_data": True}
+        shape_options = {
+            "dynamic_shapes": (tuple({0: dynamic, 1: dynamic} for _ in input_names),),
+            "external_data": True,
+        }
     else:
-        axes = {name: {0: "texts", 1: "tokens"} for name in inputs}
-        shapes = {"dynamic_axes": axes | {"vectors": {0: "texts"}}}
+        axes = {name: {0: "texts", 1: "tokens"} for name in input_names}
+        shape_options = {"dynamic_axes": axes | {"vectors": {0: "texts"}}}
     with _suppress_warnings(), torch.no_grad():
-        torch.onnx.export(ExportedModel().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **names, **shapes)
+        torch.onnx.export(
+            ExportedModel().eval(), arguments, str(file), dynamo=dynamo, verbose=False, **options, **shape_options
+        )
     if not dynamo:  # separate weights are mapped into memory, not read: saves 80 MiB for the default model
         onnx = import_module("onnx")
         onnx.save_model(

@@ -117,25 +117,25 @@ class RedisStore:
         return outcome
 
     async def _apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
-        empty_partition: PartitionKeys | None = None  # names without a checkpoint, although their version is live
+        empty_partition: PartitionKeys | None = None  # keys without a checkpoint, although their version is live
         for _ in range(_ATTEMPTS):
-            names = await self._versions.names(partition)
-            await self._fitness.check(names.checkpoint)
-            async with self._wire.link(names.checkpoint) as link:
-                _, text = await link.ask(("WATCH", names.checkpoint), ("GET", names.checkpoint))
+            redis_keys = await self._versions.names(partition)
+            await self._fitness.check(redis_keys.checkpoint)
+            async with self._wire.link(redis_keys.checkpoint) as link:
+                _, text = await link.ask(("WATCH", redis_keys.checkpoint), ("GET", redis_keys.checkpoint))
                 stored = parse_checkpoint(text)
                 if stored == redis_discard.DISCARDED:
-                    await redis_discard.remove(link, names)
+                    await redis_discard.remove(link, redis_keys)
                     continue
                 # Without a checkpoint, a rebuild may have deleted this version, so the live one is looked up.
-                may_have_moved = stored is None and names != empty_partition
+                may_have_moved = stored is None and redis_keys != empty_partition
                 outcome = (
                     None if may_have_moved or isinstance(stored, str) else _judge_batch(stored, follows, checkpoint)
                 )
                 if outcome == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
                     checkpoint_text = text_of(checkpoint, parse_filling(text) or secrets.token_hex(4))
-                    if await _write(link, names, ops, start, checkpoint_text):
+                    if await _write(link, redis_keys, ops, start, checkpoint_text):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue
@@ -145,15 +145,15 @@ class RedisStore:
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
             elif not await self._versions.refresh_version(partition):
-                empty_partition = names
+                empty_partition = redis_keys
         message = f"the checkpoint of partition {partition} keeps changing: too many projectors work on it"
         raise Unavailable(message)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint, even if it is lower than expected."""
         for _ in range(_ATTEMPTS):
-            names = await self._versions.names(partition)
-            (text,) = await self._wire.ask(("GET", names.checkpoint))
+            redis_keys = await self._versions.names(partition)
+            (text,) = await self._wire.ask(("GET", redis_keys.checkpoint))
             stored = parse_checkpoint(text)
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
@@ -163,16 +163,16 @@ class RedisStore:
 
     async def discard(self, partition: int) -> None:
         """Refuse reads of a partition until it is filled again. The next `apply` deletes the old rows first."""
-        names = await self._versions.names(partition)
-        async with self._wire.link(names.checkpoint) as link:
-            await redis_discard.discard(link, names)
+        redis_keys = await self._versions.names(partition)
+        async with self._wire.link(redis_keys.checkpoint) as link:
+            await redis_discard.discard(link, redis_keys)
 
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
         """Keep bytes for consecutive rows, if all of them still exist."""
         bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
 
-        async def ask(names: PartitionKeys) -> Any:
-            keys = [names.checkpoint, names.index(index), names.blocks(index), names.block_queue]
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            keys = [redis_keys.checkpoint, redis_keys.index(index), redis_keys.blocks(index), redis_keys.block_queue]
             discarded = text_of(redis_discard.DISCARDED)
             return await self._wire.run(PUT_BLOCK, keys, discarded, *bounds, *span, name, value, index)
 
@@ -184,8 +184,10 @@ class RedisStore:
         The index moves to the end of the queue, and stays there until it has its blocks.
         """
 
-        async def ask(names: PartitionKeys) -> Any:
-            return await self._wire.run(ROTATE_QUEUE, [names.checkpoint, names.block_queue], names.blocks(""))
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            return await self._wire.run(
+                ROTATE_QUEUE, [redis_keys.checkpoint, redis_keys.block_queue], redis_keys.blocks("")
+            )
 
         _, queued = await self._read(partition, ask)
         return (queued[0].decode(), sorted(map(_parse_span, queued[1]))) if queued else None
@@ -194,14 +196,14 @@ class RedisStore:
 
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the stored checkpoint. Like any read, this raises Unavailable if it is lower than expected."""
-        stored, _ = await self._read(partition, lambda names: self._wire.ask(("GET", names.checkpoint)))
+        stored, _ = await self._read(partition, lambda redis_keys: self._wire.ask(("GET", redis_keys.checkpoint)))
         return stored
 
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
         """Return the rows with these keys, in order, from the same moment; None for missing ones."""
 
-        async def ask(names: PartitionKeys) -> Any:
-            return await self._wire.run(ROWS, [names.checkpoint, *map(names.row, keys)])
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            return await self._wire.run(ROWS, [redis_keys.checkpoint, *map(redis_keys.row, keys)])
 
         _, packed_rows = await self._read(partition, ask)
         return [None if row is None else unpack_fields(row, key) for key, row in zip(keys, packed_rows, strict=True)]
@@ -238,8 +240,8 @@ class RedisStore:
                 total += len(await scan.step(0, None))
             return total + scan.sure
 
-        async def ask(names: PartitionKeys) -> Any:
-            return await self._wire.run(COUNT, [names.checkpoint, names.index(index)])
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            return await self._wire.run(COUNT, [redis_keys.checkpoint, redis_keys.index(index)])
 
         _, (size,) = await self._read(partition, ask)
         return int(size)
@@ -250,12 +252,12 @@ class RedisStore:
         """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
         indexes: list[tuple[str, int]] = []
 
-        async def ask(names: PartitionKeys) -> Any:
+        async def ask(redis_keys: PartitionKeys) -> Any:
             last = indexes[-1][0] if indexes else after
             low, high = f"({last}" if last >= beginning else f"[{beginning}", b"(%b\xff" % beginning.encode()
             step_limit = _STEP_ROWS if limit is None else min(_STEP_ROWS, limit - len(indexes))
             return await self._wire.run(
-                NAMES, [names.checkpoint, names.directory], names.index(""), low, high, step_limit
+                NAMES, [redis_keys.checkpoint, redis_keys.directory], redis_keys.index(""), low, high, step_limit
             )
 
         while True:
@@ -269,8 +271,8 @@ class RedisStore:
     ) -> Sequence[int]:
         """Return the first or `last` offsets of a list that are in a range, in rising order."""
 
-        async def ask(names: PartitionKeys) -> Any:
-            keys = [names.checkpoint, names.offsets(name)]
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            keys = [redis_keys.checkpoint, redis_keys.offsets(name)]
             return await self._wire.run(OFFSETS, keys, start, below, limit, "last" if last else "first")
 
         _, (raw_offsets,) = await self._read(partition, ask)
@@ -281,8 +283,8 @@ class RedisStore:
     ) -> Sequence[tuple[Span, bytes]]:
         """Return the first blocks with this name that begin at or after a score."""
 
-        async def ask(names: PartitionKeys) -> Any:
-            return await self._wire.run(BLOCKS, [names.checkpoint, names.blocks(index)], name, start, limit)
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            return await self._wire.run(BLOCKS, [redis_keys.checkpoint, redis_keys.blocks(index)], name, start, limit)
 
         _, page = await self._read(partition, ask)
         return [(_parse_span(field), value) for field, value in page]
@@ -303,9 +305,9 @@ class RedisStore:
         for _ in range(_ATTEMPTS):
             expected_offset = self._seen.get(partition)
             known_origin = self._origins.get(partition)
-            names = await self._versions.names(partition)
-            await self._fitness.check(names.checkpoint)
-            text, *answer = await ask(names)
+            redis_keys = await self._versions.names(partition)
+            await self._fitness.check(redis_keys.checkpoint)
+            text, *answer = await ask(redis_keys)
             stored = parse_checkpoint(text)
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
@@ -388,12 +390,12 @@ class _Scan:
             part for match in self._matches for part in (pack_name(match.field), match.how, trace(match))
         ]
 
-        async def ask(names: PartitionKeys) -> Any:
-            keys = [names.checkpoint, names.index(self._index)]
+        async def ask(redis_keys: PartitionKeys) -> Any:
+            keys = [redis_keys.checkpoint, redis_keys.index(self._index)]
             # A condition on metadata needs the parsed JSON, so the rows must be read.
             mode = "rows" if any(match.condition for match in self._matches) else self._mode
             budget = (mode, _STEP_BYTES, len(self._matches), self._stem)
-            return await self._store._wire.run(PAGE, keys, names.rows, *budget, *match_arguments, *range_arguments)  # noqa: SLF001
+            return await self._store._wire.run(PAGE, keys, redis_keys.rows, *budget, *match_arguments, *range_arguments)  # noqa: SLF001
 
         _, reply = await self._store._read(self._partition, ask)  # noqa: SLF001
         member_count, seen_count, last_member, certain_count, members_and_rows, missing_count = reply
@@ -424,7 +426,7 @@ def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
 
 
-async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: str) -> bool:
+async def _write(link: Link, redis_keys: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: str) -> bool:
     """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
     keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
     dropped = {op.key for op in ops if isinstance(op, Drop)}
@@ -432,12 +434,12 @@ async def _write(link: Link, names: PartitionKeys, ops: Sequence[Op], start: int
     for chunk_start in range(0, len(keys), _STEP_ROWS):
         chunk = keys[chunk_start : chunk_start + _STEP_ROWS]
         parts = ["places" if key in dropped else "all" for key in chunk]
-        _, *packed_rows = await link.run(ROWS, [names.checkpoint, *map(names.row, chunk)], *parts)
+        _, *packed_rows = await link.run(ROWS, [redis_keys.checkpoint, *map(redis_keys.row, chunk)], *parts)
         stored |= zip(chunk, packed_rows, strict=False)  # none if the checkpoint has changed: then nothing is written
     plan = Plan(ops, stored, start)
-    sizes = await link.ask(*(("ZCARD", names.index(index)) for index in plan.shrinking))
-    commands = list(plan.commands(names, dict(zip(plan.shrinking, sizes, strict=True))))
-    return await link.transaction([*commands, ("SET", names.checkpoint, checkpoint)]) is not None
+    sizes = await link.ask(*(("ZCARD", redis_keys.index(index)) for index in plan.shrinking))
+    commands = list(plan.commands(redis_keys, dict(zip(plan.shrinking, sizes, strict=True))))
+    return await link.transaction([*commands, ("SET", redis_keys.checkpoint, checkpoint)]) is not None
 
 
 def _make_moving_error(partition: int) -> Unavailable:

@@ -183,7 +183,8 @@ class SqliteStore:
             if len(keys) == 1:
                 rows = list(select_in(database, sql, keys))
             else:
-                database.execute("BEGIN")  # all rows from the same state
+                # Many keys take several statements. The transaction keeps them from seeing different commits.
+                database.execute("BEGIN")
                 try:
                     rows = list(select_in(database, sql, keys))
                 finally:

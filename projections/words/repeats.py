@@ -145,9 +145,9 @@ class Reply:
         """The words of each sentence of the question, by word."""
         questions = defaultdict(list)
         for words in _read_sentences(self._texts[1]).values():
-            asked = words - self._name_words
-            for word in asked:
-                questions[word].append(asked)
+            question_words = words - self._name_words
+            for word in question_words:
+                questions[word].append(question_words)
         return questions
 
     def _score_sentences(self, statement: Statement, habits: Habits) -> Iterator[Match]:
@@ -172,9 +172,9 @@ class Reply:
     def _find_confirmations(self, statement: Statement, habits: Habits) -> Iterator[Match]:
         """Yield a match for each sentence that says a statement in its question's words, or comes close to that."""
         claim = statement.claim - self._name_words
-        asked = claim & self._question_words & self._words
+        repeated_words = claim & self._question_words & self._words
         shared_by_place: dict[int, set[str]] = defaultdict(set)
-        for word in asked:
+        for word in repeated_words:
             for place in self._places[word][:_SENTENCES_PER_WORD]:
                 shared_by_place[place].add(word)
         for place, shared in shared_by_place.items():

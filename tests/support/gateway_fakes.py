@@ -257,41 +257,41 @@ class World:
         return self._mine(tenant, identifier)  # type: ignore[no-any-return]
 
     async def memories(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MemoryRow]:
         """Return all rows with a content; what was asked for is in `filters`."""
         del after
-        self.filters.append((wanted, skip, limit))
+        self.filters.append((row_filter, skip, limit))
         found = [row for row in self.rows.values() if row["tenant"] == tenant and "text_version" in row]
-        return [] if wanted.retired else found[skip:][:limit]  # type: ignore[return-value]
+        return [] if row_filter.retired else found[skip:][:limit]  # type: ignore[return-value]
 
-    async def count_memories(self, tenant: str, wanted: Filter) -> int:
+    async def count_memories(self, tenant: str, row_filter: Filter) -> int:
         """Count them."""
-        return len(await self.memories(tenant, wanted, 0, None))
+        return len(await self.memories(tenant, row_filter, 0, None))
 
     async def messages(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MessageRow]:
         """Return all rows with a role."""
         del after
-        self.filters.append((wanted, skip, limit))
+        self.filters.append((row_filter, skip, limit))
         found = [row for row in self.rows.values() if row["tenant"] == tenant and "role" in row]
         return found[skip:][:limit]  # type: ignore[return-value]
 
-    async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
+    async def latest_messages(self, tenant: str, row_filter: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last rows with a role."""
-        return (await self.messages(tenant, wanted, 0, None))[-last:]
+        return (await self.messages(tenant, row_filter, 0, None))[-last:]
 
     async def list_conversations(
-        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, limit: int, after: PageEnd | None = None
     ) -> Sequence[ConversationSpan]:
         """Return no conversation."""
-        del tenant, wanted, limit, after
+        del tenant, row_filter, limit, after
         return []
 
-    async def count_messages(self, tenant: str, wanted: Filter) -> int:
+    async def count_messages(self, tenant: str, row_filter: Filter) -> int:
         """Count them."""
-        return len(await self.messages(tenant, wanted, 0, None))
+        return len(await self.messages(tenant, row_filter, 0, None))
 
     async def policy(self, tenant: str) -> PolicyRow:
         """Return the policy."""
@@ -318,20 +318,20 @@ class World:
         return row if row and row.get("space") == space else None
 
     async def sessions(
-        self, tenant: str, space: str, wanted: SessionFilter, skip: int, limit: int
+        self, tenant: str, space: str, session_filter: SessionFilter, skip: int, limit: int
     ) -> CountedPage[SessionRow]:
         """Return the sessions of a space; what was asked for is in `filters`."""
-        self.filters.append(wanted)
+        self.filters.append(session_filter)
         found = [r for r in self.rows.values() if r["tenant"] == tenant and r.get("space") == space]
         return CountedPage(found[skip:][:limit], len(found))  # type: ignore[arg-type]
 
-    async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
+    async def events(self, tenant: str, session: str, event_filter: EventFilter) -> CountedPage[EventRow]:
         """Return events."""
         del tenant
-        self.filters.append(wanted)
+        self.filters.append(event_filter)
         found = [row for _, row in sorted(self.written.get(session, {}).items())]
-        found = [row for row in found if wanted.type in {None, row["type"]}]
-        shown = found[-wanted.last :] if wanted.last else found[wanted.skip :][: wanted.limit]
+        found = [row for row in found if event_filter.type in {None, row["type"]}]
+        shown = found[-event_filter.last :] if event_filter.last else found[event_filter.skip :][: event_filter.limit]
         return CountedPage(shown, len(found))
 
     async def extractions(self, tenant: str, space: str, skip: int, limit: int) -> CountedPage[SessionRow]:

@@ -36,13 +36,14 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
     return [range(starts[tp], ends[tp]) for tp in partitions]
 
 
-async def delete_old(cluster: Cluster, topic: str, until: int, done: Mapping[int, int]) -> None:
-    """Delete the records written by a time (µs), but in each partition only below the offset `done`.
+async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: Mapping[int, int]) -> None:
+    """Delete the records written by a time (µs), as far as they have been handled.
 
+    `handled_offsets` has the offset below which each partition is handled. A partition without one keeps everything.
     Raises Unavailable.
     """
     old_ranges = await fetch_ranges(cluster, topic, until)
-    bounds = [min(offsets.stop, done.get(number, 0)) for number, offsets in enumerate(old_ranges)]
+    bounds = [min(offsets.stop, handled_offsets.get(number, 0)) for number, offsets in enumerate(old_ranges)]
     deletions = {
         TopicPartition(cluster.topic(topic), number): RecordsToDelete(offset)
         for number, offset in enumerate(bounds)

@@ -122,7 +122,8 @@ class State:
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
         self._erased_up_to: dict[object, int] = {}
         self._accepted: dict[int, int] = {}
-        self._floors: dict[tuple[int, int], tuple[int, int]] = {}
+        self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
+        """By slot and size: the ordinal at which the window starts and its newest one, as last counted."""
         self._prefetched_acceptances: dict[tuple[int, str], Acceptance | None] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
@@ -199,15 +200,18 @@ class State:
     def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
 
+        The window holds the accepted commands that are remembered, so that a repeat is not carried out again.
+
         An erasure asks this for each fact that it removes, and counting takes milliseconds. What has left the window
         stays outside, and nothing leaves it until there is another acceptance, so they are counted again only then.
         """
-        floor, counted = self._floors.get((slot, size), (0, -1))
-        if ordinal >= floor and (counted < 0 or self._accepted.get(slot, -1) > counted):
+        window_start, newest_at_count = self._window_bounds.get((slot, size), (0, -1))
+        is_stale = newest_at_count < 0 or self._accepted.get(slot, -1) > newest_at_count
+        if ordinal >= window_start and is_stale:
             newest = self._list_newest_ordinals(slot, size)
-            floor = newest[-1] if len(newest) == size else 0
-            self._floors[slot, size] = floor, max(newest, default=-1)
-        return ordinal < floor
+            window_start = newest[-1] if len(newest) == size else 0
+            self._window_bounds[slot, size] = window_start, max(newest, default=-1)
+        return ordinal < window_start
 
     def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
         """Return the ordinals of the newest acceptances of a slot, newest first."""

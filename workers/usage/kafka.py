@@ -48,22 +48,22 @@ class KafkaUsage:
         """Store records; of those with the same key, the newest stays. Raises Unavailable."""
         await self._send([(self._find_partition(r.key), r.key.encode(), encode_usage(r)) for r in records])
 
-    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first. Raises Unavailable."""
-        return select_newest(await self._find_records([wanted]), limit)
+        return select_newest(await self._find_records([usage_filter]), limit)
 
-    async def count(self, wanted: UsageFilter) -> int:
+    async def count(self, usage_filter: UsageFilter) -> int:
         """Return the number of matching records. Raises Unavailable."""
-        return len(await self.records(wanted))
+        return len(await self.records(usage_filter))
 
-    async def count_uncompacted(self, wanted: UsageFilter) -> Counter[int]:
+    async def count_uncompacted(self, usage_filter: UsageFilter) -> Counter[int]:
         """Count, by partition, the matching records that were removed or redacted but can still be read."""
         latest_records: dict[bytes, UsageRecord] = {}
         counts = Counter[int]()
 
         def take(record: ConsumerRecord) -> None:
             old = latest_records.get(record.key)
-            _take_record([wanted], latest_records, record)
+            _take_record([usage_filter], latest_records, record)
             new = latest_records.get(record.key)
             if old is not None and (new is None or new.scope != old.scope or (old.queries and not new.queries)):
                 counts[record.partition] += 1

@@ -64,17 +64,17 @@ class SqliteUsage:
                 database.executemany(_WRITE, map(_make_row, records[start : start + _ROWS_AT_ONCE]))
             await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
-        clause, values = _build_selection(wanted)
+        clause, values = _build_selection(usage_filter)
         sql = f"SELECT key, value FROM {clause} ORDER BY first DESC, key DESC LIMIT ?"  # noqa: S608 -- ours
         with self._translate_errors():
             rows = self._database.execute(sql, (*values, -1 if limit is None else limit)).fetchall()
         return [decode_usage(*row) for row in reversed(rows)]
 
-    async def count(self, wanted: UsageFilter) -> int:
+    async def count(self, usage_filter: UsageFilter) -> int:
         """Return the number of matching records."""
-        clause, values = _build_selection(wanted)
+        clause, values = _build_selection(usage_filter)
         with self._translate_errors():
             (count,) = self._database.execute(f"SELECT count(*) FROM {clause}", values).fetchone()  # noqa: S608
         return int(count)

@@ -66,7 +66,7 @@ def erase_messages(
     return Draft(name, subject, MessageErased(took=took, ended=live == 0, next=state.next, live=live))
 
 
-def list_facts(reader: StateReader, name: str, added: Written) -> Sequence[Written]:
+def list_message_facts(reader: StateReader, name: str, added: Written) -> Sequence[Written]:
     """Return all facts of the message that a fact has added."""
     if message.read_status(reader, added.subject) is None:
         return [added]
@@ -85,7 +85,7 @@ def _read_first_messages(reader: StateReader, name: str) -> list[Sequence[Writte
     selected_facts: set[Written] = set()
     for fact in written:
         if fact not in selected_facts and len(selected_facts) < ranges.get_erase_limit():
-            messages.append(list_facts(reader, name, fact))
+            messages.append(list_message_facts(reader, name, fact))
             selected_facts.update(messages[-1])
     return messages
 

@@ -27,7 +27,7 @@ from mnemolog.domain.aggregates.state import (
 )
 from mnemolog.domain.erasure import ranges
 from mnemolog.domain.erasure.memory import erase_first
-from mnemolog.domain.erasure.message import erase_messages, list_facts
+from mnemolog.domain.erasure.message import erase_messages, list_message_facts
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.schema import Command, Part, Payload
@@ -128,28 +128,39 @@ def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRa
     if stream_state is None or not isinstance(stream_state.body, OwnerState):
         return Rejected(Reason.NOT_FOUND, "there is no erasure with this id, or it is done")
     state = stream_state.body
-    room = ranges.get_erase_limit(command.target)
-    remaining_rows = ranges.inventory(reader, context.rules, state.owner, room)
+    fact_budget = ranges.get_erase_limit(command.target)
+    remaining_rows = ranges.inventory(reader, context.rules, state.owner, fact_budget)
     rows = [row for row in remaining_rows if row.ordinal < state.below]
     if rows:
-        return _erase_range(reader, context, rows, room)
+        return _erase_range(reader, context, rows, fact_budget)
     took = ranges.summarize_erased(reader, context, reader.list_facts(name, None, 1))
     return [Draft(name, own_id(name), OwnerClosed(took=took, ended=True))]
 
 
-def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[Owned], room: int) -> Decision:
+def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[Owned], fact_budget: int) -> Decision:
+    """Erase memories and messages in order until the budget is spent, with one fact for each stream.
+
+    A memory with many versions may take several commands. A message goes whole, even if that overdraws the budget.
+    """
     drafts: list[Draft] = []
-    groups: dict[str, list[Sequence[Written]]] = {}
+    messages_by_stream: dict[str, list[Sequence[Written]]] = {}
     for row in rows:
-        if room <= 0:
+        if fact_budget <= 0:
             break
         if kind_of(row.stream) == "memory":
-            draft, fact_count = erase_first(reader, context, row.stream, room)
+            draft, fact_count = erase_first(reader, context, row.stream, fact_budget)
             drafts.append(draft)
-            room -= fact_count
-        else:
-            written = reader.list_facts(row.stream, row.subject, room)
-            message_facts = [list_facts(reader, row.stream, fact) for fact in written if fact.ordinal == row.ordinal]
-            groups.setdefault(row.stream, []).extend(message_facts)
-            room -= len(message_facts[0]) if message_facts else 1
-    return drafts + [erase_messages(reader, context, name, messages) for name, messages in groups.items()]
+            fact_budget -= fact_count
+            continue
+        stream_messages = messages_by_stream.setdefault(row.stream, [])
+        entry_facts = reader.list_facts(row.stream, row.subject, fact_budget)
+        # The row has the ordinal of the one fact that added its message. If an id was made twice, the entry also has
+        # facts of another message.
+        added = next((fact for fact in entry_facts if fact.ordinal == row.ordinal), None)
+        if added is None:
+            fact_budget -= 1  # Nothing is erased. The charge must stay, or old decisions would be derived differently.
+            continue
+        message_facts = list_message_facts(reader, row.stream, added)
+        stream_messages.append(message_facts)
+        fact_budget -= len(message_facts)
+    return drafts + [erase_messages(reader, context, name, messages) for name, messages in messages_by_stream.items()]

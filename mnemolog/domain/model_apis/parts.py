@@ -81,10 +81,14 @@ def _find_media_kind(part: Any) -> str | None:
 
 
 def _join_texts(parts: Sequence[Any], *, by_assistant: bool) -> str:
-    """Give each part its own line, unless a model has cut one text into pieces, for a stream or at its citations."""
+    """Give each part its own line, unless the parts are fragments of one answer.
+
+    Three signs show fragments: bare strings, as the chunks of a streamed answer are; citations, at which a model splits
+    its text; and white space where two parts meet.
+    """
     texts = [text for part in parts if (text := get_text(part))]
-    is_cut = by_assistant and (
+    are_fragments = by_assistant and (
         any(isinstance(part, str) or part.get("citations") for part in parts)
         or any(left[-1].isspace() or right[0].isspace() for left, right in pairwise(texts))
     )
-    return ("" if is_cut else "\n").join(texts)
+    return ("" if are_fragments else "\n").join(texts)

@@ -40,10 +40,10 @@ class FeedItem(NamedTuple):
 class Changes(Protocol):
     """The changes to a tenant's data. Raises InvalidQuestion for an invalid cursor, and Unavailable."""
 
-    async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
+    async def page(self, change_filter: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return the newest changes, or those before a cursor. There may be fewer than `limit` although more exist."""
         ...
 
-    def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
+    def follow(self, change_filter: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
         """Yield changes after a cursor, or from now on, in their order. With `live`, wait for new ones without end."""
         ...

@@ -285,12 +285,12 @@ class Queries(Protocol):
         ...
 
     async def memories(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MemoryRow]:
         """Return memories by creation time, then id; with `after`, only those after it. No `limit` returns all."""
         ...
 
-    async def count_memories(self, tenant: str, wanted: Filter) -> int:
+    async def count_memories(self, tenant: str, row_filter: Filter) -> int:
         """Count memories."""
         ...
 
@@ -299,21 +299,21 @@ class Queries(Protocol):
         ...
 
     async def messages(
-        self, tenant: str, wanted: Filter, skip: int, limit: int | None, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, skip: int, limit: int | None, after: PageEnd | None = None
     ) -> Sequence[MessageRow]:
         """Return messages by creation time, then id; with `after`, only those after it. No `limit` returns all."""
         ...
 
-    async def latest_messages(self, tenant: str, wanted: Filter, last: int) -> Sequence[MessageRow]:
+    async def latest_messages(self, tenant: str, row_filter: Filter, last: int) -> Sequence[MessageRow]:
         """Return the last messages of one agent and invoker, oldest first."""
         ...
 
     async def list_conversations(
-        self, tenant: str, wanted: Filter, limit: int, after: PageEnd | None = None
+        self, tenant: str, row_filter: Filter, limit: int, after: PageEnd | None = None
     ) -> Sequence[ConversationSpan]:
         """Return the conversations of an invoker, the one with the newest message first.
 
-        `wanted` names the invoker, and the agent if only its conversations are wanted. With `after`, only those whose
+        The filter names the invoker, and the agent if only its conversations are wanted. With `after`, only those whose
         newest message is older than that one.
         """
         ...
@@ -322,7 +322,7 @@ class Queries(Protocol):
         """Return a conversation's title, if it has one."""
         ...
 
-    async def count_messages(self, tenant: str, wanted: Filter) -> int:
+    async def count_messages(self, tenant: str, row_filter: Filter) -> int:
         """Count messages."""
         ...
 
@@ -345,12 +345,12 @@ class Queries(Protocol):
         ...
 
     async def sessions(
-        self, tenant: str, space: str, wanted: SessionFilter, skip: int, limit: int
+        self, tenant: str, space: str, session_filter: SessionFilter, skip: int, limit: int
     ) -> CountedPage[SessionRow]:
         """Return the sessions of a space by creation time."""
         ...
 
-    async def events(self, tenant: str, session: str, wanted: EventFilter) -> CountedPage[EventRow]:
+    async def events(self, tenant: str, session: str, event_filter: EventFilter) -> CountedPage[EventRow]:
         """Return events of a session, ascending by sequence id."""
         ...
 

@@ -166,7 +166,8 @@ class Store(Protocol):
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
         """Keep bytes that were computed from one or more consecutive rows of an index.
 
-        1. The block is ignored unless the span has exactly its number of rows, so it cannot bring back an erased one.
+        1. `span.rows` is how many rows the caller computed the block from. If the index now has another number in that
+           range, the block is out of date and is ignored, so it cannot bring back an erased row.
         2. It replaces the blocks of this name that it overlaps.
         3. When a row leaves its place in the span, the block is deleted in the same transaction.
         """

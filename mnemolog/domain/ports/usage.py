@@ -139,11 +139,11 @@ class Usage(Protocol):
         """Store records; the newest one with a key replaces the others. Raises Unavailable if that may have failed."""
         ...
 
-    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest `limit` records by the time of their first read, in ascending order."""
         ...
 
-    async def count(self, wanted: UsageFilter) -> int:
+    async def count(self, usage_filter: UsageFilter) -> int:
         """Count records."""
         ...
 

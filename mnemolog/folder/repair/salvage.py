@@ -166,7 +166,10 @@ class Salvage:
             self.remove_facts(stream, {fact_key(stream, version)})
 
     def remove_facts(self, stream: str, keys: Container[str]) -> None:
-        """Forget some facts of a stream."""
+        """Forget some facts of a stream.
+
+        An erasing fact has also put rows into `erased`, which do not name it. So the stream is stored anew without it.
+        """
         remaining = [record for record in self.read_stream(stream) if record.key not in keys]
         self.remove_stream(stream)
         for record in remaining:
@@ -285,13 +288,16 @@ class Salvage:
             yield FactRecord(fact_key(stream, version), json.loads(headers), value)
 
     def read_commands(self, start: int = 0, slot: int | None = None) -> Iterator[CommandRecord]:
-        """Yield the commands that still have their value: from an offset on, or those of a slot."""
+        """Yield the salvaged commands in the log's order: those from the offset `start` on, or all of one `slot`.
+
+        With `slot`, `start` is ignored. A command whose value the log had already removed is not among them.
+        """
         if slot is None:
             rows = self.database.execute('SELECT * FROM commands WHERE "offset" >= ? ORDER BY 1', (start,))
         else:
             rows = self.database.execute("SELECT * FROM commands WHERE slot = ? ORDER BY 1", (str(slot),))
-        for offset, key, headers, value, time in rows:
-            yield CommandRecord(key, json.loads(headers), value, offset, time)
+        for offset, slot_key, headers, value, time in rows:  # The key of a command's record is its slot, as text.
+            yield CommandRecord(slot_key, json.loads(headers), value, offset, time)
 
     def read_view_rows(self) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the key and the fields of each intact row of the views."""

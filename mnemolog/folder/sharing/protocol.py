@@ -98,7 +98,11 @@ class Connection:
         self.socket = close_in_forks(stream)
 
     def authenticate(self, secret: bytes, *, as_holder: bool) -> None:
-        """Exchange proofs. Each covers its sender's side, so it cannot be sent back as the answer."""
+        """Prove to each other that both know the secret. Raises ConnectionRefusedError if the peer does not.
+
+        A proof is an HMAC of both nonces and of whether its sender is the holder or a guest. So a peer cannot pass by
+        sending our own proof back.
+        """
         own_nonce = os.urandom(_PROOF_BYTES)
         self.socket.sendall(own_nonce)
         peer_nonce = self._read(_PROOF_BYTES)

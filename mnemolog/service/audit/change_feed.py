@@ -81,7 +81,7 @@ class LogChanges:
         self._store = store
         self._partitions = partitions
 
-    async def page(self, wanted: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
+    async def page(self, change_filter: ChangeFilter, before: str | None, limit: int) -> ChangesPage:
         """Return a page of changes, newest first."""
         ends = await read_view_offsets(self._store, self._partitions)
         places = find_page_start(ends, before)
@@ -89,15 +89,17 @@ class LogChanges:
             changes, next_places = await newest_first(
                 log,
                 self._store,
-                wanted.tenant,
+                change_filter.tenant,
                 places,
                 limit,
-                lambda partition, records: self._select_readable(partition, records, wanted),
+                lambda partition, records: self._select_readable(partition, records, change_filter),
             )
             entries = await _render_entries(log, [change.item for change in changes])
         return ChangesPage(entries, cursor(next_places) if any(next_places) else None, cursor(ends))
 
-    async def follow(self, wanted: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
+    async def follow(
+        self, change_filter: ChangeFilter, after: str | None, *, live: bool
+    ) -> AsyncGenerator[FeedItem, None]:
         """Yield changes, oldest first within each partition."""
         places = (
             await read_view_offsets(self._store, self._partitions)
@@ -114,10 +116,10 @@ class LogChanges:
                 for partition, end in enumerate(await read_view_offsets(self._store, self._partitions)):
                     while places[partition] < end:
                         records, read_until = await self._read_next_records(
-                            log, partition, wanted.tenant, places[partition], end
+                            log, partition, change_filter.tenant, places[partition], end
                         )
                         checked_at = time.monotonic()
-                        changes = await self._select_readable(partition, records, wanted, erasures=True)
+                        changes = await self._select_readable(partition, records, change_filter, erasures=True)
                         entries = await _render_entries(log, [change.item for change in changes])
                         for change, entry in zip(changes, entries, strict=True):
                             if time.monotonic() - checked_at > _FRESH_SECONDS:

@@ -156,6 +156,7 @@ class ErasablePeople:
             is_recent = before is not None and note.created >= before
             if note.what == "hold" or (is_recent and note.backlog is None) or await self._is_still_blocked(note):
                 continue
+            self._blocked.pop(note.id, None)
             ctx = Context(Principal(note.tenant, note.actor or ACTOR))
             if note.extent and (lagging := await self.edges.find_lagging(note.extent["edge"])):
                 # A partition that has not answered one probe is not waited for again in this call.
@@ -210,13 +211,13 @@ class ErasablePeople:
         return held_records
 
     async def _is_still_blocked(self, note: HoldOrErasure) -> bool:
+        """Tell whether an erasure was stopped, and its backlog has not moved since. `resume` compares the holds."""
         if note.id not in self._blocked:
             return False
-        _, waiting = self._blocked[note.id]
-        if not waiting or waiting == await self.backlogs.count_waiting(note):
+        _, waiting_before = self._blocked[note.id]
+        if not waiting_before:  # Only holds have stopped it.
             return True
-        self._blocked.pop(note.id, None)
-        return False
+        return waiting_before == await self.backlogs.count_waiting(note)
 
     async def _find_backlog(
         self, ctx: Context, command_ends: CommandEnds, **names: str

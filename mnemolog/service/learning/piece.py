@@ -37,10 +37,11 @@ def get_time_said(row: MessageRow) -> int:
 class MessagePiece:
     """Messages that are learned together, with those before them as their `context`.
 
-    `size` is how many bytes the model reads at once. `more`: further messages are waiting.
+    `size_limit` is how much the model reads at once, as `TranscriptLine.measure` counts it. `more`: further messages
+    are waiting.
     """
 
-    size: int
+    size_limit: int
     rows: list[MessageRow] = field(default_factory=list)
     context: Sequence[MessageRow] = ()
     more: bool = False
@@ -53,35 +54,44 @@ class MessagePiece:
         """Return the lines of each request. There are several only if one message is longer than a piece."""
         lines = [_make_line(row, number) for number, row in enumerate(self.rows, len(self.context))]
         parts = list(
-            pack((part for line in lines for part in split_line(line, self.size)), self.size, TranscriptLine.measure)
+            pack(
+                (part for line in lines for part in split_line(line, self.size_limit)),
+                self.size_limit,
+                TranscriptLine.measure,
+            )
         )
         return [[*self._list_earlier(), *part] if index == 0 else part for index, part in enumerate(parts)]
 
     def _list_earlier(self) -> list[TranscriptLine]:
         """Of a long earlier message only the end is shown, where a question usually is."""
-        size = self.size // _CONTEXT_SHARE
+        earlier_limit = self.size_limit // _CONTEXT_SHARE
         lines = [_make_line(row, number)._replace(earlier=True) for number, row in enumerate(self.context)]
-        return [line.keep_end(size) for line in lines]
+        return [line.keep_end(earlier_limit) for line in lines]
 
 
 async def list_pieces_to_read(
-    queries: Queries, tenant: str, conversation: Conversation, is_wanted: Wanted, size: int, after: PageEnd | None
+    queries: Queries, tenant: str, conversation: Conversation, is_wanted: Wanted, size_limit: int, after: PageEnd | None
 ) -> AsyncGenerator[MessagePiece, None]:
     """Yield the wanted messages in pieces, without their context. A message that is read already ends a piece."""
-    piece = MessagePiece(size)
-    room = size
+    piece = MessagePiece(size_limit)
+    piece_size = 0
+    follows_gap = False
     async for row in _list_spoken(queries, tenant, conversation, after):
         if not is_wanted(row):
-            room = -1 if piece.rows else size
+            follows_gap = True
             continue
-        length = _make_line(row, PIECE_LIMIT).measure()
-        if piece.rows and (length > room or len(piece.rows) == PIECE_LIMIT or _answers_reread(piece, row)):
+        # A line's number counts towards its size, but depends on the context, which is chosen later. PIECE_LIMIT, the
+        # most messages of a piece, stands in for a high number.
+        line_size = _make_line(row, number=PIECE_LIMIT).measure()
+        is_full = piece_size + line_size > size_limit or len(piece.rows) == PIECE_LIMIT
+        if piece.rows and (follows_gap or is_full or _is_regenerated_answer(piece, row)):
             piece.more = True
             yield piece
-            piece = MessagePiece(size)
-            room = size
+            piece = MessagePiece(size_limit)
+            piece_size = 0
         piece.rows.append(row)
-        room -= length
+        piece_size += line_size
+        follows_gap = False
     if piece.rows:
         yield piece
 
@@ -95,7 +105,7 @@ def choose_context(earlier: Sequence[MessageRow]) -> list[MessageRow]:
     return [row for row in spoken[-CONTEXT_LIMIT:] if row.get("piece")]
 
 
-def _answers_reread(piece: MessagePiece, row: MessageRow) -> bool:
+def _is_regenerated_answer(piece: MessagePiece, row: MessageRow) -> bool:
     """Tell whether a new answer follows a message that is read again, because its last answer was taken back.
 
     That answer is left to the next piece. Otherwise each further regeneration would erase the same memories again.

@@ -19,13 +19,13 @@ class MemoryUsage:
         """Store records; of those with the same key, the newest stays."""
         self._kept |= {record.key: record for record in records}
 
-    async def records(self, wanted: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
+    async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
-        return select_newest(filter(wanted.fits, self._kept.values()), limit)
+        return select_newest(filter(usage_filter.fits, self._kept.values()), limit)
 
-    async def count(self, wanted: UsageFilter) -> int:
+    async def count(self, usage_filter: UsageFilter) -> int:
         """Return the number of matching records."""
-        return len(await self.records(wanted))
+        return len(await self.records(usage_filter))
 
     async def remove(self, *selections: UsageFilter) -> int:
         """Delete the matching records; return their number."""

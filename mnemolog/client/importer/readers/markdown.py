@@ -104,13 +104,17 @@ def _shorten_heading(heading: str) -> str:
 
 
 def _attach_leads(blocks: Iterator[_Block]) -> Iterator[tuple[_Block, str]]:
-    """Yield each block with the words that introduce it. A block that is only such words is not yielded."""
+    """Yield each block with the words that introduce it.
+
+    A block that is only such words is not yielded, unless it has a lead of its own, which would be lost with it.
+    """
     block = next(blocks, None)
     lead = ""
     while block is not None:
         following = next(blocks, None)
         new_lead = block.find_lead(following) if following else ""
-        if lead or new_lead != block.text:
+        is_only_lead = new_lead == block.text
+        if lead or not is_only_lead:
             yield block, lead
         list_goes_on = following and block.is_item and following.is_item and following.section is block.section
         lead = lead if list_goes_on else new_lead
