@@ -12,16 +12,21 @@ import uuid
 from dataclasses import replace
 
 import pytest
+from kafka import KafkaAdminClient, KafkaProducer
 from redis import Redis
 
 from mnemolog import Memory
 from mnemolog.domain.codec import encode_command
+from mnemolog.domain.values.topics import INBOX
 from mnemolog.projections.views import VERSION
+from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
-from tests.support import sample_commands
+from mnemolog.workers.sequencer.replay import read_inbox_positions
+from tests.support import qdrants, sample_commands
+from tests.support.publishing import inbox_event
 from tests.support.system.reading import unpack_release
-from tests.support.system.sequencers import envelope
+from tests.support.system.sequencers import envelope, everything
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
@@ -78,17 +83,63 @@ async def append_newer_command(cluster):
     await log.close()
 
 
-@pytest.mark.parametrize("commit", ["e4da470", "f761e94"])
+def publish(cluster, user):
+    """Send a memory of this user through the inbox's first partition."""
+    with contextlib.closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
+        producer.send(cluster.topic(INBOX), inbox_event(user, user=user, tenant="local"), partition=0).get(60)
+    asyncio.run(wait_forwarded(cluster, 180))
+
+
+async def has_positions(cluster):
+    log = KafkaLog(cluster)
+    try:
+        return all([await read_inbox_positions(log, partition) for partition in range(cluster.partitions)])
+    finally:
+        await log.close()
+
+
+async def count_commands(cluster, user):
+    log = KafkaLog(cluster)
+    try:
+        commands = [record for p in range(cluster.partitions) for record in await everything(log, "commands", p)]
+    finally:
+        await log.close()
+    return sum(user.encode() in record.value for record in commands if "inbox" in record.headers)
+
+
+def start_release(stack, commit, old):
+    """Return the running processes of a release by role. Those of 0.2.0 have a Qdrant."""
+    roles = ["projector", "sequencer", "retention", *(["router"] if commit != "f761e94" else [])]
+    if commit == "38f171e3":
+        qdrant = qdrants.killable()
+        stack.callback(qdrant.remove)
+        stack.settings["qdrant"] = qdrant.url
+        roles.append("vectors")
+    stack.run("topics", "create", source=old)
+    before = {role: stack.start("worker", role, source=old) for role in roles}
+    before["gateway"] = stack.start("serve", "--no-auth", source=old)
+    for process in before.values():
+        process.wait_ready()
+    return before
+
+
+def assert_nothing_is_replayed(stack, router):
+    """What the old router has forwarded is not sent again, although the offsets are lost."""
+    cluster = stack.cluster
+    router.stop()
+    with contextlib.closing(KafkaAdminClient(bootstrap_servers=cluster.servers)) as admin:
+        admin.delete_groups([cluster.group(GROUP)])
+    stack.start("worker", "router")
+    publish(cluster, "latecomer")
+    assert asyncio.run(count_commands(cluster, "early-bird")) == 1
+
+
+@pytest.mark.parametrize("commit", ["38f171e3", "e4da470", "f761e94"])
 def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
     old = unpack_release(commit, tmp_path / "release")
     cluster, acknowledged = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}."), tmp_path / "acknowledged"
     with Stack(cluster, redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
-        stack.run("topics", "create", source=old)
-        roles = ["projector", "sequencer", "retention", *(["router"] if commit == "e4da470" else [])]
-        before = {role: stack.start("worker", role, source=old) for role in roles}
-        before["gateway"] = stack.start("serve", "--no-auth", source=old)
-        for process in before.values():
-            process.wait_ready()
+        before = start_release(stack, commit, old)
         asyncio.run(append_newer_command(cluster))
         balancer = stack.enter_context(Balancer(("127.0.0.1", 0), None))
         balancer.port = before["gateway"].port
@@ -106,26 +157,38 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
             assert client.poll() is None, "a call has failed"
 
         let_client_work()
+        if commit == "38f171e3":
+            publish(cluster, "early-bird")
         stack.run("topics", "create")
         stack.start("worker", "projector").wait_ready()
-        for role in ("sequencer", "router", "retention"):
-            stack.start("worker", role).wait_ready()
+        after = {}
+        for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router", "retention"):
+            after[role] = stack.start("worker", role).wait_ready()
             if role in before:
                 before[role].stop()
             let_client_work()
+        if commit == "38f171e3":  # The old projector and gateway meet the inbox's positions in the log.
+            until(lambda: asyncio.run(has_positions(cluster)), pause=1, patience=180)
+            let_client_work()
+            assert "passed over" not in before["projector"].log.read_text()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port
         before["gateway"].stop()
         let_client_work()
         before["projector"].stop()
-        assert stack.run("projections", "drop-old").endswith(": 2\n")
+        assert stack.run("projections", "drop-old").endswith(
+            ": 0\n" if (commit, VERSION) == ("38f171e3", 9) else ": 2\n"
+        )
         let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
 
+        if commit == "38f171e3":
+            assert_nothing_is_replayed(stack, after["router"])
         with Memory(url) as memory:
             stored = [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
         assert sorted(stored) == sorted(acknowledged.read_text().split())
         with Redis.from_url(redis.url) as keys:
             assert {key.split(b":")[1] for key in keys.keys("*{p*")} == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
-        assert "nothing differs" in stack.run("audit", "verify", "--jobs", "1")
+        stack.run("retention", "status")
+        assert "nothing differs" in stack.run("audit", "verify", "--jobs", "2" if "vectors" in before else "1")
