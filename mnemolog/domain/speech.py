@@ -14,7 +14,11 @@ _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 _RECALLED = re.compile(
     r"<recalled(?: [^<>]*)?>[^<]*</recalled>|<recalled note=[^<>]*>.*?(?:\n\n|</recalled>|\Z)", re.DOTALL
 )
-_THOUGHT_TAG = re.compile(r"<(/?)(?:think|thinking|thought|reasoning)>", re.IGNORECASE)
+_THOUGHT_NAMES = "think|thinking|thought|reasoning"
+_THOUGHT_TAG = re.compile(rf"<(/?)(?:{_THOUGHT_NAMES})>", re.IGNORECASE)
+_LEADING_THOUGHT = re.compile(
+    rf"\s*+<(?:{_THOUGHT_NAMES})>(.*?)(?:</(?:{_THOUGHT_NAMES})>\s*+|\Z)", re.IGNORECASE | re.DOTALL
+)
 _PLACEHOLDER = re.compile(
     r"\[(?:message|reasoning|(?:input_)?(?:image|audio|file)|photo|video|attachment)(?: #?\d+)?\]", re.IGNORECASE
 )
@@ -39,6 +43,15 @@ def strip_machinery(text: str, *, by_assistant: bool = False) -> str:
     if speech == NO_WORDS or _PLACEHOLDER.fullmatch(speech.strip()):
         return ""
     return text if speech == text else speech.strip()
+
+
+def split_leading_thoughts(text: str) -> tuple[str, str]:
+    """Return the thoughts in the blocks with which a text begins, and the rest. The last block may be cut off."""
+    thoughts, start = [], 0
+    while block := _LEADING_THOUGHT.match(text, start):
+        thoughts.append(block[1].strip())
+        start = block.end()
+    return "\n\n".join(filter(None, thoughts)), text[start:]
 
 
 def _strip_thoughts(text: str) -> str:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from datetime import date
 from typing import Any
 
 from mnemolog.domain.model_apis.extras import select_extras
 from mnemolog.domain.model_apis.parts import join_parts
-from mnemolog.domain.model_apis.replies import find_message, flatten_content
-from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.model_apis.replies import find_message, find_other_words, flatten_content
+from mnemolog.domain.model_apis.silence import calls_tool, is_blocked, only_thinks
+from mnemolog.domain.speech import NO_WORDS, split_leading_thoughts
 
 _OWN_FIELDS = ("role", "text", "content", "metadata", "created", "name", "title", "given")
 _API_FIELDS = (
@@ -22,8 +22,6 @@ _REPLY_FIELD_TYPES: Mapping[str, Any] = {"metadata": Mapping, "created": str | d
 """In a reply, a field with one of our names but another type is the provider's."""
 _ROLES = {"developer": "system", "model": "assistant"}
 _MAY_BE_SILENT = ("assistant", "tool")
-_TOOL_CALL = re.compile("tool_?(?:call|use)|function_?call|_call\\b|approval", re.IGNORECASE)
-_THOUGHT = re.compile("think|thought|reasoning", re.IGNORECASE)
 
 
 def convert_message(message: Any) -> Any:
@@ -49,7 +47,7 @@ def convert_message(message: Any) -> Any:
         extras["audio"] = {name: value for name, value in audio.items() if name != "data"}
     extras = select_extras(extras)
     if text in (None, "") and (extras or role in _MAY_BE_SILENT):
-        text = _find_other_words(extras) or NO_WORDS
+        text = find_other_words(extras) or NO_WORDS
     if text is not None:
         fields["text"] = text
     if extras and isinstance(metadata := fields.get("metadata") or {}, Mapping):
@@ -77,14 +75,9 @@ def convert_reply(reply: Any) -> dict[str, Any]:
     if isinstance(content, str | list | tuple | None):
         converted: dict[str, Any] = convert_message({**fields, "role": "assistant", "content": content})
         if converted["text"] != NO_WORDS or _is_known_silence(message, converted.get("metadata", {})):
-            return converted
+            return _set_thoughts_aside(converted)
     detail = "no words were found in it; pass the model's message, its parts, the chunks of its stream, or its text"
     raise ValueError(detail)
-
-
-def calls_tool(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether the metadata of a converted message has a call of a tool."""
-    return _has_kind(metadata, _TOOL_CALL)
 
 
 def _read_parts(content: Any, *, by_assistant: bool) -> tuple[str, list[Any]]:
@@ -95,28 +88,21 @@ def _read_parts(content: Any, *, by_assistant: bool) -> tuple[str, list[Any]]:
     return text, other_parts
 
 
-def _find_other_words(extras: Mapping[str, Any]) -> str:
-    """OpenAI puts a refusal, and the words of a spoken answer, beside an empty content."""
-    match extras:
-        case {"refusal": str(text)} | {"audio": {"transcript": str(text)}}:
-            return text
-        case _:
-            return ""
+def _set_thoughts_aside(message: dict[str, Any]) -> dict[str, Any]:
+    """Some servers leave a model's thoughts at the beginning of its text."""
+    thoughts, speech = split_leading_thoughts(message["text"])
+    if speech == message["text"]:
+        return message
+    metadata = message.get("metadata", {})
+    name = "inline_thinking" if "thinking" in metadata else "thinking"
+    metadata = {**metadata, **select_extras({name: thoughts})}
+    return {**message, "text": speech or NO_WORDS, **({"metadata": metadata} if metadata else {})}
 
 
 def _is_known_silence(message: Mapping[str, Any], metadata: Mapping[str, Any]) -> bool:
-    """Tell whether a reply without words only calls a tool, only thinks, or is plainly empty."""
-    if calls_tool(metadata):
+    """Tell whether a reply without words only calls a tool, only thinks, was blocked, or is plainly empty."""
+    if calls_tool(metadata) or is_blocked(metadata):
         return True
-    if parts := metadata.get("parts"):
-        return isinstance(parts, list) and all(_has_kind({"parts": [part]}, _THOUGHT) for part in parts)
+    if metadata.get("parts"):
+        return only_thinks(metadata)
     return "content" in message or "text" in message or message.keys() - {"role"} <= {*_API_FIELDS, *_OWN_FIELDS}
-
-
-def _has_kind(metadata: Mapping[str, Any], kind: re.Pattern[str]) -> bool:
-    """Tell whether a field, or one of the parts, is named after a kind."""
-    names = [*metadata]
-    for part in parts if isinstance(parts := metadata.get("parts"), list) else ():
-        if isinstance(part, Mapping):
-            names += [part["type"]] if part.get("type") else [name for name, field in part.items() if field]
-    return any(kind.search(str(name)) for name in names)

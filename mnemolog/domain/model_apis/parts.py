@@ -26,9 +26,10 @@ def join_parts(parts: Sequence[Any], *, by_assistant: bool) -> tuple[str, list[A
     """Return the text of parts, with a placeholder for each kind of media, and the parts that are neither."""
     spoken_parts, other_parts = [], []
     for part in parts:
-        if get_text(part) is not None or _find_media_kind(part):
+        is_spoken = get_text(part) is not None or _find_media_kind(part)
+        if is_spoken:
             spoken_parts.append(part)
-        elif isinstance(part, Mapping):
+        if isinstance(part, Mapping) and (not is_spoken or _read_cited_text(part)):
             other_parts.append(part)
     lines = []
     for kind, group in groupby(spoken_parts, _find_media_kind):
@@ -45,6 +46,8 @@ def get_text(part: Any) -> str | None:
             return text
         case {"type": "refusal", "refusal": str(text)}:
             return text
+        case {}:
+            return _read_cited_text(part)
         case _:
             return None
 
@@ -60,6 +63,16 @@ def strip_media(part: Any) -> Any:
     if isinstance(part, Mapping) and part.get("text") and get_text(part):
         return {name: part[name] for name in ("type", "text") if name in part}
     return part if isinstance(part, str) else strip_bytes(part)
+
+
+def _read_cited_text(part: Mapping[str, Any]) -> str | None:
+    """Return the words that a part wraps together with their citations, as Bedrock's `citationsContent` does."""
+    for name, holder in ((part.get("type"), part), *part.items()):
+        match holder:
+            case {"content": [*pieces]} if "citation" in str(name).lower():
+                texts = [piece.get("text") if isinstance(piece, Mapping) else piece for piece in pieces]
+                return "".join(text for text in texts if isinstance(text, str)) or None
+    return None
 
 
 def _find_media_kind(part: Any) -> str | None:
@@ -88,7 +101,7 @@ def _join_texts(parts: Sequence[Any], *, by_assistant: bool) -> str:
     """
     texts = [text for part in parts if (text := get_text(part))]
     are_fragments = by_assistant and (
-        any(isinstance(part, str) or part.get("citations") for part in parts)
+        any(isinstance(part, str) or part.get("citations") or _read_cited_text(part) for part in parts)
         or any(left[-1].isspace() or right[0].isspace() for left, right in pairwise(texts))
     )
     return ("" if are_fragments else "\n").join(texts)

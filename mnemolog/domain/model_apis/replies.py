@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from mnemolog.domain.model_apis.events import read_event
 from mnemolog.domain.model_apis.parts import get_text, join_parts
 
 _MESSAGE_TYPES = ("message", "message.output", "model_output")
@@ -22,8 +23,7 @@ def find_message(reply: Any) -> Mapping[str, Any]:
 
 def flatten_content(content: Sequence[Any]) -> list[Any]:
     """Return the parts in a reply's list, which may have chunks of a stream, or messages among other items."""
-    # Streams that name their events repeat the text in further events, so only the deltas count.
-    if deltas := [delta for event in content if (delta := _read_event(event)) is not None]:
+    if deltas := [delta for event in content if (delta := read_event(event)) is not None]:
         return [_join_pieces(deltas)]
     if any(_is_chunk(element) for element in content):
         return [_join_pieces([_read_chunk(element) for element in content])]
@@ -37,6 +37,17 @@ def flatten_content(content: Sequence[Any]) -> list[Any]:
         else:
             parts.append(element)
     return parts
+
+
+def find_other_words(message: Mapping[str, Any]) -> str:
+    """Return a refusal, or the words of a spoken answer. OpenAI puts them beside an empty content."""
+    match message:
+        case {"refusal": str(text)} if text:
+            return text
+        case {"audio": {"transcript": str(text)}}:
+            return text
+        case _:
+            return ""
 
 
 def _unwrap(reply: Mapping[str, Any]) -> Any:
@@ -68,21 +79,6 @@ def _merge_texts(parts: Sequence[Any]) -> list[Any]:
     return [part if (text := get_text(part)) is None else text for part in parts]
 
 
-def _read_event(event: Any) -> str | None:
-    """Return the words that an event of a stream adds, or None if it is no such event."""
-    match event:
-        case {"type": "content_block_delta", "delta": {"type": "text_delta", "text": str(text)}}:
-            return text
-        case {"type": "text_delta", "text": str(text)} | {"contentBlockDelta": {"delta": {"text": str(text)}}}:
-            return text
-        case {"type": "response.output_text.delta" | "response.refusal.delta", "delta": str(text)}:
-            return text
-        case {"type": "content.delta" | "refusal.delta", "delta": str(text)}:
-            return text
-        case _:
-            return None
-
-
 def _is_chunk(element: Any) -> bool:
     """A chunk has the form of a whole response or message. A part has a type, or a field that names its kind."""
     if not isinstance(element, Mapping) or get_text(element) is not None:
@@ -96,8 +92,7 @@ def _read_chunk(chunk: Any) -> str:
     if not _is_chunk(chunk):
         return get_text(chunk) or ""
     message = find_message(chunk)
-    pieces = [*map(get_text, _list_parts(message)), message.get("refusal")]
-    return "".join(piece for piece in pieces if isinstance(piece, str))
+    return "".join(get_text(part) or "" for part in _list_parts(message)) or find_other_words(message)
 
 
 def _list_parts(message: Mapping[str, Any]) -> Sequence[Any]:

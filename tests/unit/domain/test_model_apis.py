@@ -48,6 +48,39 @@ REPLIES = {
         {"type": "response.output_text.done", "text": WORDS},
     ],
     "bedrock's events": [{"contentBlockDelta": {"delta": {"text": piece}}} for piece in PIECES],
+    "bedrock's citations": [
+        {"text": "It is"},
+        {"citationsContent": {"content": [{"text": " hun"}, {"text": "ter"}], "citations": [{"title": "Hm."}]}},
+        {"toolResult": {"content": [{"text": "Hm."}]}},
+        {"text": "2."},
+    ],
+    "spoken deltas": [{"choices": [{"delta": {"audio": {"transcript": piece, "data": DATA}}}]} for piece in PIECES],
+    "spoken events": [
+        {"type": "response.audio.delta", "delta": "QUJD"},
+        {"type": "response.reasoning_text.delta", "delta": "Hm."},
+        *({"type": "response.audio.transcript.delta", "delta": piece} for piece in PIECES),
+    ],
+    "anthropic's events": [
+        {"type": "content_block_delta", "delta": {"type": "compaction_delta", "content": "Hm."}},
+        *({"type": "content_block_delta", "delta": {"type": "text_delta", "text": piece}} for piece in PIECES),
+        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}},
+    ],
+    "cohere 1": [
+        {"event_type": "tool-calls-chunk", "text": "Hm."},
+        *({"event_type": "text-generation", "text": piece} for piece in PIECES),
+        {"event_type": "stream-end", "response": {"text": WORDS}},
+    ],
+    "cohere 2": [{"type": "content-delta", "delta": {"message": {"content": {"text": piece}}}} for piece in PIECES],
+    **{
+        f"vercel's {field}": [
+            {"type": "start"},
+            {"type": "reasoning-delta", field: "Hm."},
+            {"type": "tool-input-delta", field: "{}"},
+            *({"type": "text-delta", field: piece} for piece in PIECES),
+        ]
+        for field in ("delta", "text", "textDelta")
+    },
+    "inline thoughts": f"\n<think>Hm.</think>\n<thinking>So.</thinking>\n\n{WORDS}",
 }
 NAMES = st.text(max_size=5).map("x_{}".format)
 VALUES = st.recursive(
@@ -116,8 +149,22 @@ def test_a_huge_field_is_left_out_and_a_thought_keeps_its_signature():
     assert message == {"role": "assistant", "text": WORDS, "metadata": {"parts": [thought]}}
 
 
+def test_only_a_leading_block_of_thoughts_goes_to_the_metadata():
+    message = convert_reply(["<thi", "nk>Hm.</think>\n", "Write <think>so</think>."])
+    assert (message["text"], message["metadata"]) == ("Write <think>so</think>.", {"thinking": "Hm."})
+
+
 @pytest.mark.parametrize(
-    "reply", [{"answer": WORDS}, [{"type": "speech", "value": WORDS}], {"content": {"value": WORDS}}, [7], 7, iter("a")]
+    "reply",
+    [
+        {"answer": WORDS},
+        {"generation": WORDS, "stop_reason": "stop"},
+        [{"type": "speech", "value": WORDS}],
+        {"content": {"value": WORDS}},
+        [7],
+        7,
+        iter("a"),
+    ],
 )
 def test_an_unknown_reply_without_words_is_refused(reply):
     with pytest.raises(ValueError, match=r"no words were found|must be a text"):
@@ -132,7 +179,14 @@ def test_an_unknown_reply_without_words_is_refused(reply):
         [OUTPUT[0], {"type": "function_call", "name": "look"}],
         {"role": "model", "parts": [{"functionCall": {"name": "look"}}]},
         [{"type": "thinking", "thinking": "Hm."}],
+        "<think>Hm, or",
+        [{"messageStart": {"role": "assistant"}}, {"contentBlockDelta": {"delta": {"toolUse": {"input": "{}"}}}}],
+        [{"type": "content_block_start", "content_block": {"type": "tool_use"}}, {"type": "message_stop"}],
+        [{"type": "start"}, {"type": "reasoning-delta", "delta": "Hm."}],
+        {"promptFeedback": {"blockReason": "SAFETY"}, "modelVersion": "any"},
+        [{"promptFeedback": {"blockReason": "SAFETY"}}],
+        {"candidates": [{"finishReason": "A_NEW_FILTER"}]},
     ],
 )
-def test_a_reply_that_only_thinks_or_calls_a_tool_is_kept_without_words(reply):
+def test_a_reply_that_only_thinks_calls_a_tool_or_was_blocked_is_kept_without_words(reply):
     assert convert_reply(reply)["text"] == NO_WORDS
