@@ -35,6 +35,7 @@ _PAGE_ROWS = 500
 _COUNTED_KINDS = ("memories", "retired", "messages", "spaces", "sessions")
 _OMITTED_FIELDS = {"ordinal", "source", "text_version", "touched", "invoker", "user", "number", "extraction_due"}
 _OMITTED_FIELDS |= {"moved", "original", "kept", "piece", "seen_by", "partly", "unread", "learn", "learner"}
+_OMITTED_FIELDS |= {"regenerated"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ORDER_OF_STORING = itemgetter("created", "ordinal")
 """Memories that were learned together have the same time, and their order decides which replaces which."""

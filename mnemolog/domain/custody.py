@@ -110,7 +110,8 @@ CUSTODY: dict[type[Payload], Custody] = {
     memory.MemoryDeleted: _declare_bookkeeping("with_piece", OnRestore.HIDE),
     memory.MemoryErased: _declare_lasting("took ended with_piece", OnRestore.ERASE),
     message.MessageAdded: _declare_content(
-        "agent invoker group content metadata name title", "number role created given learn learner question"
+        "agent invoker group content metadata name title",
+        "number role created given learn learner question regenerated",
     ),
     message.MessageRead: _declare_bookkeeping("piece tokens partly unread seen_by"),
     message.MessageWithdrawn: _declare_content("", "undo", OnRestore.REVISE),

@@ -99,5 +99,5 @@ def make_row(identifier: str, added: MessageAdded, time: int) -> Json:
         "created": time,
         "number": added.number,
         **map_original_time("said", added.created),
-        **added.model_dump(include={"name", "title", "given", "learner", "question"}, exclude_none=True),
+        **added.model_dump(include={"name", "title", "given", "learner", "question", "regenerated"}, exclude_none=True),
     }

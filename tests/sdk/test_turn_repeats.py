@@ -10,6 +10,7 @@ from mnemolog.client import Invalid, NotFound
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.service.conversations.use_cases import Conversations
 from mnemolog.service.errors import ServiceError
+from mnemolog.service.turns import pairs
 from tests.support.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
@@ -99,6 +100,52 @@ def test_of_two_regenerations_at_once_the_later_answer_stays(talk):
     second.finish("Black.")
     first.finish("White.")
     assert list_texts(talk) == ["Tea?", "White."]
+
+
+@pytest.mark.parametrize("key", [None, "1"])
+def test_a_first_request_that_finishes_late_yields_to_the_regeneration(talk, key):
+    first = talk.begin_turn("Tea?", idempotency_key=key)
+    new = talk.regenerate(first.question.id, idempotency_key="2").finish("Black.")
+    assert first.finish("Green.") == new
+    assert list_texts(talk) == ["Tea?", "Black."]
+
+
+def test_a_first_request_also_yields_to_a_regeneration_between_its_check_and_its_write(monkeypatch):
+    read_regenerated = pairs.read_regenerated
+
+    async def miss_once(*_):
+        monkeypatch.setattr(pairs, "read_regenerated", read_regenerated)
+
+    with Memory(":memory:", model="hashing") as memory:
+        talk = memory.conversation("chat", user="ann")
+        first = talk.begin_turn("Tea?")
+        new = talk.regenerate(first.question.id).finish("Black.")
+        monkeypatch.setattr(pairs, "read_regenerated", miss_once)
+        assert first.finish("Green.") == new
+        assert list_texts(talk) == ["Tea?", "Black."]
+
+
+def test_an_answer_is_replaced_by_its_own_id_also_in_a_repeat(server, tenant, talk):
+    old = talk.begin_turn("Tea?").finish("Green.")
+    token = server.operate("tokens", "create", "--tenant", tenant)["token"]
+    with Http(server.url, {**bearer(token), "Idempotency-Key": "1"}) as http:
+        body = {"user": "ann", "answer": "Black.", "given": []}
+        replies = [http.send("PUT", f"/conversations/chat/turns/{old.id}/answer", body) for _ in "ab"]
+    assert [reply.json()["id"] for reply in replies] == [talk.messages()[-1].id] * 2
+    assert list_texts(talk) == ["Tea?", "Black."]
+
+
+def test_a_repeat_whose_answer_is_gone_is_refused_before_a_model_is_asked(talk):
+    talk.begin_turn("Tea?", idempotency_key="1")
+    turn = talk.begin_turn("Tea?", idempotency_key="1")
+    talk.delete_message(turn.finish("Green.").id)
+    with pytest.raises(NotFound, match="new key"):
+        talk.begin_turn("Tea?", idempotency_key="1")
+    for key in "23":
+        talk.regenerate(turn.question.id, idempotency_key=key).finish(f"Blend {key}.")
+    with pytest.raises(NotFound, match="new key"):
+        talk.regenerate(turn.question.id, idempotency_key="2")
+    assert list_texts(talk) == ["Tea?", "Blend 3."]
 
 
 def test_a_repeat_completes_a_regeneration_that_was_cut_off(monkeypatch):

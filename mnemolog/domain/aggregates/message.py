@@ -92,7 +92,7 @@ class NewMessage(Part):
     `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
     from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
     `learner`: the writer's own language model, which is the only one that may learn from it unasked.
-    `question`: the message that it answers.
+    `question`: the message that it answers. `regenerated`: it takes the place of other answers to that.
     """
 
     role: MessageRole
@@ -104,6 +104,7 @@ class NewMessage(Part):
     given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] | None = None
     learner: OwnLearner | None = None
     question: Id | None = None
+    regenerated: bool | None = None
 
 
 class AddMessage(Command):
@@ -163,6 +164,7 @@ class MessageAdded(Payload):
     learn: bool = False
     learner: str | None = None
     question: str | None = None
+    regenerated: bool | None = None
 
 
 class MessageRead(Payload):

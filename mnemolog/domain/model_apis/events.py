@@ -18,7 +18,8 @@ def read_event(event: Any) -> str | None:
     """Return the words that an event adds, or None. Streams repeat their text in further events, which add none."""
     if not isinstance(event, Mapping):
         return None
-    name, payload = _get_name(event), event
+    name = _get_name(event)
+    payload: Any = event
     if not name:  # Bedrock names an event by the field that holds it.
         name, payload = next(((name, event[name]) for name in event if is_piece(str(name))), ("", event))
     if not is_piece(name) or _MACHINERY.search(name):

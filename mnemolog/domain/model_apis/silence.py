@@ -11,7 +11,7 @@ from mnemolog.domain.model_apis.events import is_piece
 _TOOL_CALL = re.compile("tool.?(?:call|use)|function_?call|_call\\b|approval", re.IGNORECASE)
 _THOUGHT = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)
-_USUAL_END = re.compile("stop|end|eos|complet|finish|success|length|max|limit", re.IGNORECASE)
+_USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
 _MAX_DEPTH = 4
 
 

@@ -88,7 +88,7 @@ class MessageRow(TypedDict):
     `piece`: the one in which a model has read it; None if that failed, or if it is `unread` again. `partly`: it may be
     read once more. `seen_by`: see `list_pieces`. `learn`: it is for the learning worker. `undo`:
     the last one that withdrew or reinstated it. The answer of a turn has the ids of its `question`, and of the
-    `command` that added it.
+    `command` that added it, and may be `regenerated`.
     """
 
     id: str
@@ -106,6 +106,7 @@ class MessageRow(TypedDict):
     given: NotRequired[list[GivenRow]]
     question: NotRequired[str]
     command: NotRequired[str]
+    regenerated: NotRequired[bool]
     piece: NotRequired[str | None]
     unread: NotRequired[bool]
     partly: NotRequired[bool]

@@ -65,7 +65,10 @@ class TurnEnd(ConversationName):
 
 
 class Replacement(TurnEnd):
-    """Another answer to the question `id`. The earlier ones are erased once it is stored, unless it has no words."""
+    """Another answer. `id` is that of the question, or of an answer to it.
+
+    The earlier answers are erased once it is stored, unless it has no words.
+    """
 
     replaces: Annotated[list[str], Field(max_length=GIVEN_LIMIT)] = Field(
         default_factory=list, description="as the regeneration's start returned it"
@@ -73,9 +76,10 @@ class Replacement(TurnEnd):
 
 
 class NewAnswer(NewMessage):
-    """A message with the id of the `question` that it answers."""
+    """A message with the id of the `question` that it answers. A `regenerated` one takes the place of others."""
 
     question: str
+    regenerated: bool | None = None
 
 
 class PromptMessage(ResultModel):
@@ -89,7 +93,7 @@ class BegunTurn(ResultModel):
     """The stored `question`, the `messages` to send to a model, and the `given` to finish the turn with.
 
     The messages have at most one system message, and then alternate from the person's side. `answer` is set if the
-    turn is repeated and has been finished. Only a regeneration has `replaces`, to finish it with.
+    turn is repeated and has been finished; it may be `withdrawn`. Only a regeneration has `replaces`, for its end.
     """
 
     question: Message

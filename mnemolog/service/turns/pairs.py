@@ -50,6 +50,12 @@ def choose_answer(answers: Sequence[MessageRow]) -> MessageRow | None:
     return max(with_words, key=lambda row: (not row.get("withdrawn"), row["number"]), default=None)
 
 
+async def read_regenerated(ports: Ports, tenant: str, question: MessageRow) -> MessageRow | None:
+    """Return the answer that a regeneration has stored for a question, if it stands."""
+    answers = await read_answers(ports, tenant, question)
+    return choose_answer([row for row in answers if row.get("regenerated") and not row.get("withdrawn")])
+
+
 async def read_question(ports: Ports, tenant: str, message: MessageRow) -> MessageRow | None:
     """Return a question itself, or that of an answer. None if it has none, or if that is erased."""
     if message["role"] != "ASSISTANT":

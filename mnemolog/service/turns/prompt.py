@@ -25,32 +25,59 @@ def build_prompt(
     instructions: str | None, context: str, rows: Sequence[MessageRow], question: str | list[Any]
 ) -> list[PromptMessage]:
     """Return the prompt for a question that follows `rows`."""
-    rows = [row for row in _order_by_turn(rows) if not row.get("withdrawn") and row["content"] != NO_WORDS]
+    question_ids = _map_to_questions(rows)
+    rows = [
+        row for row in _order_by_turn(rows, question_ids) if not row.get("withdrawn") and row["content"] != NO_WORDS
+    ]
     system_texts = [instructions or "", *(row["content"] for row in rows if row["role"] == "SYSTEM"), context]
     system = _join_paragraphs(system_texts)
-    # Model APIs refuse a tool's result without its call, so neither is speech.
-    speeches = [(row["role"].lower(), speech) for row in rows if (speech := extract_speech(row)).strip()]
+    speeches = _list_speeches(rows, question_ids)
     runs = [(role, [text for _, text in run]) for role, run in groupby(speeches, itemgetter(0))]
     unanswered = runs.pop()[1] if runs and runs[-1][0] == "user" else []
-    if runs and runs[0][0] == "assistant":
-        runs.insert(0, ("user", [_OPENING]))
     messages: list[tuple[str, Any]] = [("system", system)] if system else []
     messages += [(role, _join_paragraphs(texts)) for role, texts in runs]
     messages.append(("user", _add_unanswered(unanswered, question)))
     return [PromptMessage.model_validate({"role": role, "content": content}) for role, content in messages]
 
 
-def _order_by_turn(rows: Sequence[MessageRow]) -> list[MessageRow]:
+def _map_to_questions(rows: Sequence[MessageRow]) -> dict[str, str]:
+    """Return the id of each row's question. The first row stands in for an unnamed one that is older than all."""
+    question_ids = {}
+    last_id = rows[0]["id"] if rows else ""
+    for row in rows:
+        if row["role"] == "USER":
+            last_id = row["id"]
+        question_ids[row["id"]] = last_id if row["role"] == "USER" else row.get("question", last_id)
+    return question_ids
+
+
+def _order_by_turn(rows: Sequence[MessageRow], question_ids: Mapping[str, str]) -> list[MessageRow]:
     """Move each answer before the next question. It is stored later if turns overlap, or if it was regenerated."""
     questions = [row for row in rows if row["role"] == "USER"]
     turns = {row["id"]: sum(question["number"] <= row["number"] for question in questions) for row in rows}
 
-    def find_turn(row: MessageRow) -> int:
-        question_id = row.get("question", row["id"])
+    def find_turn(row: MessageRow) -> tuple[int, str]:
+        question_id = question_ids[row["id"]]
         # Ids begin with their time, so a missing question is either older than all rows, or erased.
-        return turns.get(question_id, 0 if question_id < rows[0]["id"] else turns[row["id"]])
+        turn = turns.get(question_id, 0 if question_id < rows[0]["id"] else turns[row["id"]])
+        return turn, "" if turn and question_id in turns else question_id
 
     return sorted(rows, key=find_turn)
+
+
+def _list_speeches(rows: Sequence[MessageRow], question_ids: Mapping[str, str]) -> list[tuple[str, str]]:
+    """Return roles and texts. An answer whose question is not shown gets an opening, so that it joins no other turn."""
+    speeches = []
+    shown_id = None
+    for row in rows:
+        # Model APIs refuse a tool's result without its call, so neither is speech.
+        if not (speech := extract_speech(row)).strip():
+            continue
+        if row["role"] == "ASSISTANT" and question_ids[row["id"]] != shown_id:
+            speeches.append(("user", _OPENING))
+        shown_id = question_ids[row["id"]]
+        speeches.append((row["role"].lower(), speech))
+    return speeches
 
 
 def _join_paragraphs(texts: Sequence[str]) -> str:

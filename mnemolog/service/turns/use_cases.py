@@ -6,13 +6,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
-from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.aggregates.message import DeleteMessage, Given, MessageTarget
 from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
 from mnemolog.domain.model_apis.messages import convert_reply
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
 from mnemolog.domain.speech import NO_WORDS, strip_machinery
-from mnemolog.domain.values.ids import proposal_id, time_in
-from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.ids import make_id, proposal_id, slot_in, time_in
+from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.late_echoes import withdraw_late_echo
 from mnemolog.service.conversations.models import ConversationName, Message, MessageId, NewMessage, NewMessages
@@ -39,6 +39,7 @@ from mnemolog.service.use_case import UseCases, use_case
 _MESSAGE = "message"
 _ANSWER_KEY = "answer"
 _REPLACEMENT_KEY = "replacement"
+_NO_QUESTION = "this message has no question, or its question was erased or undone"
 
 
 class Turns(UseCases):
@@ -49,33 +50,51 @@ class Turns(UseCases):
         """Store a question, and return the messages for a model. A repeat also has its answer, if that is stored."""
         fields = {"role": "user", "content": request.question, "title": request.title}
         new = parse_request(NewMessage, _add_caller_fields(request, fields))
+        start_time = self.ports.clock()
         # The context comes first, so a refused option stores nothing, and no search waits for the question's vector.
         context = await self._recall(ctx, request, new.text, max(request.recent, request.skip_last))
         question = await self._append(ctx, request, new)
         answer = None
         if ctx.idempotency_key and (row := await self.ports.queries.message(ctx.tenant, question.id)):
             answer = pairs.choose_answer(await pairs.read_answers(self.ports, ctx.tenant, row))
+            is_repeat = row["created"] < start_time
+            if answer is None and is_repeat and await self._is_key_spent(ctx, _ANSWER_KEY, row):
+                # The first request may have finished just now.
+                answer = pairs.choose_answer(await pairs.read_answers(self.ports, ctx.tenant, row))
+                if answer is None:
+                    raise _make_spent_key_error()
         return await self._make_turn(ctx, request, question, request.question, context, answer)
 
     @use_case()
     async def finish(self, ctx: Context, request: TurnEnd) -> Message:
-        """Store the answer to a question. A repeat with the same idempotency key returns the stored answer."""
-        question = await self._read_message(ctx, request, request.id)
-        return await self._store_answer(ctx, request, question, _ANSWER_KEY)
+        """Store the answer to a question. A repeat with the same idempotency key returns the stored answer.
+
+        If the question was regenerated meanwhile, that answer stays, and is returned.
+        """
+        message = await self._read_message(ctx, request, request.id)
+        question = await pairs.read_question(self.ports, ctx.tenant, message) or message
+        regenerated = await pairs.read_regenerated(self.ports, ctx.tenant, question)
+        if regenerated is None:
+            answer = await self._store_answer(ctx, request, question, _ANSWER_KEY)
+            # A regeneration erases only the answers before its own, so one that came in between has missed this one.
+            regenerated = await pairs.read_regenerated(self.ports, ctx.tenant, question)
+            if regenerated is None or regenerated["number"] >= answer.number:
+                return answer
+            await self._remove_answer(ctx, question, answer.id)
+        return Message.from_row(regenerated)
 
     @use_case(erases=True)
     async def regenerate(self, ctx: Context, request: Regeneration) -> BegunTurn:
         """Return the turn of a stored question or answer again. The old answer stays until a new one replaces it."""
+        message = await self._read_replaced(ctx, request)
         answer = await self._find_replacement(ctx, request)
-        try:
-            message = await self._read_message(ctx, request, request.id)
-        except ServiceError:
-            if answer is None:
-                raise
-            message = answer
         question = await pairs.read_question(self.ports, ctx.tenant, message)
         if question is None or question.get("withdrawn") or not (text := strip_machinery(question["content"])):
-            raise ServiceError(Reason.NOT_FOUND, "this message has no question, or its question was erased or undone")
+            raise ServiceError(Reason.NOT_FOUND, _NO_QUESTION)
+        if answer is None and message is question and await self._is_key_spent(ctx, _REPLACEMENT_KEY, question):
+            answer = await self._find_replacement(ctx, request)  # The first request may have finished just now.
+            if answer is None:
+                raise _make_spent_key_error()
         if answer and answer["question"] != question["id"]:
             raise ServiceError(Reason.KEY_REUSED, "this Idempotency-Key has regenerated another answer; use a new key")
         replaces = []
@@ -94,9 +113,11 @@ class Turns(UseCases):
     @use_case(erases=True)
     async def replace_answer(self, ctx: Context, request: Replacement) -> Message:
         """Store another answer to a question, and then erase the earlier ones."""
-        question = await self._read_message(ctx, request, request.id)
+        question = await pairs.read_question(self.ports, ctx.tenant, await self._read_replaced(ctx, request))
+        if question is None:
+            raise ServiceError(Reason.NOT_FOUND, _NO_QUESTION)
         answer = await self._store_answer(ctx, request, question, _REPLACEMENT_KEY)
-        await self._remove_replaced(ctx, answer, question, request.replaces)
+        await self._remove_replaced(ctx, answer, question, [request.id.lower(), *request.replaces])
         return answer
 
     # ---- the prompt --------------------------------------------------------------------------------------------------
@@ -149,12 +170,35 @@ class Turns(UseCases):
             raise not_found_error(_MESSAGE)
         return row
 
+    async def _read_replaced(self, ctx: Context, request: Regeneration | Replacement) -> MessageRow:
+        """Return the message that a regeneration names, or the answer that has replaced it under the same key."""
+        try:
+            return await self._read_message(ctx, request, request.id)
+        except ServiceError:
+            if replacement := await self._find_replacement(ctx, request):
+                return replacement
+            raise
+
+    async def _is_key_spent(self, ctx: Context, key_part: str, question: MessageRow) -> bool:
+        """Tell whether this call's key has stored an answer, which may be erased by now.
+
+        Only the sequencer still knows. It is sent a command under that key which it must refuse in any case: for the
+        key if that is spent, and else because no message has the id. A refusal spends no key.
+        """
+        if ctx.idempotency_key is None:
+            return False
+        unused_id = make_id(0, slot_in(question["id"]), self.ports.entropy(32), 0)
+        probe = DeleteMessage(target=MessageTarget(message=unused_id))
+        (result,) = await self.ports.bus.send_many(_extend_key(ctx, key_part), [probe])
+        return isinstance(result, Rejected) and result.reason is Reason.KEY_REUSED
+
     async def _store_answer(self, ctx: Context, request: TurnEnd, question: MessageRow, key_part: str) -> Message:
         try:
             reply = convert_reply(request.answer)
         except ValueError as error:
             raise invalid_argument(str(error), "answer") from None
         fields = {**reply, "given": request.given, "question": question["id"]}
+        fields |= {"regenerated": True} if key_part == _REPLACEMENT_KEY else {}
         new = parse_request(NewAnswer, _add_caller_fields(request, fields))
         has_words = new.text != NO_WORDS
         # A reply that only calls a tool must not use up the key of the answer that follows it.
@@ -184,7 +228,7 @@ class Turns(UseCases):
             raise ServiceError(Reason.NOT_FOUND, "the message was added, and has been erased since")
         return added.items[0]
 
-    async def _find_replacement(self, ctx: Context, request: Regeneration) -> MessageRow | None:
+    async def _find_replacement(self, ctx: Context, request: Regeneration | Replacement) -> MessageRow | None:
         """Return the answer that an earlier call with this key has led to. The message that it names may be gone."""
         if ctx.idempotency_key is None:
             return None
@@ -201,7 +245,6 @@ class Turns(UseCases):
         """Erase the earlier answers that name the question, and those in `named_ids`, if the new one can stand."""
         if answer.withdrawn or not answer.text:
             return
-        unkeyed_ctx = replace(ctx, idempotency_key=None, request_bytes=None)
         after = PageEnd(question["created"], question["id"])
         old_ids = [
             row["id"]
@@ -210,15 +253,25 @@ class Turns(UseCases):
             if row.get("question") == question["id"] or ("question" not in row and row["id"] in named_ids)
         ]
         for old_id in old_ids:
-            try:
-                await Conversations(self.ports).delete_message(unkeyed_ctx, MessageId(id=old_id))
-            except ServiceError as error:
-                if error.reason is Reason.HELD:  # A legal hold keeps it, but no model need see it again.
-                    target = UndoTarget(agent=answer.agent, invoker=answer.user, undo=proposal_id("replaced", old_id))
-                    command = Undo(target=target, parts=(SetWithdrawn(message=old_id, withdrawn=True),))
-                    await self.ports.bus.send_many(unkeyed_ctx, [command])
-                elif error.reason is not Reason.NOT_FOUND:
-                    raise
+            await self._remove_answer(ctx, question, old_id)
+
+    async def _remove_answer(self, ctx: Context, question: MessageRow, answer_id: str) -> None:
+        unkeyed_ctx = replace(ctx, idempotency_key=None, request_bytes=None)
+        try:
+            await Conversations(self.ports).delete_message(unkeyed_ctx, MessageId(id=answer_id))
+        except ServiceError as error:
+            if error.reason is Reason.HELD:  # A legal hold keeps it, but no model need see it again.
+                undo_id = proposal_id("replaced", answer_id)
+                target = UndoTarget(agent=question["agent"], invoker=question["invoker"], undo=undo_id)
+                command = Undo(target=target, parts=(SetWithdrawn(message=answer_id, withdrawn=True),))
+                await self.ports.bus.send_many(unkeyed_ctx, [command])
+            elif error.reason is not Reason.NOT_FOUND:
+                raise
+
+
+def _make_spent_key_error() -> ServiceError:
+    detail = "the answer under this Idempotency-Key has been erased or replaced since; use a new key to ask again"
+    return ServiceError(Reason.NOT_FOUND, detail)
 
 
 def _make_filter(ctx: Context, conversation: ConversationName) -> Filter:

@@ -89,6 +89,17 @@ def test_the_web_application_recalls_keeps_people_apart_and_forgets(client, mode
     assert "joanna" not in client.get("/me").text + client.delete("/me").text
 
 
+def test_a_retry_shows_no_answer_that_was_undone(client, model):
+    post = partial(client.post, "/chats/a", json={"question": "Hello"}, headers={"Idempotency-Key": "1"})
+
+    async def undo():
+        await (await client.app.state.memory.undo(conversation="a", user="ann")).apply()
+
+    assert post().text == "Noted."
+    client.portal.call(undo)
+    assert (post().status_code, len(model.asked)) == (404, 1)
+
+
 def test_a_stream_that_breaks_off_changes_no_answer_and_can_be_retried(client, model):
     def post(path, *, fails, key):
         model.says = partial(stream_reply, last='{"error": {"message": "overloaded"}}') if fails else stream_reply

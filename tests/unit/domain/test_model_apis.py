@@ -150,7 +150,7 @@ def test_a_huge_field_is_left_out_and_a_thought_keeps_its_signature():
 
 
 def test_only_a_leading_block_of_thoughts_goes_to_the_metadata():
-    message = convert_reply(["<thi", "nk>Hm.</think>\n", "Write <think>so</think>."])
+    message = convert_reply(["<", "think>Hm.</think>\n", "Write <think>so</think>."])
     assert (message["text"], message["metadata"]) == ("Write <think>so</think>.", {"thinking": "Hm."})
 
 

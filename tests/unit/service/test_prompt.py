@@ -42,6 +42,20 @@ def test_roles_alternate_and_all_speech_stands_once(messages, instructions, cont
         assert roles == [row["role"].lower()] * is_shown
 
 
+@pytest.mark.parametrize("link", [{}, {"question": "-2"}])
+def test_an_answer_whose_question_is_missing_joins_no_other_turn(link):
+    rows = make_rows(
+        {"role": "ASSISTANT", "content": "Paris.", **link},
+        {"role": "USER", "content": "Spain?"},
+        {"role": "ASSISTANT", "content": "Madrid.", "question": "1"},
+        {"role": "ASSISTANT", "content": "Its question is erased.", "question": "2a"},
+        {"role": "ASSISTANT", "content": "Regenerated.", "question": "-1"},
+    )
+    contents = [message.content for message in build_prompt(None, "", rows, "Why?")]
+    assert contents[::2] == ["[…]", "[…]", "Spain?", "[…]", "Why?"]
+    assert contents[1::2] == ["Regenerated.", "Paris.", "Madrid.", "Its question is erased."]
+
+
 def test_a_question_that_is_sent_again_stands_once():
     rows = make_rows(*({"role": "USER", "content": text} for text in ("Hello", "Why?", "Why?")))
     assert [message.content for message in build_prompt(None, "", rows, "Why?")] == ["Hello\n\nWhy?"]
