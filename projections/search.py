@@ -27,6 +27,7 @@ from mnemolog.projections.recall.message_search import MessageSearch
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.small_talk import SmallTalk
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
 from mnemolog.projections.vectors.message_indexer import MessageIndexer, MessageIndexing
@@ -65,6 +66,7 @@ class ScopedSearch:
         self._embedder = embedder
         self._behind = behind
         self._queries = QueryBatcher(embedder)
+        self._small_talk = SmallTalk(embedder, self._queries)
         self._wait = wait
         self._partitions = partitions
         self._words = WordSearch(store, cache_bytes // 4)
@@ -98,7 +100,8 @@ class ScopedSearch:
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
         partition = self._find_partition(scope)
-        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS))
+        text = keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS)
+        query = LazyEncoding(self._small_talk.encode_turn, text, self._wait)
         if "messages" not in question.include:
             of_memories = _ask_for_memories(question, read_topic(question, MessageTable()))
             return await self._memories.find(partition, scope, of_memories, query), MessageAnswer([])
@@ -146,7 +149,7 @@ class ScopedSearch:
         return partition_of(slot_of(*scope), self._partitions)
 
     def _encode(self, text: str) -> LazyEncoding:
-        return LazyEncoding(self._queries, text, self._wait)
+        return LazyEncoding(self._queries.encode, text, self._wait)
 
 
 def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:

@@ -31,12 +31,14 @@ class Tokens(NamedTuple):
 class Encoding(NamedTuple):
     """A text's vector, as `Embedder.embed` returns it, and its tokens if the model has vectors for them.
 
-    For a query, `readable` is the share of it that the model can read.
+    For a query, `readable` is the share of it that the model can read, and `small_talk_level` the cosine up to which
+    a text may match it merely as small talk.
     """
 
     vector: Sequence[float]
     tokens: Tokens | None = None
     readable: float = 1.0
+    small_talk_level: float = 0.0
 
 
 Steps = Generator[None, None, Sequence[Encoding]]

@@ -1,4 +1,4 @@
-"""What is known of the built-in models: which scripts they read."""
+"""What is known of the built-in models: which scripts they read, and how they see small talk."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ class ModelTraits(NamedTuple):
     """Of an unknown model, nothing is assumed."""
 
     reads_only_latin: bool = False
+    small_talk: tuple[float, float] | None = None
+    """The cosines with small talk up to which a turn is surely a request, and from which it is surely none."""
 
     def measure_readable(self, text: str) -> float:
         """Return the share of a text's letters that the model can read. By bytes, as a Chinese character says more."""
@@ -22,7 +24,7 @@ class ModelTraits(NamedTuple):
         return 1 - len(_LATIN.sub("", letters).encode()) / max(len(letters.encode()), 1)
 
 
-_TRAITS = {"all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True)}
+_TRAITS = {"all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True, small_talk=(0.17, 0.62))}
 
 
 def find_traits(model: str) -> ModelTraits:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
@@ -107,9 +107,9 @@ def _settle(query: _PendingQuery, result: Encoding | Exception) -> None:
 class LazyEncoding:
     """A query's encoding, made when the first of several searches asks for it."""
 
-    def __init__(self, batcher: QueryBatcher, text: str, seconds: float) -> None:
+    def __init__(self, encode_query: Callable[[str], Awaitable[Encoding]], text: str, seconds: float) -> None:
         self.text = text
-        self._batcher = batcher
+        self._encode_query = encode_query
         self._seconds = seconds
         self._lock = asyncio.Lock()
         self._encoding: Encoding | None = None
@@ -118,5 +118,5 @@ class LazyEncoding:
         """Return the encoding. Raises TimeoutError after `seconds`, and what the model raises."""
         async with asyncio.timeout(self._seconds), self._lock:
             if self._encoding is None:
-                self._encoding = await self._batcher.encode(self.text)
+                self._encoding = await self._encode_query(self.text)
         return self._encoding

@@ -126,11 +126,11 @@ class MessageIndex:
     def remember_query(self, text: str, encoding: Encoding) -> None:
         """Keep a query's encoding for the message with its text, which callers store before or after the search.
 
-        Only the models with token vectors are known to encode a query like a stored text. The two queries before it
-        are kept, too: the last turn may have made two searches, and its message may be embedded only now.
+        Only the models with token vectors are known to encode a query like a stored text. The three queries before
+        it are kept, too: the last turn may have made three searches, and its message may be embedded only now.
         """
         if encoding.tokens is not None:
-            self._last_queries = dict([*self._last_queries.items()][-2:]) | {text: encoding}
+            self._last_queries = dict([*self._last_queries.items()][-3:]) | {text: encoding}
 
     async def request_vectors(self, indexing: MessageIndexing) -> None:
         """Ask for the vectors that the open table lacks. Raises Unavailable."""

@@ -96,7 +96,8 @@ class MessageRanking:
         self._needs_reason = question.for_prompt and question.threshold != 0 and not topic.selects
         if self._needs_reason or topic.selects:
             readable_cosines = cosines if self._readable >= WEIGHTS.readable else None
-            self._reasons = find_reasons(table, question.text, words, readable_cosines)
+            small_talk_level = encoding.small_talk_level if encoding else 0.0
+            self._reasons = find_reasons(table, question.text, words, readable_cosines, small_talk_level)
             self._repeats_query = table.find_copies(question.text)
         self._eligible = self._selected
         if topic.selects:
@@ -226,13 +227,15 @@ class MessageRanking:
         return merged, copy_scores
 
 
-def find_reasons(table: MessageTable, query: str, coverage: Scores, cosines: Cosines | None) -> Reasons:
+def find_reasons(
+    table: MessageTable, query: str, coverage: Scores, cosines: Cosines | None, small_talk_level: float
+) -> Reasons:
     """Return what speaks for each message. Where words decide alone, stop words such as "what is the" do not count."""
     has_cosine = table.embedded & (cosines is not None)
     if not has_cosine.all():
         subject = strip_chinese_stop_words(" ".join(word for word in query.split() if not is_stop_word(word)))
         coverage = np.where(has_cosine, coverage, table.texts.scores(subject))
-    return weigh_reasons(coverage, cosines, table.embedded, table.is_repeat)
+    return weigh_reasons(coverage, cosines, table.embedded, table.is_repeat, small_talk_level)
 
 
 def standardise(scores: Scores, hidden_variance: float = 0.0) -> Scores:
@@ -294,7 +297,8 @@ def score_form(table: MessageTable, question: MessageQuestion, lone: Mask) -> Sc
     lengths = np.clip(table.length, 1, WEIGHTS.longest)
     scores: Scores = -WEIGHTS.length * np.abs(np.log(lengths / WEIGHTS.best_length))
     # "I avoid dairy" is short and has few tokens to match, but it says all.
-    scores[lone & ~table.asks & (lengths < WEIGHTS.best_length)] = WEIGHTS.lone_statement
+    gain = WEIGHTS.lone_statement_in_prompt if question.for_prompt else WEIGHTS.lone_statement
+    scores[lone & ~table.asks & (lengths < WEIGHTS.best_length)] = gain
     return scores + WEIGHTS.assistant * table.by_assistant if question.prefer_user else scores
 
 

@@ -26,7 +26,10 @@ class Reasons(NamedTuple):
     reason: Scores
     """The cosine, and some of the share of the query that the candidate's words cover."""
     strength: Scores
-    """The reason with the cosine counted from the owner's mean, which is high in German or within one project."""
+    """The reason with the cosine counted from the owner's mean, which is high in German or within one project.
+
+    For a turn that is near to small talk, it is counted from that level, if this is higher.
+    """
 
     def find_sufficient(self, threshold: float | None) -> Mask:
         """Return which candidates have reason enough. A caller's threshold judges those that have a cosine."""
@@ -36,7 +39,9 @@ class Reasons(NamedTuple):
         )
 
 
-def weigh_reasons(coverage: Scores, cosines: Cosines | None, embedded: Mask, is_repeat: Mask) -> Reasons:
+def weigh_reasons(
+    coverage: Scores, cosines: Cosines | None, embedded: Mask, is_repeat: Mask, small_talk_level: float = 0.0
+) -> Reasons:
     """Return the reasons. Words stand in for a missing cosine, and equal texts count once for the mean."""
     by_words_alone = WEIGHTS.coverage_alone * coverage
     if cosines is None:
@@ -44,10 +49,15 @@ def weigh_reasons(coverage: Scores, cosines: Cosines | None, embedded: Mask, is_
     counted = cosines.plain[embedded & ~is_repeat]
     mean = np.where(counted == NOT_COMPARED, cosines.hidden_mean, counted).sum() / (len(counted) + WEIGHTS.unseen_texts)
     by_words = WEIGHTS.coverage * coverage
+    strength = (cosines.plain - mean) / (1 - mean) + by_words
+    if small_talk_level > max(mean, 0):
+        # "how is my mother doing" is near to a greeting, too, so a clear match still lets one message in.
+        least = np.where(strength >= WEIGHTS.clear_match, WEIGHTS.least_reason, -np.inf)
+        strength = np.maximum((cosines.plain - small_talk_level) / (1 - small_talk_level) + by_words, least)
     return Reasons(
         np.where(embedded, cosines.plain, np.nan),
         np.where(embedded, cosines.plain + by_words, by_words_alone),
-        np.where(embedded, (cosines.plain - mean) / (1 - mean) + by_words, by_words_alone),
+        np.where(embedded, strength, by_words_alone),
     )
 
 

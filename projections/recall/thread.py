@@ -1,7 +1,7 @@
 """Find the earlier turns that a turn may continue. Its place in the conversation decides, and not its wording.
 
 "Evening is good" says nothing of the menu that is being planned. So a turn that is short, or that follows a question of
-the assistant, is also searched together with the person's turns before it.
+the assistant, also gets what its request finds, and what all turns since then find together.
 """
 
 from __future__ import annotations

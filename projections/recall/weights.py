@@ -40,6 +40,8 @@ class Weights:
     """Bytes. A message loses `length` times the logarithm of how much shorter or longer it is than the best."""
     lone_statement: float = 0.4
     """What a short statement gains instead, if it is all that a person said in its conversation."""
+    lone_statement_in_prompt: float = 1.6
+    """The same for a prompt. A request seldom shares a word with the preference that it needs, and gets few lines."""
     assistant: float = -1.25
     conversation: float = 0.25
     """The share of its conversation's best score that each message gains."""
@@ -63,10 +65,16 @@ class Weights:
     """What the share of the query that a message's words cover adds to its cosine, and what it counts without one."""
     least_reason: float = 0.2
     """The reason that each message needs, and the strength at which the best one lets one message in."""
-    doubling: float = 0.05
+    doubling: float = 0.06
     """So much more strength lets twice as many messages in."""
     unseen_texts: int = 5
     """The owner's mean cosine is taken as if so many more texts had 0, because a few texts show no usual level."""
+    small_talk_level: float = 0.9
+    """For a turn that is surely small talk, cosines are counted from here instead of the owner's mean."""
+    clear_match: float = 0.6
+    """The strength, counted from the mean, that lets one message in however near a turn is to small talk."""
+    whole_thread: float = -2.0
+    """What a message loses that only a whole thread has found, and neither its request nor its last turn."""
     outside_period: float = 0.6
     memory_outside_period: float = 0.4
     """The strength, or a memory's score, with which a text passes that lies outside a selected period."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple, TypeVar, cast
 
@@ -20,6 +20,7 @@ from mnemolog.projections.recall.context import Block, Candidates, ContextLine, 
 from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS, Turn, find_thread
+from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import is_small_talk
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Role
@@ -101,10 +102,10 @@ class Recall(UseCases):
             threshold=request.threshold,
             include=request.include,
         )
-        texts = await self._choose_queries(scopes[0], query, request, from_datetime(now))
-        searches = await asyncio.gather(*(self._search(scopes, replace(question, text=text)) for text in texts))
-        memories = _merge_hits([search.memories for search in searches])
-        messages = _merge_hits([search.messages for search in searches])
+        queries = await self._choose_queries(scopes[0], query, request, from_datetime(now))
+        searches = await asyncio.gather(*(self._search(scopes, replace(question, text=text)) for text in queries))
+        memories = _merge_hits([search.memories for search in searches], [0.0] * len(searches))
+        messages = _merge_hits([search.messages for search in searches], queries.values())
         pinned, pinned_unread = await self._read_pinned(scopes, question)
         if previous := await self._read_previous(scopes[0], request):
             previous_ids = set(map(_get_id, previous))
@@ -154,11 +155,15 @@ class Recall(UseCases):
             raise ServiceError(Failure.AWAY, detail) from None
         return IndexState(total=total, missing=missing)
 
-    async def _choose_queries(self, scope: Scope, query: str, request: ContextRequest, now: int) -> list[str]:
-        """Return what to search: the turn, and the turn with those that it may continue. Small talk adds no words."""
+    async def _choose_queries(self, scope: Scope, query: str, request: ContextRequest, now: int) -> dict[str, float]:
+        """Return the texts to search, each with what its messages gain. Small talk adds no words.
+
+        They are the turn, the request that it may continue, and the whole thread. The request is searched alone, too,
+        because a few replies drown it.
+        """
         own = [query] if query and (request.threshold == 0 or not is_small_talk(query)) else []
         if request.conversation is None:
-            return own
+            return dict.fromkeys(own, 0.0)
         chat = Filter(scope.agent, scope.invoker, request.conversation)
         rows = await self.ports.queries.latest_messages(scope.tenant, chat, _EARLIER_MESSAGES)
         turns = [
@@ -169,7 +174,10 @@ class Recall(UseCases):
             and (speech := extract_speech(row))
         ]
         thread = find_thread(query, turns)
-        return [*own, "\n".join([*thread, *own])] if thread else own
+        queries = dict.fromkeys([*own, *thread[:1]], 0.0)
+        if thread:
+            queries.setdefault("\n".join([*thread, *own]), WEIGHTS.whole_thread)
+        return queries
 
     async def _search(self, scopes: Sequence[Scope], question: MessageQuestion) -> _Search:
         """Search each agent. Only the first has the ongoing conversation."""
@@ -211,13 +219,16 @@ class Recall(UseCases):
         self.ports.record_usage(ctx, "search", result_count, agent=scope.agent, invoker=scope.invoker, query=query)
 
 
-def _merge_hits(searches: Sequence[Sequence[_Hit]]) -> list[_Hit]:
-    """Return each hit of some searches once, best first. Their scales differ, so their best hits count as equal."""
+def _merge_hits(searches: Sequence[Sequence[_Hit]], gains: Iterable[float]) -> list[_Hit]:
+    """Return each hit of some searches once, best first.
+
+    Their scales differ, so their best hits count as equal, before each search's gain is added.
+    """
     tops = [max((hit.score for hit in hits), default=-math.inf) for hits in searches]
     best: dict[str, _Hit] = {}
-    for hits, top in zip(searches, tops, strict=True):
+    for hits, top, gain in zip(searches, tops, gains, strict=True):
         for hit in hits:
-            score = hit.score + (max(tops) - top)
+            score = hit.score + (max(tops) - top) + gain
             if _get_id(hit) not in best or score > best[_get_id(hit)].score:
                 best[_get_id(hit)] = hit._replace(score=score)
     return sorted(best.values(), key=lambda hit: -hit.score)

@@ -97,6 +97,17 @@ def test_a_new_subject_within_a_thread_gets_its_own_passage(memory, user):
     assert "4711" in talk.context("My locker code?").text
 
 
+def test_replies_do_not_drown_their_request(memory, user):
+    memory.conversation("diet", user=user).add("user", "No sesame in any menu")
+    replies = ["Twelve colleagues from accounting, arriving Friday", "Downstairs beside the greenhouse, around seven"]
+    for number in range(12):
+        memory.conversation(number, user=user).add("user", f"{' '.join(replies)} {number}")
+    talk = memory.conversation("party", user=user)
+    for text in ("Plan a menu", replies[0]):
+        talk.add_many([{"role": "user", "text": text}, {"role": "assistant", "text": "What else?"}])
+    assert "sesame" in talk.context(replies[1], budget=300).text
+
+
 def test_filters_and_further_agents(memory, user):
     for agent in ("assistant", "cook"):
         for topic in ("food", "work"):

@@ -10,11 +10,11 @@ from mnemolog.projections.recall.selection import count_places, weigh_reasons
 pytestmark = pytest.mark.unit
 
 
-def weigh(cosines, coverage=0.0, repeats=(), hidden_mean=0.0):
+def weigh(cosines, coverage=0.0, repeats=(), hidden_mean=0.0, small_talk_level=0.0):
     plain = np.array(cosines)
     is_repeat = np.isin(np.arange(len(plain)), repeats)
     compared = Cosines(plain, plain, hidden_mean=hidden_mean)
-    return weigh_reasons(np.zeros(len(plain)) + coverage, compared, ~np.isnan(plain), is_repeat)
+    return weigh_reasons(np.zeros(len(plain)) + coverage, compared, ~np.isnan(plain), is_repeat, small_talk_level)
 
 
 def test_words_add_to_a_cosine_and_stand_in_for_a_missing_one():
@@ -29,18 +29,26 @@ def test_a_callers_threshold_is_the_least_cosine():
 
 
 def test_the_strongest_reason_decides_how_many_messages_come():
-    assert [count_places(strength) for strength in (-np.inf, 0.19, 0.2, 0.26, 0.41)] == [0, 0, 1, 2, 18]
+    assert [count_places(strength) for strength in (-np.inf, 0.19, 0.2, 0.27, 0.45)] == [0, 0, 1, 2, 17]
 
 
 def test_a_cosine_that_all_texts_reach_lets_none_in():
-    assert count_places(weigh([0.45] + [0.0] * 99).strength.max()) > 20
+    assert count_places(weigh([0.45] + [0.0] * 99).strength.max()) > 15
     assert count_places(weigh([0.45] + [0.4] * 99).strength.max()) == 0
     assert count_places(weigh([0.45] + [NOT_COMPARED] * 99, hidden_mean=0.4).strength.max()) == 0
 
 
 def test_neither_copies_nor_a_few_texts_make_a_match_look_usual():
-    assert count_places(weigh([0.45] * 100, repeats=range(1, 100)).strength.max()) > 10
+    assert count_places(weigh([0.45] * 100, repeats=range(1, 100)).strength.max()) > 8
     assert count_places(weigh([0.45, 0.45]).strength.max()) > 2
+
+
+def test_a_turn_near_to_small_talk_gets_one_message_for_a_clear_match_and_none_for_a_fair_one():
+    def count(cosine, level):
+        return count_places(weigh([cosine] + [0.0] * 99, small_talk_level=level).strength.max())
+
+    assert (count(0.45, 0.0), count(0.45, 0.6), count(0.65, 0.6)) == (17, 0, 1)
+    assert count(0.95, 0.6) > 100
 
 
 def test_only_built_in_models_have_scripts_that_they_cannot_read():
