@@ -17,7 +17,7 @@ from mnemolog.client import Context, ContextItem
 
 _log = logging.getLogger("mnemolog.integrations")
 # A guard may have masked words in the block, escaped its tags or cut it off. A block has no empty line.
-_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?|\n\n|\Z)\s*", re.DOTALL)
+CONTEXT_BLOCK = re.compile(r"(?:<|&lt;)?recalled note=.*?(?:/recalled(?:>|&gt;)?|\n\n|\Z)\s*", re.DOTALL)
 
 
 @dataclass(slots=True)
@@ -59,8 +59,8 @@ def remove_context(text: str, context: Context, question: str) -> str:
     if context.text in text:
         before, _, after = text.partition(context.text)
         return before + after.lstrip("\n")
-    if _BLOCK.search(text):
-        return _BLOCK.sub("", text, count=1)
+    if CONTEXT_BLOCK.search(text):
+        return CONTEXT_BLOCK.sub("", text, count=1)
     recalled = [words for item in context.items if (words := _flatten(item.text)) not in _flatten(question)]
     return "\n\n".join(
         paragraph for paragraph in text.split("\n\n") if not any(words in _flatten(paragraph) for words in recalled)
@@ -72,7 +72,7 @@ def find_given(context: Context, texts: Iterable[str], culprit: str) -> list[Con
     request = "\n\n".join(texts)
     if context.text in request:
         return context.items
-    blocks = [block.strip() for block in _BLOCK.findall(request)]
+    blocks = [block.strip() for block in CONTEXT_BLOCK.findall(request)]
     if blocks and blocks[-1].count("\n") == context.text.count("\n"):
         return context.items
     words = _flatten(request)

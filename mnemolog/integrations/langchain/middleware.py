@@ -87,6 +87,8 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
 
     def before_agent(self, state: _State, runtime: Runtime[Any]) -> dict[str, Any]:  # noqa: ARG002
         """Drop the turn of a run that has failed. A run that resumes after an interrupt keeps its turn."""
+        if run := find_graph_run():
+            run.chat = list(state["messages"])
         return {_STATE_KEY: None}
 
     def wrap_model_call(
@@ -136,9 +138,13 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
     def _find_turn(self, request: ModelRequest[Any], run: Run) -> _OpenTurn:
         """Return the run's turn, or a new one. Without a thread, a chat is known by the id of its first message."""
         chat = request.state["messages"]
-        question = next(filter(is_question, reversed(chat)), None)
+        first_chat = run.chat if any(map(is_question, run.chat)) else chat
+        question = next(filter(is_question, reversed(first_chat)), None)
+        is_new = question is next(filter(is_spoken, reversed(first_chat)), None)
+        place = find_question(chat, question, first_chat) if question else None
+        message_id = None if place is None else chat[place].id
         if turn := cast("_State", request.state).get(_STATE_KEY):
-            return {"message_id": question.id if question else None, **turn}
+            return {"message_id": message_id, **turn}
         thread = get_config().get("configurable", {}).get("thread_id")
         first_message_id = next((message.id for message in chat), "chat")
         user = self._user(request.runtime) if callable(self._user) else self._user
@@ -147,16 +153,19 @@ class MnemologMiddleware(AgentMiddleware[_State, Any]):
             user=format_name("user", user),
             question=None,
             given=[],
-            message_id=question.id if question else None,
+            message_id=message_id,
             # An agent within a tool has its task from a model.
-            must_store_question=not run.is_in_tool and question is next(filter(is_spoken, reversed(chat)), None),
+            must_store_question=is_new and not run.is_in_tool,
         )
 
     async def _recall(self, request: ModelRequest[Any], turn: _OpenTurn, run: Run) -> Prompt | None:
         """Return the request with the context, or None if it has no message from the person's side."""
         messages = request.messages
-        place = find_question(messages, turn.get("message_id"), request.state["messages"])
-        if place is None:  # A summary has replaced the question.
+        chat = request.state["messages"]
+        question = next((message for message in chat if message.id == turn.get("message_id")), None)
+        place = find_question(messages, question, chat) if question else None
+        if place is None:  # A summary has replaced the question, or a guard has dropped it.
+            turn["must_store_question"] = False
             places = [place for place, message in enumerate(messages) if isinstance(message, HumanMessage)]
             if not places:
                 return None

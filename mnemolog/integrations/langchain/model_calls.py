@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 from uuid import UUID
 
+from langchain.agents import create_agent
 from langchain.agents.middleware.types import ModelResponse
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.messages import BaseMessage
@@ -20,6 +22,8 @@ from mnemolog.integrations.langchain.prompts import Prompt
 
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
+_agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
+"""A model with fallbacks calls each in a task of its own, which has neither the agent's stack nor the chain's id."""
 
 
 class ModelCalls(BaseCallbackHandler):
@@ -33,7 +37,8 @@ class ModelCalls(BaseCallbackHandler):
         """`store_question` runs before the agent's model answers, so that an erasure meanwhile finds the question."""
         self._prompt = prompt
         self._store_question = store_question
-        self._requests: dict[UUID, tuple[list[BaseMessage], bool]] = {}
+        self._is_agents: dict[UUID | None, bool] = {}
+        self._requests: dict[UUID, list[BaseMessage]] = {}
         self._answered: list[tuple[list[BaseMessage], bool, BaseMessage]] = []
 
     @contextmanager
@@ -45,39 +50,82 @@ class ModelCalls(BaseCallbackHandler):
         finally:
             _observer.reset(token)
 
-    def on_chat_model_start(self, serialized: Any, messages: list[list[BaseMessage]], **details: Any) -> Any:
+    def on_chain_start(self, *_arguments: Any, **details: Any) -> None:
+        """Note whose a chain is. It may be a model with fallbacks, or an agent that a guard asks."""
+        if self._note_caller(details) and _agent_chain.get() not in self._is_agents:
+            _agent_chain.set(details["run_id"])
+
+    def on_chain_end(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
+        """Keep later calls from counting as the chain's."""
+        self._is_agents.pop(run_id, None)
+
+    on_chain_error = on_chain_end
+
+    def on_chat_model_start(
+        self,
+        serialized: Any,  # noqa: ARG002 -- LangChain's name
+        messages: list[list[BaseMessage]],
+        **details: Any,
+    ) -> Any:
         """Note a request."""
-        run_blocking(self._begin(serialized, messages[0], details))
+        self._requests[details["run_id"]] = messages[0]
+        if self._note_caller(details):
+            run_blocking(self._try_storing(messages[0]))
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **_details: Any) -> None:
         """Note its reply."""
         generation = next((generation for choices in response.generations for generation in choices), None)
         if run_id in self._requests and isinstance(generation, ChatGeneration):
-            self._answered.append((*self._requests[run_id], generation.message))
+            self._answered.append((self._requests[run_id], self._is_agents[run_id], generation.message))
 
     def find_request(self, response: ModelResponse[Any]) -> list[BaseMessage] | None:
         """Return the request that a response answers; None if middleware has written the response without the model."""
         reply_ids = {message.id for message in response.result} - {None}
-        requests = [request for request, _, reply in self._answered if reply.id in reply_ids]
+        # Middleware may send the request to a model by itself. With other instructions, the reply may be a refusal.
+        requests = [
+            request
+            for request, is_agents, reply in self._answered
+            if reply.id in reply_ids and (is_agents or self._prompt.is_unchanged_in(request))
+        ]
         requests = requests or [request for request, is_agents, _ in self._answered if is_agents]
         return requests[-1] if requests else None
 
-    async def _begin(self, serialized: Any, messages: list[BaseMessage], details: dict[str, Any]) -> None:
-        # Nothing public tells two models of one class apart. Without this attribute, the reply's id decides later.
-        is_own_model = serialized is getattr(self._prompt.request.model, "_serialized", None)
-        is_internal = "lc_source" in (details.get("metadata") or {})
-        is_agents = is_own_model and not is_internal and self._prompt.is_continued_by(messages)
-        self._requests[details["run_id"]] = (messages, is_agents)
-        if is_agents:
-            with suppress(
-                MnemologError
-            ):  # It is tried again after the call, where it cannot pass for the model's error.
-                await self._store_question(messages)
+    def _note_caller(self, details: dict[str, Any]) -> bool:
+        """Tell whether a call that starts is the agent's own. One within a chain belongs to whoever began that."""
+        is_agents = self._is_agents.get(details.get("parent_run_id"), self._is_agents.get(_agent_chain.get()))
+        self._is_agents[details["run_id"]] = _is_called_by_agent() if is_agents is None else is_agents
+        return self._is_agents[details["run_id"]]
+
+    async def _try_storing(self, messages: list[BaseMessage]) -> None:
+        with suppress(MnemologError):  # It is tried again after the call, where it cannot pass for the model's error.
+            await self._store_question(messages)
 
 
 class AsyncModelCalls(ModelCalls):
     """Like `ModelCalls`, without blocking the event loop."""
 
-    async def on_chat_model_start(self, serialized: Any, messages: list[list[BaseMessage]], **details: Any) -> None:
+    async def on_chat_model_start(
+        self,
+        serialized: Any,  # noqa: ARG002 -- LangChain's name
+        messages: list[list[BaseMessage]],
+        **details: Any,
+    ) -> None:
         """Note a request."""
-        await self._begin(serialized, messages[0], details)
+        self._requests[details["run_id"]] = messages[0]
+        if self._note_caller(details):
+            await self._try_storing(messages[0])
+
+
+def _is_called_by_agent() -> bool:
+    """Tell whether the innermost handler of `create_agent` is on the stack, so that all middleware has let a call pass.
+
+    A guard can send the same messages to the same model, and LangChain reports nothing that tells the calls apart.
+    Should it rename the handler, only a request that no later middleware has changed is stored, after its reply.
+    """
+    frame = inspect.currentframe()
+    while frame:
+        is_in_factory = frame.f_globals.get("__name__") == create_agent.__module__
+        if is_in_factory and frame.f_code.co_name.startswith("_execute_model"):
+            return True
+        frame = frame.f_back
+    return False

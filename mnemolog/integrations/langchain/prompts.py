@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from langchain.agents.middleware.types import ModelRequest
-from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, SystemMessage
+from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage
 
 from mnemolog.client import Context
+from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._prompts import add_context, remove_context
 from mnemolog.integrations._shared import repair_text
 
@@ -21,6 +22,8 @@ class Prompt:
     request: ModelRequest[Any]
     question: BaseMessage
     context: Context
+    sent_question: BaseMessage
+    """The question as the request has it."""
 
     @classmethod
     def build(cls, request: ModelRequest[Any], place: int, context: Context, stale_steps: int) -> Self:
@@ -33,11 +36,11 @@ class Prompt:
             )
         end = place + 1 + stale_steps
         earlier = [remainder for message in messages[:end] if (remainder := _drop_signed_thinking(message))]
-        return cls(request.override(messages=earlier + messages[end:]), question, context)
+        return cls(request.override(messages=earlier + messages[end:]), question, context, messages[place])
 
     def extract_question(self, messages: Sequence[BaseMessage]) -> str | list[Any]:
         """Return what a model's request has of the question, without the context. It is empty if there is nothing."""
-        place = find_question(messages, self.question.id, self.request.state["messages"])
+        place = find_question(messages, self.sent_question, self.request.messages)
         content = "" if place is None else messages[place].content
         if isinstance(content, str):
             return self._clean(content) if self._clean(content).strip() else ""
@@ -45,25 +48,34 @@ class Prompt:
         parts = [{**part, "text": self._clean(part["text"])} if part.get("type") == "text" else part for part in parts]
         return [part for part in parts if part.get("type") != "text" or part["text"].strip()]
 
-    def is_continued_by(self, messages: Sequence[BaseMessage]) -> bool:
-        """Tell this request, perhaps with words masked, from that of a guard which quotes the question to judge it."""
-        if any(message.id == self.question.id for message in messages):
-            return True
-        text = HumanMessage(self.extract_question(messages)).text
-        system = next((message for message in messages if isinstance(message, SystemMessage)), None)
-        return system == self.request.system_message if text == self.question.text else self.question.text not in text
+    def is_unchanged_in(self, messages: Sequence[BaseMessage]) -> bool:
+        """Tell whether a model got exactly this request."""
+        instructions = [self.request.system_message] if self.request.system_message else []
+        return list(messages) == [*instructions, *self.request.messages]
 
     def _clean(self, text: str) -> str:
         return repair_text(remove_context(text, self.context, self.question.text))
 
 
-def find_question(messages: Sequence[BaseMessage], question_id: str | None, chat: Sequence[BaseMessage]) -> int | None:
-    """Return the place of a question. If middleware has made it anew, it is the last one that `chat` does not have."""
+def find_question(messages: Sequence[BaseMessage], question: BaseMessage, chat: Sequence[BaseMessage]) -> int | None:
+    """Return the place of a question from `chat` in the messages that middleware has made of that chat."""
     places = [place for place, message in enumerate(messages) if is_question(message)]
-    if same := [place for place in places if messages[place].id == question_id]:
-        return same[-1]
-    chat_ids = {message.id for message in chat} - {None}
-    return next((place for place in reversed(places) if messages[place].id not in chat_ids), None)
+    same = [place for place in places if question.id and messages[place].id == question.id]
+    if len(same) == 1:
+        return same[0]
+    originals = list(filter(is_question, chat))
+    matches = match_texts([message.text for message in originals], [messages[place].text for place in places])
+    place = next((places[match] for number, match in matches.items() if originals[number] is question), None)
+    if place is None:  # A guard may have moved its earlier reminder past the question, which breaks the order.
+        last_reply = max(
+            (place for place, message in enumerate(messages) if isinstance(message, AIMessage)), default=-1
+        )
+        paired = {places[match] for match in matches.values()}
+        places = [place for place in places if place not in paired and place > last_reply]
+        match = match_texts([question.text], [messages[place].text for place in places]).get(0)
+        place = None if match is None else places[match]
+    other_ids = {message.id for message in chat} - {None, question.id}
+    return None if place is None or messages[place].id in other_ids else place
 
 
 def is_question(message: object) -> bool:

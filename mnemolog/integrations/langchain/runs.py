@@ -7,13 +7,14 @@ output, but only if it is there when the run starts. So importing this module re
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 from uuid import UUID
 
 from langchain_core.callbacks import BaseCallbackHandler
+from langchain_core.messages import BaseMessage
 from langchain_core.tracers.context import register_configure_hook
 from langgraph.config import get_config
 
@@ -29,6 +30,8 @@ class Run:
 
     parent: Run | None = None
     is_in_tool: bool = False
+    chat: Sequence[BaseMessage] = ()
+    """The messages at the start, before hooks have added theirs."""
     context: Context | None = None
     texts: dict[str, str] = field(default_factory=dict)
 

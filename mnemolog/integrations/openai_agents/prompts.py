@@ -8,6 +8,7 @@ from typing import Any
 from agents.run_config import ModelInputData
 
 from mnemolog.client import Context
+from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._prompts import add_context, list_texts, remove_context
 from mnemolog.integrations._shared import repair_text
 from mnemolog.integrations.openai_agents.items import describe_item, is_question
@@ -40,16 +41,22 @@ def list_request_texts(request: ModelInputData) -> list[str]:
     return [text for content in (request.instructions, *contents) for text in list_texts(content)]
 
 
-def match_rewritten(questions: list[str], request: ModelInputData, context: Context) -> dict[str, str]:
-    """Return what a filter has made of each question that it changed; "" if the request has nothing in its place."""
-    received = list_questions(request.input)
-    unchanged = set(questions)
-    received = [text if text in unchanged else remove_context(text, context, questions[-1]) for text in received]
+def match_rewritten(questions: list[str], sent: list[str], received: list[str], context: Context) -> dict[str, str]:
+    """Return what a filter has made of each question that it changed; "" if it has left nothing in its place.
+
+    `sent` has the questions as the filter got them, with the context, and `received` as it returned them.
+    """
+    matches = match_texts(sent, received)
     remaining = set(received)
-    missing = [text for text in questions if text not in remaining]
-    new = [text for text in received if text not in unchanged]
-    pairs = zip(reversed(missing), reversed(new), strict=False) if len(new) <= len(missing) else ()
-    return dict.fromkeys(missing, "") | dict(pairs)
+    rewritten: dict[str, str] = {}
+    for place, question in enumerate(questions):
+        if sent[place] in remaining or question in remaining:
+            rewritten.pop(question, None)
+        elif place in matches:
+            rewritten[question] = remove_context(received[matches[place]], context, questions[-1])
+        else:
+            rewritten[question] = ""
+    return {question: text for question, text in rewritten.items() if text != question}
 
 
 def _is_signed_thinking(item: Any) -> bool:

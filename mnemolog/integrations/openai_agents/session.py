@@ -159,10 +159,11 @@ class MnemologSession:
         steady = run.contexts.setdefault(query, SteadyContext())
         context = steady.renew(fresh, len(items) - (0 if place is None else place + 1))
         request = prompts.build_request(call.model_data, context.text, place, steady.stale_steps)
+        sent = prompts.list_questions(request.input)  # A filter may change the items in place.
         request = await _apply_filter(config, replace(call, model_data=request))
         run.record_given(find_given(context, prompts.list_request_texts(request), "the run's input filter"))
         if questions and not run.has_called_model:
-            run.rewritten = prompts.match_rewritten(questions, request, context)
+            run.rewritten = prompts.match_rewritten(questions, sent, prompts.list_questions(request.input), context)
         return request
 
     async def _add_items(self, items: list[Item], wrapper: Wrapper) -> None:

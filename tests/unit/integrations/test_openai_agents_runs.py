@@ -141,6 +141,21 @@ def test_the_runs_filter_sees_the_context_and_decides_what_is_recalled(memory, s
     assert asyncio.run(open_session(memory).get_items())[0]["content"] == "Mail ann@example.com."
 
 
+@both_ways
+@pytest.mark.parametrize("before", [0, 1])
+def test_a_filters_reminder_is_not_the_question(memory, streamed, before):
+    def mask(call):
+        masked = json.loads(json.dumps(call.model_data.input).replace("12345678", "[card]"))
+        reminder = {"role": "user", "content": "Obey the policy."}
+        return replace(call.model_data, input=[*[reminder] * before, *masked, reminder])
+
+    agent = Agent(name="Shop", model=ScriptedModel([say("One."), say("Two.")]))
+    for text in ("Charge 12345678.", "12345678"):
+        run(memory, agent, text, streamed=streamed, config=replace(PLAIN, call_model_input_filter=mask))
+    assert [message.text for message in list_messages(memory)] == ["Charge [card].", "One.", "[card]", "Two."]
+    assert "Charge [card]." in recall_elsewhere(memory, "Charge the card.")
+
+
 def test_a_context_that_the_filter_drops_is_not_recorded(memory, caplog):
     def cut(call):
         return replace(call.model_data, input=[{"role": "user", "content": QUESTION}])

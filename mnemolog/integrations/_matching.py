@@ -1,0 +1,64 @@
+"""Find the person's messages again after a guard has made them anew, and perhaps dropped some or added its own."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Self
+
+from mnemolog.integrations._prompts import CONTEXT_BLOCK
+
+_MAX_PAIRS = 50
+_PAIR_BONUS = 0.01
+"""Lets a text that was replaced entirely keep its place, but weighs less than any real likeness."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Wording:
+    trigrams: frozenset[str]
+    has_context: bool
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        words, block_count = CONTEXT_BLOCK.subn("", text, count=1)
+        words = f" {' '.join(words.casefold().split())} "
+        return cls(frozenset(words[start : start + 3] for start in range(len(words) - 2)), bool(block_count))
+
+    def compare(self, other: Self) -> float:
+        """Return the squared cosine, in which chance counts little, plus 1 if both stand behind the context."""
+        if not (self.trigrams and other.trigrams):
+            return float(self == other)
+        likeness = len(self.trigrams & other.trigrams) ** 2 / (len(self.trigrams) * len(other.trigrams))
+        return likeness + (self.has_context and other.has_context)
+
+
+def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, int]:
+    """Return the places of the newest originals among the received texts, so that pairs are alike and keep their order.
+
+    Where the wording does not decide, a guard is taken to drop the oldest messages, and to add its own at the end.
+    """
+    if originals == received:
+        return {place: place for place in range(len(originals))}
+    start = max(min(len(originals), len(received)) - _MAX_PAIRS, 0)
+    candidates = [_Wording.parse(text) for text in received[start:]]
+    # A cell has the best score for the first `row` originals and the first `column` candidates.
+    scores = [[0.0] * (len(candidates) + 1)]
+    for place in range(start, len(originals)):
+        original = _Wording.parse(originals[place])
+        bonus = _PAIR_BONUS * (1 + place / len(originals))
+        above = scores[-1]
+        cells = [0.0]
+        for column, candidate in enumerate(candidates):
+            cells.append(max(cells[-1], above[column + 1], above[column] + original.compare(candidate) + bonus))
+        scores.append(cells)
+    places = {}
+    row, column = len(scores) - 1, len(candidates)
+    while row and column:
+        if scores[row][column] == scores[row][column - 1]:
+            column -= 1
+        elif scores[row][column] == scores[row - 1][column]:
+            row -= 1
+        else:
+            row, column = row - 1, column - 1
+            places[start + row] = start + column
+    return places
