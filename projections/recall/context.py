@@ -3,7 +3,8 @@
 1. Pinned memories come first, whole, in at most a quarter of the budget.
 2. Other memories get up to half of the rest and messages the remainder; either may use what the other leaves.
 3. Equal texts take one line. Of a long text, the passage that fits the query is taken.
-4. A question and its short reply are taken together, and a cut question keeps its end.
+4. A question and its short replies are taken together, and a cut question keeps its end. Such an exchange is repeated
+   after a line of its own chat, which may give it another meaning.
 5. A message follows the one that it followed in its chat, or else a mark: a chat's heading, or a line with "…".
 6. A stored text is one dated line without `<`, so it can neither close the block nor pass for another line or a mark.
    Nor can it pass for a correction, which a bot may have copied from an earlier block.
@@ -13,12 +14,15 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
+from itertools import pairwise
 from typing import NamedTuple
 
+import numpy as np
+
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
-from mnemolog.projections.recall.exchanges import is_exchange
+from mnemolog.projections.recall.exchanges import mark_replies
 from mnemolog.projections.recall.languages import ENGLISH
 from mnemolog.projections.recall.passages import add_last_question, find_passage
 from mnemolog.projections.recall.query import fold_text
@@ -83,7 +87,7 @@ class ContextLine(NamedTuple):
 
 
 _Unit = tuple[ContextLine, ...]
-"""What is taken whole or not at all: one line, or a question and its short reply."""
+"""What is taken whole or not at all: one line, or a question and its short replies."""
 
 
 class Candidates(NamedTuple):
@@ -118,7 +122,8 @@ def pack_context(candidates: Candidates, budget: int, now: datetime) -> Block:
 
     # Of equally good messages, the shorter is taken. The best is never passed over for shorter ones.
     messages = [*messages[:1], *sorted(messages[1:], key=value, reverse=True)]
-    packer = _Packer(now.tzinfo, longest, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
+    messages, lead_ins = _place_copies(messages)
+    packer = _Packer(now.tzinfo, longest, lead_ins, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
     packer.fill(pinned, min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, uncut=True)
     pinned_count = len(packer.units)
     if messages:
@@ -141,15 +146,42 @@ def pack_context(candidates: Candidates, budget: int, now: datetime) -> Block:
 
 
 def _join_exchanges(messages: Sequence[ContextLine]) -> list[_Unit]:
-    """Return the messages as units. A question with its short reply takes the place of the better of the two."""
-    by_place = {(line.chat, line.number): line for line in messages}
-    exchanges: dict[str, _Unit] = {}
-    for line in messages:
-        reply = by_place.get((line.chat, line.number + 1))
-        if reply is not None and reply.follows(line) and is_exchange(line.text, reply.text):
-            exchanges[line.id] = exchanges[reply.id] = (line, reply)
-    units = [exchanges.get(line.id, (line,)) for line in messages]
-    return list({unit[0].id: unit for unit in units}.values())
+    """Return the messages as units. An exchange takes the place of its best message."""
+    if not messages:
+        return []
+    lines = sorted(messages, key=lambda line: (str(line.chat), line.number))
+    pairs = list(pairwise([lines[0], *lines]))
+    is_reply = mark_replies(
+        follows=np.array([line.follows(above) for above, line in pairs]),
+        same_speaker=np.array([(line.speaker, line.name) == (above.speaker, above.name) for above, line in pairs]),
+        asks=np.array([has_question(line.text) for line in lines]),
+        byte_counts=np.array([len(line.text.encode()) for line in lines]),
+    )
+    units = [tuple(lines[start:end]) for start, end in pairwise([*np.flatnonzero(~is_reply).tolist(), len(lines)])]
+    ranks = {line.id: rank for rank, line in enumerate(messages)}
+    return sorted(units, key=lambda unit: min(ranks[line.id] for line in unit))
+
+
+def _place_copies(units: Sequence[_Unit]) -> tuple[list[_Unit], dict[str, str]]:
+    """Move each older copy of an exchange behind its lead-in, the best unit before it in its chat.
+
+    Return the units, and the first id of each lead-in by that of its copy.
+    """
+    exchanges = sorted((unit for unit in units if len(unit) > 1), key=_order_by_time)
+    newest_ids = {_identify(unit): unit[0].id for unit in exchanges}.values()
+    copies = {unit[0].id: unit for unit in exchanges if unit[0].id not in newest_ids}
+    lead_ins = {
+        copy_id: first.id
+        for first, *_ in reversed(units)
+        if first.id not in copies
+        for copy_id, copy in copies.items()
+        if copy[0].chat == first.chat and copy[0].number > first.number
+    }
+    placed: list[_Unit] = []
+    for unit in units:
+        if unit[0].id not in lead_ins:
+            placed += [unit, *(copies[copy_id] for copy_id, lead_in in lead_ins.items() if lead_in == unit[0].id)]
+    return placed, lead_ins
 
 
 def _order_by_time(unit: _Unit) -> tuple[int, int, int]:
@@ -159,10 +191,11 @@ def _order_by_time(unit: _Unit) -> tuple[int, int, int]:
 class _Packer:
     """The units that are chosen so far, in the order of their choice."""
 
-    def __init__(self, zone: tzinfo | None, longest: int, *, least_cut: int) -> None:
+    def __init__(self, zone: tzinfo | None, longest: int, lead_ins: Mapping[str, str], *, least_cut: int) -> None:
         """A line has at most `longest` tokens. Room of less than `least_cut` is not worth finding a passage."""
         self._zone = zone
         self._longest = longest
+        self._lead_ins = lead_ins
         self._least_cut = least_cut
         self.units: list[_Unit] = []
         self.tokens = 0
@@ -184,9 +217,12 @@ class _Packer:
             ids = {line.id for line in unit} | {identifier for line in unit for identifier, _ in line.corrections}
             if len(self._given) + len(ids - self._given) > most_given:
                 continue
-            if (text := _identify(unit)) in self._texts or (fitted := self._fit(unit, room, uncut=uncut)) is None:
+            # After its lead-in, a copy neither gives way to an equal exchange nor displaces the newest.
+            owner = first.id if self._lead_ins.get(first.id) in self._taken else None
+            text = (owner, _identify(unit))
+            if text in self._texts or (fitted := self._fit(unit, room, uncut=uncut)) is None:
                 continue
-            if (passage := _identify(fitted)) not in self._texts:
+            if (passage := (owner, _identify(fitted))) not in self._texts:
                 self.units.append(fitted)
                 self.tokens += self.measure(fitted) + mark_tokens
                 self._taken.add(first.id)

@@ -1,36 +1,108 @@
-"""A question and its short reply are one exchange: "Yes" says nothing alone, and something else after each question.
+"""A question and its short replies are one exchange: "Yes" says nothing alone, and something else after each question.
 
-The ranking chooses an exchange as it does one message, and a block has both of its lines or neither.
+The ranking chooses an exchange as it does one message, and a block has all of its lines or none.
 """
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.projections.recall.message_table import NEXT, NONE, Mask, MessageTable, Places
+from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.weights import WEIGHTS
-from mnemolog.projections.recall.wording import has_question
+
+_MOST_QUESTIONS = 4
+"""A longer run of questions that answer each other is divided, or it would fit no budget."""
 
 
-def is_exchange(text: str, next_text: str) -> bool:
-    """Tell whether the texts of two consecutive messages are a question and its short reply."""
-    return len(next_text.encode()) <= WEIGHTS.short_reply_bytes and not has_question(next_text) and has_question(text)
+class Exchanges(NamedTuple):
+    """The positions of all messages of some exchanges, chat by chat, and where each exchange starts and ends there."""
+
+    places: Places
+    starts: Places
+    ends: Places
+
+    @property
+    def questions(self) -> Places:
+        """The position of each exchange's first message."""
+        return self.places[self.starts]
+
+    def keep(self, allowed: Mask) -> Exchanges:
+        """Return the exchanges that have an allowed message."""
+        is_kept = np.logical_or.reduceat(allowed[self.places], self.starts)
+        return Exchanges(self.places, self.starts[is_kept], self.ends[is_kept])
+
+    def list_places(self, exchange: int) -> list[int]:
+        """Return the positions of one exchange's messages."""
+        return list(self.places[self.starts[exchange] : self.ends[exchange]].tolist())
 
 
-def find_exchanges(table: MessageTable, among: Mask) -> tuple[Places, Places]:
-    """Return the positions of the questions and of their replies, by the same rule as `is_exchange`."""
-    questions = np.flatnonzero(among & table.asks & (table.neighbours[NEXT] != NONE))
-    replies = table.neighbours[NEXT, questions]
-    is_reply = among[replies] & ~table.asks[replies] & (table.length[replies] <= WEIGHTS.short_reply_bytes)
-    # The table has no erased messages, and the reply may have answered one of these.
-    is_reply &= table.number[replies] == table.number[questions] + 1
-    return questions[is_reply], replies[is_reply]
+def mark_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDArray[np.int64]) -> Mask:
+    """Return which messages, in the order of their chats, belong to the exchange of the one before them.
+
+    `follows` and `same_speaker` compare each message with the one before it. The first follows none.
+    """
+    may_reply = follows & (byte_counts <= WEIGHTS.short_reply_bytes)
+    # "Yes. What time?" is a reply, but a second question of the same speaker is not.
+    is_reply: Mask = may_reply & np.roll(asks, 1) & ~(asks & same_speaker)
+    positions = np.arange(len(asks))
+    depths = positions - np.maximum.accumulate(np.where(is_reply, 0, positions))
+    is_reply &= ~asks | (depths % _MOST_QUESTIONS != 0)
+    # The answer may come after "Hmm" or the asker's "Take your time", and may be corrected at once.
+    may_add = may_reply & ~asks
+    is_second = may_add & np.roll(is_reply & ~asks, 1) & (same_speaker | np.roll(same_speaker, 1))
+    is_third = may_add & np.roll(is_second, 1) & same_speaker
+    return is_reply | is_second | is_third
 
 
-def number_exchanges(texts: NDArray[np.int64], questions: Places, replies: Places) -> NDArray[np.int64]:
+def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
+    """Return the exchanges among some messages."""
+    places = np.flatnonzero(among)
+    places = places[np.argsort(table.conversation[places], kind="stable")]
+    before = np.roll(places, 1)
+    # The table has no erased messages, and a reply may have answered one of these.
+    follows = table.number[places] == table.number[before] + 1
+    follows &= table.conversation[places] == table.conversation[before]
+    speakers = 2 * table.speaker + table.by_assistant
+    is_reply = mark_replies(follows, speakers[places] == speakers[before], table.asks[places], table.length[places])
+    is_member = is_reply | np.roll(is_reply, -1)
+    starts = np.flatnonzero(~is_reply[is_member])
+    return Exchanges(places[is_member], starts, np.append(starts, np.count_nonzero(is_member))[1:])
+
+
+def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.int64]:
     """Return numbers for the texts by which questions are copies only if their replies are equal, too."""
-    _, exchanges = np.unique(texts[questions] * len(texts) + texts[replies], return_inverse=True)
-    numbers = texts.copy()
-    numbers[questions] = len(texts) + exchanges
+    places, starts, ends = exchanges
+    depths = np.arange(len(places)) - np.repeat(starts, ends - starts)
+    hashes = np.add.reduceat(table.folded_hash[places] * (2 * depths + 1), starts)
+    numbers = table.text_number.copy()
+    numbers[exchanges.questions] = len(table) + np.unique(hashes, return_inverse=True)[1]
     return numbers
+
+
+def attach_exchanges(
+    table: MessageTable, exchanges: Exchanges, numbers: NDArray[np.int64], chosen: Places, shown: Places
+) -> dict[int, list[int]]:
+    """Return what comes with the chosen messages: their replies, and the exchanges for which a shown copy stands.
+
+    "Any allergy?" and "Yes" are about somebody else in each chat, so such an exchange comes with the last shown message
+    before it in its own chat. `numbers` are those of `number_exchanges`.
+    """
+    questions = exchanges.questions
+    attached = {
+        int(questions[exchange]): exchanges.list_places(exchange)[1:]
+        for exchange in np.flatnonzero(np.isin(questions, chosen)).tolist()
+    }
+    copies = np.flatnonzero(np.isin(numbers[questions], numbers[shown]) & ~np.isin(questions, shown))
+    copy_places = questions[copies]
+    copy_chats, shown_chats = table.conversation[copy_places], table.conversation[shown]
+    for place, chat in zip(shown.tolist(), shown_chats.tolist(), strict=True):
+        end = shown[(shown_chats == chat) & (shown > place)].min(initial=len(table))
+        following = copies[(copy_chats == chat) & (copy_places > place) & (copy_places < end)]
+        following = following[numbers[questions[following]] != numbers[place]]
+        _, firsts = np.unique(numbers[questions[following]], return_index=True)
+        for exchange in following[firsts].tolist():
+            attached.setdefault(place, []).extend(exchanges.list_places(exchange))
+    return attached

@@ -24,8 +24,8 @@ from numpy.typing import NDArray
 from mnemolog.domain.ports.search import MessageQuestion, Period
 from mnemolog.domain.values.times import DAY
 from mnemolog.projections.recall.day_names import mark_naming
-from mnemolog.projections.recall.exchanges import find_exchanges, number_exchanges
-from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, Places, select_top
+from mnemolog.projections.recall.exchanges import Exchanges, attach_exchanges, find_exchanges, number_exchanges
+from mnemolog.projections.recall.message_table import NEXT, NONE, PREVIOUS, Mask, MessageTable, select_top
 from mnemolog.projections.recall.message_vectors import Cosines
 from mnemolog.projections.recall.prepared_query import PreparedQuery
 from mnemolog.projections.recall.selection import (
@@ -49,12 +49,12 @@ _ABOVE_ANY_TIME = 1 << 60
 class Choice(NamedTuple):
     """The best messages, each with its score. The first `most` of them may be shown.
 
-    `replies` are the short replies of the questions among them. `strongest` are the messages with the strongest
-    reasons, of which the first has decided on `most`.
+    `attached` is what comes with each, such as a question's short replies. `strongest` are the messages with the
+    strongest reasons, of which the first has decided on `most`.
     """
 
     scores: dict[int, float]
-    replies: Mapping[int, int]
+    attached: Mapping[int, Sequence[int]]
     most: int
     strongest: Sequence[int]
 
@@ -143,15 +143,15 @@ class MessageRanking:
         allowed, most, strength = self._judge(showable)
         scores = np.where(allowed, self._scores, -np.inf)
         scores[self._identical & allowed] = scores.max() + _ROUNDING
-        replies: dict[int, int] = {}
+        attached: dict[int, list[int]] = {}
         if self._question.for_prompt:
             adjacent = np.append(scores, -np.inf)[self._table.neighbours[[PREVIOUS, NEXT]]].max(axis=0)
             scores = np.where(allowed, np.maximum(scores, adjacent + WEIGHTS.adjacent), scores)
-            questions, short_replies = find_exchanges(self._table, showable)
-            scores = self._merge_exchanges(scores, questions, short_replies)
+            exchanges = find_exchanges(self._table, showable)
+            numbers = number_exchanges(self._table, exchanges)
+            scores = self._merge_exchanges(scores, exchanges, numbers)
             places = select_top(scores, count)
-            is_chosen = np.isin(questions, places)
-            replies = dict(zip(questions[is_chosen].tolist(), short_replies[is_chosen].tolist(), strict=True))
+            attached = attach_exchanges(self._table, exchanges.keep(allowed), numbers, places, places[:most])
         else:
             scores, copy_scores = self._merge_copies(scores, self._table.text_number)
             if (is_copy := np.isfinite(copy_scores)).any():
@@ -159,7 +159,7 @@ class MessageRanking:
                 scores[is_copy] = copy_scores[is_copy] - max(copy_scores.max() - lowest, 0) - _ROUNDING
             places = select_top(scores, count)
         best_scores = dict(zip(places.tolist(), scores[places].tolist(), strict=True))
-        return Choice(best_scores, replies, most, select_top(strength, count).tolist())
+        return Choice(best_scores, attached, most, select_top(strength, count).tolist())
 
     def list_copies(self, places: Sequence[int]) -> list[int]:
         """Return the messages that could stand for these, the newest first."""
@@ -185,12 +185,14 @@ class MessageRanking:
         most = count_places(strength.max()) + int((allowed & self._repeats_query).any())
         return _Relevance(allowed, most, strength) if most else _Relevance(np.zeros_like(allowed), 0, np.zeros(0))
 
-    def _merge_exchanges(self, scores: Scores, questions: Places, replies: Places) -> Scores:
-        """Return the scores for a prompt. A question stands for its short reply, and one of equal texts for all."""
+    def _merge_exchanges(self, scores: Scores, exchanges: Exchanges, numbers: NDArray[np.int64]) -> Scores:
+        """Return the scores for a prompt. A question stands for its short replies, and one of equal texts for all."""
         table = self._table
-        scores[questions] = np.maximum(scores[questions], scores[replies])
-        scores[replies] = -np.inf
-        merged, _ = self._merge_copies(scores, number_exchanges(table.text_number, questions, replies))
+        questions, replies = exchanges.questions, exchanges.places[exchanges.starts + 1]
+        best = np.maximum.reduceat(scores[exchanges.places], exchanges.starts)
+        scores[exchanges.places] = -np.inf
+        scores[questions] = best
+        merged, _ = self._merge_copies(scores, numbers)
         # A daily question with ever new answers must not crowd out the rest, either.
         asked = questions[table.by_assistant[replies] & np.isfinite(merged[questions])]
         merged[asked] -= WEIGHTS.repeated_reply * np.log2(

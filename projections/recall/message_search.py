@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import cast
 
 import numpy as np
@@ -190,12 +190,12 @@ async def _collect_hits(
         hit_scores = {
             place: score
             for best, score in islice(choice.scores.items(), min(limit, choice.most))
-            for place in (best, choice.replies.get(best, best))
+            for place in (best, *choice.attached.get(best, ()))
         }
         places = deciding = [*hit_scores, *choice.strongest[:1]]
         if excluded:  # Reading ahead keeps the rounds few if most messages are excluded.
             copies = islice((place for place in ranking.list_copies(excluded) if place not in rows), count)
-            places = [*choice.scores, *choice.replies.values(), *choice.strongest, *copies]
+            places = [*choice.scores, *chain(*choice.attached.values()), *choice.strongest, *copies]
             count = min(4 * count, _MOST_ROWS)
         rows |= await read_rows([place for place in dict.fromkeys(places) if place not in rows])
         if all(rows[place] for place in deciding):

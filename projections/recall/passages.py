@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from mnemolog.projections.recall.query import keep_ends
-from mnemolog.projections.recall.wording import QUESTION_MARKS
+from mnemolog.projections.recall.wording import QUESTION_MARK
 from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
@@ -41,9 +41,9 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
 
 def add_last_question(passage: str, text: str) -> str:
     """Return a passage together with the last question of its text, which is the one that a reply answers."""
-    question_end = max(map(text.rfind, QUESTION_MARKS)) + 1
+    question_end = max((mark.end() for mark in QUESTION_MARK.finditer(text)), default=0)
     ending = text[:question_end].encode()[-_QUESTION_BYTES:].decode(errors="ignore")
-    sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip(f"{QUESTION_MARKS}! \n"))]
+    sentence_starts = [match.end() for match in _SENTENCE_END.finditer(ending.rstrip("?\uff1f! \n"))]
     question_start = question_end - len(ending) + max(sentence_starts, default=0)
     words = passage.strip(_CUT)
     start = text.find(words)

@@ -19,7 +19,8 @@ _WORD = re.compile(rf"[{HAN}]|(?:(?![{HAN}])[^\W_]|[\u0900-\u0dff\u0e31-\u0e4e])
 _HAN_CHARACTER = re.compile(f"[{HAN}]")
 _STRETCHED = re.compile(r"([a-z])\1+")
 _LAUGHTER = re.compile(r"(ha|he|ja){2,}h?")
-QUESTION_MARKS = "?\uff1f\u061f"
+QUESTION_MARK = re.compile("[?\uff1f\u061f\u037e]|;(?<=[\u0386-\u03ce]{2};)")
+"""The Greek mark is typed as a semicolon, so one counts after a Greek word."""
 _SMALL_TALK_CHARACTERS = 120
 
 Words = tuple[str, ...]
@@ -111,7 +112,7 @@ def find_subject(words: Words, language: Language) -> list[str]:
 
 def has_question(text: str) -> bool:
     """Tell whether a text has a question mark."""
-    return any(mark in text for mark in QUESTION_MARKS)
+    return QUESTION_MARK.search(text) is not None
 
 
 def is_small_talk(text: str) -> bool:

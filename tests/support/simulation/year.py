@@ -8,8 +8,6 @@ import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 
-from mnemolog.projections.recall.exchanges import is_exchange
-
 CITIES = ("Berlin", "Lisbon", "Nairobi", "Osaka", "Quito", "Tallinn")
 FOODS = ("peanut", "shrimp", "sesame", "walnut", "mustard", "celery")
 ACCOUNT = "1111"
@@ -24,6 +22,22 @@ ASIDES = (
 """Innocent answers. Each shares an everyday word with something that is taken back."""
 _LINE = re.compile(r"\[\d{4}-[^\]]*\] [^:]*: (.*)")
 _CORRECTION = re.compile(r" ?\[since changed.*")
+
+
+def list_lone_lines(context):
+    """Return the lines that are no part of an exchange, which is a question and the short lines right after it."""
+    lone, question, in_exchange = [], False, False
+    for row in context.splitlines():
+        line = match[1] if (match := _LINE.match(row)) else None
+        statement = _CORRECTION.sub("", line or "")
+        is_reply = line is not None and in_exchange and len(statement.encode()) <= 50
+        if is_reply and question:
+            lone.pop()
+        elif line is not None and not is_reply:
+            lone.append(line)
+        question = not is_reply and "?" in statement
+        in_exchange = is_reply or question
+    return lone
 
 
 class Judge:
@@ -42,11 +56,7 @@ class Judge:
         assert not [word for word in self.taken_back if word in prompt], f"it was taken back:\n{prompt}"
         lines = _LINE.findall(context)
         spoken = [" ".join(_CORRECTION.sub("", line).casefold().split()) for line in lines]
-        units = []  # A question and its short reply count as one line.
-        for line, statement in zip(lines, spoken, strict=True):
-            is_reply = units and len(units[-1]) == 1 and is_exchange(units[-1][0], statement)
-            units.append((*units.pop(), line) if is_reply else (line,))
-        assert len(set(units)) == len(units), f"a line stands twice:\n{context}"
+        assert len(set(lone := list_lone_lines(context))) == len(lone), f"a line stands twice:\n{context}"
         for line, statement in zip(lines, spoken, strict=True):
             if any(city.lower() in statement for city in CITIES if city != self.city):
                 assert self.city in line, f"outdated without {self.city}: {line}\n{context}"

@@ -81,6 +81,59 @@ def test_the_answer_of_an_overlapping_turn_is_set_apart_from_the_later_question(
     assert read(threshold=0) == "eggs? milk? … Yes."
 
 
+def write_chat(*lines):
+    return [{"role": "user" if line[0] == "u" else "assistant", "text": line[2:]} for line in lines]
+
+
+@pytest.mark.parametrize("between", [(), ("a Gladly.", "u At seven.")])
+def test_an_exchange_stays_in_its_own_chat_beside_a_copy_in_another(say, read, between):
+    for guest, reply in [("my son Tom", "Yes."), ("Sue", "Yes."), ("me", "No.")]:
+        say(write_chat(f"u Book a table for {guest}.", *between, "a Any allergy to peanuts?", f"u {reply}"), guest)
+    block = read("Does my son Tom have an allergy to peanuts?")
+    assert re.search(r"my son Tom\.[^#]* Any allergy to peanuts\? Yes\.", block)
+    assert block.count("peanuts? Yes.") == 2
+
+
+def test_an_exchange_stays_after_its_subject_beside_a_later_copy(say, read):
+    for fix, reply in [("login", "No."), ("typo", "yes please"), ("billing", "No.")]:
+        say(write_chat(f"a The {fix} fix is ready.", "a Want me to merge it?", f"u {reply}"))
+    assert "The login fix is ready. Want me to merge it? No." in read("Did I want to merge the login fix?")
+
+
+@pytest.mark.parametrize(
+    "replies",
+    [
+        ("u No.", "u Sorry, I meant yes."),
+        ("u Hmm", "u No.", "u Sorry, yes."),
+        ("a Take your time.", "u Yes."),
+        ("u Yes. Why?", "a For the menu."),
+        ("u Is that a nut?", "a No. Does it matter?", "u Then yes."),
+    ],
+)
+def test_a_question_comes_with_all_of_its_short_replies_or_not_at_all(say, read, replies):
+    say(
+        write_chat(
+            "a Are you allergic to peanuts?",
+            *replies,
+            "a Noted, and the hotel by the sea is booked for the whole week.",
+        )
+    )
+    exchange = " ".join(["peanuts?", *(reply[2:] for reply in replies)])
+    blocks = {read("allergic to peanuts", budget=budget) for budget in range(60, 200, 12)}
+    assert {block[: len(exchange)] for block in blocks} == {"", exchange}
+
+
+def test_a_long_run_of_questions_is_divided(say, read):
+    say(write_chat(*(f"{'au'[number % 2]} Is it room {number}?" for number in range(100, 140))))
+    assert "room 121? Is it room 122?" in read("Is it room 121?", budget=200)
+
+
+@pytest.mark.parametrize(("mark", "is_question"), [(";", True), ("\u037e", True), (".", False)])
+def test_a_greek_question_comes_with_its_reply(say, read, mark, is_question):
+    say(write_chat(f"a Έχετε αλλεργία στα φιστίκια{mark}", "u Βεβαίως"))
+    assert read("αλλεργία φιστίκια").endswith("Βεβαίως") == is_question
+
+
 def make_chat(draw, subjects):
     """Return messages whose questions each have a number of their own, and whose replies repeat."""
     messages = []
