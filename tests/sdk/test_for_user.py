@@ -35,8 +35,9 @@ pytestmark = pytest.mark.sdk
 
 
 @pytest.fixture(scope="module")
-def memory(open_server):
-    with Memory(open_server.url) as opened:
+def memory(runtime):
+    """A server without authentication has one tenant for all, so these tests fill one of their own."""
+    with runtime.serve("--no-auth", model="hashing") as server, Memory(server.url) as opened:
         yield opened
 
 
