@@ -172,15 +172,18 @@ class IndexThread:
     def check_health(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are.
 
-        An index that is only behind can still answer most searches. `explain_lag` reports that.
+        An index that is behind, or waits for some of its partitions, can still answer most searches. `explain_lag`
+        reports that. If it counted here, one lost partition would take every gateway out of its load balancer.
         """
-        blocked = next((condition.waiting for condition in self.conditions if condition.waiting), "")
+        reasons = [condition.waiting for condition in self.conditions]
+        blocked = _LOADING if _LOADING in reasons else reasons[0] if all(reasons) else ""
         waiting = self.loading.failed or self.loading.trouble or blocked
         return {"search": waiting} if waiting else {}
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet; empty if all can."""
-        return next((lag.reason for lag in self._lags if lag.reason), "")
+        reasons = [*(condition.waiting for condition in self.conditions), *(lag.reason for lag in self._lags)]
+        return next(filter(None, reasons), "")
 
     # ---- the thread --------------------------------------------------------------------------------------------------
 

@@ -64,6 +64,17 @@ def test_where_nobody_writes_in_this_process_all_cores_index() -> None:
     assert IndexThread(never, LazyIndex(never, never))._count_allowed_texts() == 2 * LOT * cores()
 
 
+def test_a_partition_that_waits_leaves_the_others_searchable() -> None:
+    thread = IndexThread(never, LazyIndex(never, never), partitions=2)
+    first, second = thread.conditions
+    first.report_progress(7)
+    assert "being loaded" in thread.check_health()["search"]
+    second.report_blocked("partition 1 is being refilled")
+    assert (thread.check_health(), thread.explain_lag()) == ({}, "partition 1 is being refilled")
+    first.report_blocked("Redis does not answer")
+    assert thread.check_health() == {"search": "Redis does not answer"}
+
+
 def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
