@@ -42,6 +42,7 @@ nav:
   - Agents:
       - MCP and frameworks: integrations.md
       - Claude Code and Codex: coding-agents.md
+      - Setting up the hooks: hooks-setup.md
   - Bringing your data:
       - Coming from mem0 or chromadb: coming-from.md
       - Importing: importing.md

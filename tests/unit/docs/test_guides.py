@@ -27,6 +27,7 @@ RUN_ELSEWHERE = {
     "client.md": "unit/docs/test_client.py",
     "coding-agents.md": "system/test_hooks.py",
     "consuming.md": "system/test_kafka_pages.py",
+    "hooks-setup.md": "system/test_hooks_setup.py",
     "http.md": "system/test_http_page.py",
     "integrations.md": "unit/docs/test_integrations.py",
     "learning.md": "unit/service/learning/test_learning_rules.py",
