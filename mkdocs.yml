@@ -55,25 +55,29 @@ nav:
   - Running a folder:
       - Data folders: folders.md
       - The console: console.md
+      - Capacity: capacity.md
       - Backup: backup.md
       - Upgrading: upgrading.md
       - Repair: repair.md
   - Running a server:
       - From a folder to a server: server.md
       - Deploying: deploying.md
+      - Monitoring: monitoring.md
       - Identity providers: identity.md
       - Security: security.md
   - Kafka for programs:
       - Publishing: publishing.md
-      - Consuming: consuming.md
+      - Keeping your own copy: consuming.md
+      - The format of commands: protocol.md
       - Schemas: schemas.md
   - Kafka for operators:
-      - Kafka, Redis and Qdrant: servers.md
-      - Capacity and growth: growing.md
+      - Moving to Kafka: kafka.md
       - Operations: operations.md
-      - Security on Kafka: kafka-security.md
-      - Erasure on Kafka: kafka-erasure.md
-      - Backup and audit on Kafka: kafka-backup.md
+      - Growing: growing.md
+      - Upgrading: kafka-upgrading.md
+      - Security: kafka-security.md
+      - Erasure: kafka-erasure.md
+      - Backup and audit: kafka-backup.md
   - SAP and DataRobot:
       - Their SDKs: sdks.md
       - The life of sessions: sessions.md
@@ -83,6 +87,7 @@ nav:
       - Settings: configuration.md
       - Routes: routes.md
       - Metrics: metrics.md
+      - Alerts: alerts.md
       - Limits: limits.md
       - Speed: speed.md
       - The format of proofs: audit-format.md

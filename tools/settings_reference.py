@@ -35,12 +35,12 @@ _AFTER_SERVER = (
     _Group("Identity providers", "These connect a server to an [identity provider](identity.md).", _select("oidc_")),
     _Group(
         "Audit and monitoring",
-        "These are for [audits](audit.md) and [operations](operations.md).",
+        "These are for [audits](audit.md) and [monitoring](monitoring.md).",
         _select("audit_", "former_rules", "log_", "metrics_"),
     ),
     _Group(
         "On Kafka",
-        "These matter only with [Kafka, Redis and Qdrant](servers.md).",
+        "These matter only with [Kafka, Redis and Qdrant](kafka.md).",
         _select("runtime", "kafka", "redis", "qdrant", "partitions", "topic_", "session_", "handover_", "health_")
         | _select("signed_", "authorit", "grant_", "command_hours", "search_exact", "accept_lost_", "skip_facts"),
     ),

@@ -111,7 +111,7 @@ def _metrics() -> str:
 
     table = [*rows(PartitionMetrics().registry), *rows(Metrics().registry)]
     head = ["| Metric | Kind | Labels | What it says |", "|---|---|---|---|"]
-    introduction = "All metrics at `/metrics`. [Operations](operations.md#metrics) explains the most important ones."
+    introduction = "All metrics at `/metrics`. [Monitoring](monitoring.md#metrics) explains the most important ones."
     return "\n".join(["# Metrics\n", f"{introduction}\n", *head, *sorted(table), ""])
 
 

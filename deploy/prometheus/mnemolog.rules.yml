@@ -1,4 +1,4 @@
-# The alerts. docs/operations.md describes each; the anchor is the alert's name in lower case.
+# The alerts. docs/alerts.md describes each; the anchor is the alert's name in lower case.
 groups:
   - name: mnemolog
     rules:
@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ with $labels.instance }}{{ . }} does not answer{{ else }}no process is asked by a job named mnemolog{{ end }}"
-          runbook: docs/operations.md#mnemologdown
+          runbook: docs/alerts.md#mnemologdown
 
       - alert: MnemologPartitionStands
         expr: max by (role, partition) (mnemolog_partition_works) == 0  # a standby reports 0 beside the owner
@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the {{ $labels.role }} does not work on partition {{ $labels.partition }}"
-          runbook: docs/operations.md#mnemologpartitionstands
+          runbook: docs/alerts.md#mnemologpartitionstands
 
       # Each process reports its own partitions, and together they must have all. The usual sum is compared, not the
       # greatest: a partition that moves between two scrapes is counted twice. The inbox has its own number of partitions.
@@ -31,14 +31,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "some partitions have no {{ $labels.role }}"
-          runbook: docs/operations.md#mnemologpartitionunowned
+          runbook: docs/alerts.md#mnemologpartitionunowned
 
       - alert: MnemologTopicChanged
         expr: max(mnemolog_topic_settings_changed) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} settings of the topics were changed, and may lose records or keep erased ones"
-          runbook: docs/operations.md#mnemologtopicchanged
+          runbook: docs/alerts.md#mnemologtopicchanged
 
       - alert: MnemologProjectionLate
         expr: max by (partition) (mnemolog_lag_seconds{role="projector"}) > 10
@@ -46,7 +46,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "reads of partition {{ $labels.partition }} are {{ $value | humanizeDuration }} behind"
-          runbook: docs/operations.md#mnemologprojectionlate
+          runbook: docs/alerts.md#mnemologprojectionlate
 
       - alert: MnemologSequencerLate
         expr: max by (partition) (mnemolog_lag_seconds{role=~"sequencer|router"}) > 10
@@ -54,7 +54,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "commands of partition {{ $labels.partition }} wait {{ $value | humanizeDuration }} to be decided"
-          runbook: docs/operations.md#mnemologsequencerlate
+          runbook: docs/alerts.md#mnemologsequencerlate
 
       - alert: MnemologSearchBehind
         expr: max by (partition) (mnemolog_lag_seconds{role="vectors"}) > 60
@@ -62,7 +62,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the search index of partition {{ $labels.partition }} is {{ $value | humanizeDuration }} behind"
-          runbook: docs/operations.md#mnemologsearchbehind
+          runbook: docs/alerts.md#mnemologsearchbehind
 
       - alert: MnemologErrors
         expr: sum(rate(mnemolog_http_requests_total{status=~"5.."}[5m])) / sum(rate(mnemolog_http_requests_total[5m])) > 0.01
@@ -70,7 +70,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests are answered 5xx"
-          runbook: docs/operations.md#mnemologerrors
+          runbook: docs/alerts.md#mnemologerrors
 
       - alert: MnemologSlowWrites
         expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|.*/turns|unmatched"}[5m]))) > 1
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "one write in a hundred takes more than {{ $value | humanizeDuration }}"
-          runbook: docs/operations.md#mnemologslowwrites
+          runbook: docs/alerts.md#mnemologslowwrites
 
       - alert: MnemologSlowTransactions
         expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_transaction_seconds_bucket[5m]))) > 0.5
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "one transaction in a hundred takes more than {{ $value | humanizeDuration }}"
-          runbook: docs/operations.md#mnemologslowtransactions
+          runbook: docs/alerts.md#mnemologslowtransactions
 
       - alert: MnemologSearchesRefused
         expr: sum(rate(mnemolog_search_seconds_count{result="refused"}[5m])) > 0
@@ -94,28 +94,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "searches are refused"
-          runbook: docs/operations.md#mnemologsearchesrefused
+          runbook: docs/alerts.md#mnemologsearchesrefused
 
       - alert: MnemologDeadLetters
         expr: increase(mnemolog_dead_letters_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} records were unreadable, misrouted, or refused from the inbox"
-          runbook: docs/operations.md#mnemologdeadletters
+          runbook: docs/alerts.md#mnemologdeadletters
 
       - alert: MnemologStrayRecords
         expr: increase(mnemolog_stray_records_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} records of memory.facts are no facts, and were passed over"
-          runbook: docs/operations.md#mnemologstrayrecords
+          runbook: docs/alerts.md#mnemologstrayrecords
 
       - alert: MnemologUnembedded
         expr: increase(mnemolog_unembedded_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} texts could not be embedded and are found by their words only"
-          runbook: docs/operations.md#mnemologunembedded
+          runbook: docs/alerts.md#mnemologunembedded
 
       - alert: MnemologSweepMissed
         expr: time() - max(mnemolog_retention_swept_as_of_seconds) > 100800
@@ -123,21 +123,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the nightly sweep has not been done for {{ $value | humanizeDuration }}"
-          runbook: docs/operations.md#mnemologsweepmissed
+          runbook: docs/alerts.md#mnemologsweepmissed
 
       - alert: MnemologRetentionFails
         expr: sum(increase(mnemolog_retention_runs_total{result="failed"}[15m])) > 10
         labels: {severity: warning}
         annotations:
           summary: "retention's runs fail"
-          runbook: docs/operations.md#mnemologretentionfails
+          runbook: docs/alerts.md#mnemologretentionfails
 
       - alert: MnemologErasureStands
         expr: min_over_time(sum(mnemolog_erased_not_gone{place="erasing"})[1h:5m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} erasures have not ended for an hour"
-          runbook: docs/operations.md#mnemologerasurestands
+          runbook: docs/alerts.md#mnemologerasurestands
 
       # Hidden data waits for its grace period. Everything else should take minutes.
       - alert: MnemologErasedNotGone
@@ -146,11 +146,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "what was erased {{ $value | humanizeDuration }} ago is still in: {{ $labels.place }}"
-          runbook: docs/operations.md#mnemologerasednotgone
+          runbook: docs/alerts.md#mnemologerasednotgone
 
       - alert: MnemologUsageDropped
         expr: increase(mnemolog_usage_dropped_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} reads are missing in the usage log"
-          runbook: docs/operations.md#mnemologusagedropped
+          runbook: docs/alerts.md#mnemologusagedropped

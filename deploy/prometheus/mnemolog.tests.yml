@@ -15,7 +15,7 @@ tests:
           - exp_labels: {severity: critical, job: mnemolog-gateway, instance: a}
             exp_annotations:
               summary: a does not answer
-              runbook: docs/operations.md#mnemologdown
+              runbook: docs/alerts.md#mnemologdown
 
   - interval: 1m
     name: processes that no job of ours asks are told too, as nobody would hear of them otherwise
@@ -28,7 +28,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: no process is asked by a job named mnemolog
-              runbook: docs/operations.md#mnemologdown
+              runbook: docs/alerts.md#mnemologdown
 
   - interval: 1m
     name: a partition that nobody works on is told after two minutes, one that another process works on is not
@@ -43,7 +43,7 @@ tests:
           - exp_labels: {severity: critical, role: projector, partition: "0"}
             exp_annotations:
               summary: the projector does not work on partition 0
-              runbook: docs/operations.md#mnemologpartitionstands
+              runbook: docs/alerts.md#mnemologpartitionstands
 
   - interval: 1m
     name: a share that nobody took over is told
@@ -59,7 +59,7 @@ tests:
           - exp_labels: {severity: critical, role: sequencer}
             exp_annotations:
               summary: some partitions have no sequencer
-              runbook: docs/operations.md#mnemologpartitionunowned
+              runbook: docs/alerts.md#mnemologpartitionunowned
 
   - interval: 1m
     name: a partition that moved between two scrapes, and was counted twice for a moment, is not missed afterwards
@@ -83,7 +83,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: the nightly sweep has not been done for 1d 4h 19m 0s
-              runbook: docs/operations.md#mnemologsweepmissed
+              runbook: docs/alerts.md#mnemologsweepmissed
 
   - interval: 1m
     name: one answer in fifty that is 5xx is told
@@ -97,4 +97,4 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: 2% of the requests are answered 5xx
-              runbook: docs/operations.md#mnemologerrors
+              runbook: docs/alerts.md#mnemologerrors

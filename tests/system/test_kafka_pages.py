@@ -1,14 +1,19 @@
-"""The programs of `docs/publishing.md` and `docs/consuming.md` run with a test's addresses and topic names."""
+"""The programs and commands of the pages on Kafka run with a test's addresses and topic names."""
 
 import json
 import os
+import re
 import subprocess
 import sys
+import uuid
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+from deploy.stack.kafka import free_port
 from mnemolog import Memory, Publisher
-from tests.support.examples import fill_in, read_programs, run_program
+from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
 from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
 
@@ -62,6 +67,53 @@ def test_kafkajs_publishes_with_its_defaults(site):
     command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
     subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
     until(lambda: sorted(entry.user for entry in site.memory.list()) == ["ann", "bob"])
+
+
+def run_shell(script):
+    return subprocess.check_output(["/bin/sh", "-ec", script], text=True)
+
+
+def start_process(running, command):
+    process = running.enter_context(subprocess.Popen(["/bin/sh", "-c", f"exec {command}"], stdout=subprocess.PIPE))
+    running.callback(process.terminate)
+    return process
+
+
+def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis, tmp_path, monkeypatch):
+    def export_printed(output):
+        for name, value in re.findall(r"(MNEMOLOG_\w+)=(\S+)", output):
+            monkeypatch.setenv(name, value)
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
+    for program in read_programs("../README.md"):
+        run_program(program)
+    export_printed(run_shell("mnemolog tokens create --data ./memory"))
+    monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", f"t{uuid.uuid4().hex[:8]}.")
+    settings, topics, moving, processes = read_programs("kafka.md", "sh")
+    settings = fill_in(settings, {KAFKA: kafka.servers, "redis://localhost:6379/0": redis.url})
+    export_printed(run_shell(f"{settings}env"))
+    run_shell(topics + moving)
+
+    with ExitStack() as running:
+        _, gateway = (start_process(running, command) for command in join_lines(processes))
+        assert gateway.stdout.readline().startswith(b"mnemolog serves ")
+        memory = running.enter_context(Memory())
+        assert [entry.text for entry in memory.list(user="ann")] == ["Ann prefers dark mode."]
+        verify, shown = read_programs("kafka.md", "console")[0].removeprefix("$ ").split("\n", 1)
+        assert matches(shown, run_shell(verify))
+
+        Path("commands.jsonl").write_text(*read_programs("publishing.md", "json"))
+        (publish,) = [block for block in read_programs("publishing.md", "sh") if block.startswith("mnemolog")]
+        run_shell(fill_in(publish, {KAFKA: kafka.servers}))
+        create, search = re.findall(r"^\$ (.*)", *read_programs("publishing.md", "console"), re.MULTILINE)
+        export_printed(run_shell(create.removeprefix(".venv/bin/")))
+        assert "Ann rows on Sundays." in run_shell(search)
+
+        run_shell(fill_in(*read_programs("kafka-backup.md", "sh"), {"/backups/": ""}))
+    assert "Ann rows on Sundays." in Path("2026-11-25", "facts.jsonl").read_text("utf-8")
 
 
 def test_the_readme_has_the_publisher_that_is_tried_here():

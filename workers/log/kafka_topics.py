@@ -100,7 +100,7 @@ def list_topic_problems(
         if name not in existing_topics:
             problems.append(
                 f"Kafka at {cluster.servers} has no topic {name}, or this user may not see it:"
-                " mnemolog topics create creates it, and docs/servers.md lists the rights that each role needs"
+                " mnemolog topics create creates it, and docs/kafka-security.md lists the rights of each role"
             )
             continue
         existing = existing_topics[name]

@@ -30,6 +30,8 @@ RUN_ELSEWHERE = {
     "hooks-setup.md": "system/test_hooks_setup.py",
     "http.md": "system/test_http_page.py",
     "integrations.md": "unit/docs/test_integrations.py",
+    "kafka-backup.md": "system/test_kafka_pages.py",
+    "kafka.md": "system/test_kafka_pages.py",
     "learning.md": "unit/service/learning/test_learning_rules.py",
     "publishing.md": "system/test_kafka_pages.py",
     "server.md": "unit/docs/test_server.py",
