@@ -99,8 +99,19 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         database.close()
         message = f"{path} has format {version}; this version of mnemolog reads up to format {FORMAT}"
         raise Corrupt(message)
+    database.alone = alone
     database.guard(path)
     return database
+
+
+def truncate_wal(database: sqlite3.Connection) -> bool:
+    """Checkpoint and empty the write-ahead log of a connection that is `alone`. Return False if a reader needs it."""
+    database.execute("PRAGMA busy_timeout=0")
+    try:
+        is_busy, *_ = database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+    finally:
+        database.execute(f"PRAGMA busy_timeout={_LOCK_WAIT_MS}")
+    return not is_busy
 
 
 def connect_frozen(path: Path) -> sqlite3.Connection:

@@ -58,6 +58,8 @@ if hasattr(os, "register_at_fork"):
 class GuardedConnection(sqlite3.Connection):
     """A connection that keeps other processes from removing the write-ahead log, from `guard` until `close`."""
 
+    alone = False
+    """Whether no other connection writes to the file."""
     _guarded: tuple[Path, tuple[int, int], _OpenDatabase] | None = None
 
     def guard(self, path: Path) -> None:

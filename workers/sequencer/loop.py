@@ -6,6 +6,8 @@ It knows the log only as a port, so it is the same for SQLite and for Kafka.
 2. `step` reads a batch of commands, decides it, and commits the result as one transaction.
 3. After a failed transaction the state is dropped; the next `start` rebuilds it from the facts.
 4. `catch_up` replays while the former owner still works, so that `start` has little left to do.
+5. `step` and `catch_up` save the state when that is due. A save writes a page for nearly every row, so a snapshot in a
+   file of its own is saved rarely: then many rows share a page.
 """
 
 from __future__ import annotations
@@ -25,7 +27,12 @@ BATCH = 500
 _NEARBY_OFFSETS = 100
 """Offsets to read on either side of a snapshot's end: enough to find a fact among markers."""
 _SAVE_AT = 100
-"""Changes after which the state is saved. A user's command may have to wait for that."""
+"""Changes after which the state is saved to a file that it shares with the log. A user's command may wait for that."""
+_UNSAVED_LIMIT = 40_000
+"""Changes that all partitions together keep in memory, at about 1 kB each. It also bounds the replay after a crash."""
+_SAVE_SECONDS = 30.0
+_SAVE_ERASURE_SECONDS = 4.0
+"""Seconds between saves after an erasure. With a read's wait, that is within the 5 s that the manual promises."""
 
 Committed = Callable[[Sequence[CommandRecord], Transaction, float], None]
 """Called with the decided commands, their transaction and the seconds that its commit took, for metrics."""
@@ -99,15 +106,14 @@ class SequencerLoop:
         self._rules = rules
 
     async def catch_up(self) -> int:
-        """Bring the snapshot to the end of the facts without taking the partition; return the records read."""
+        """Bring the state to the end of the facts without taking the partition; return the records read."""
         state = self._standby = self._standby or await self._load_state()
         record_count = await fold_to_end(self._log, self._partition, state, self._replayed)
-        if record_count:
-            state.save()
+        self._save_if_due(state)
         return record_count
 
     async def _load_state(self) -> State:
-        state = State(self._open())
+        state = self._standby or State(self._open())
         if await self._log_has_state(state):
             return state
         # The snapshot is of another log, or the log has lost its end since: it cannot be used.
@@ -136,6 +142,8 @@ class SequencerLoop:
         next_offset = self.state.position.offset
         records = await self._log.commands(self._partition, next_offset, self._read_limit)
         if not records:
+            if self.state.has_own_file:
+                self._save_if_due(self.state)
             return None
         # Asking the log for its first offset costs a round trip: do it only if the next record is not where expected.
         first = next_offset if records[0].offset <= next_offset else (await self._log.bounds(self._partition))[0]
@@ -187,11 +195,23 @@ class SequencerLoop:
             BATCH, 2 * (len(decided_commands) if len(decided_commands) < len(commands) else self._read_limit)
         )
         self._committed(decided_commands, transaction, time.monotonic() - commit_start)
-        if state.unsaved > _SAVE_AT:
-            state.save()
+        self._save_if_due(state)
         return transaction
 
+    def _save_if_due(self, state: State) -> None:
+        if not state.has_own_file:
+            is_due = state.unsaved > _SAVE_AT
+        elif state.unsaved > max(_UNSAVED_LIMIT // self._partitions, _SAVE_AT):
+            is_due = True
+        elif state.keeps_erased:
+            is_due = time.monotonic() - state.saved_at > _SAVE_ERASURE_SECONDS
+        else:
+            is_due = state.unsaved > 0 and time.monotonic() - state.saved_at > _SAVE_SECONDS
+        if is_due:
+            state.save()
+
     def save(self) -> None:
-        """Save new changes to the snapshot. This only makes the next start faster."""
-        if self._sequencer is not None and self._sequencer.state.unsaved:
-            self._sequencer.state.save()
+        """Save new changes now, also those of `catch_up`. Call it before this loop is dropped."""
+        state = self._sequencer.state if self._sequencer else self._standby
+        if state and (state.unsaved or state.keeps_erased):
+            state.save()

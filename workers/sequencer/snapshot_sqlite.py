@@ -47,7 +47,8 @@ from mnemolog.domain.aggregates.state import (
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import START, Position
 from mnemolog.domain.values.rules import Rules
-from mnemolog.workers.log.sqlite import all_or_nothing, translate_errors
+from mnemolog.workers.log.sqlite import all_or_nothing, translate_errors, truncate_wal
+from mnemolog.workers.log.sqlite_locks import GuardedConnection
 from mnemolog.workers.sequencer.state import LoadedStream
 
 VERSION = 2
@@ -122,6 +123,7 @@ class SqliteSnapshot:
         The connection must be in autocommit mode. `unsaved` is called with the error of a failed save. Unless it raises
         that error, the changes are kept in memory and saved later.
         """
+        self.has_own_file = isinstance(database, GuardedConnection) and database.alone
         self._db = database
         self._rules = rules
         self._unsaved = unsaved
@@ -152,6 +154,17 @@ class SqliteSnapshot:
             return False
         return True
 
+    def scrub(self) -> bool:
+        """Overwrite the old copies of deleted rows. Return False if that must wait."""
+        if not self.has_own_file:
+            return True  # The log scrubs the file that it shares.
+        try:
+            with _translate_snapshot_errors():
+                return truncate_wal(self._db)
+        except Unavailable as error:
+            self._unsaved(error)
+            return False
+
     def clear(self) -> None:
         """Delete everything and make a new key. The tables are created again, as other code may have had others."""
         with _translate_snapshot_errors(), all_or_nothing(self._db):
@@ -167,13 +180,14 @@ class SqliteSnapshot:
         return fingerprint() + bytes.fromhex(self._rules.hash)
 
     def _write(self, changed: Delta) -> None:
+        """Write each table in the order of its key, so that a page is written once, however small the cache is."""
         execute_many = self._db.executemany
         execute_many(
             "INSERT OR REPLACE INTO state_slots VALUES (?, ?, ?)", ((s, *row) for s, row in changed.slots.items())
         )
         execute_many(
             "INSERT INTO state_streams (name, row) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET row = excluded.row",
-            ((name, _pack_stream(row)) for name, row in changed.streams.items()),
+            ((name, _pack_stream(changed.streams[name])) for name in sorted(changed.streams)),
         )
         numbers = self._read_stream_numbers({name for name, _ in (*changed.tokens, *changed.written)})
         keys = (((mark,), None if value is None else (value,)) for mark, value in changed.keys.items())
@@ -192,7 +206,7 @@ class SqliteSnapshot:
             # An ordinal belongs to one command for ever, so an erasure changes only the row, not the index.
             "INSERT OR REPLACE INTO state_window VALUES (?, ?, ?, ?)"
             " ON CONFLICT (slot, ordinal) DO UPDATE SET row = excluded.row",
-            (
+            sorted(
                 (slot, row.ordinal, command, msgpack.packb((row.time, row.facts)))
                 for (slot, command), row in changed.acceptances.items()
             ),
@@ -367,12 +381,12 @@ def _replace(
     puts: list[_Values] = []
     drops: list[_Values] = []
     for key, row in changed:
-        if row is None:
-            drops.append(key)
-        else:
+        if row is not None:
             puts.append(key + row)
-    database.executemany(f"INSERT OR REPLACE INTO {into}", puts)
-    database.executemany(f"DELETE FROM {where}", drops)  # noqa: S608 -- the texts are this module's own
+        elif key[0] is not None:  # A stream without a number has no rows.
+            drops.append(key)
+    database.executemany(f"INSERT OR REPLACE INTO {into}", sorted(puts))
+    database.executemany(f"DELETE FROM {where}", sorted(drops))  # noqa: S608 -- the texts are this module's own
 
 
 def _split_padded(keys: Sequence[_Key]) -> Iterator[Sequence[_Key]]:

@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -33,12 +34,19 @@ class LoadedStream(NamedTuple):
 class Snapshot(Protocol):
     """Where a state is loaded from and saved to. If it is lost, the facts are replayed."""
 
+    has_own_file: bool
+    """Whether it is stored apart from the log, so that a save is the only reason to write to a disk."""
+
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return the key for marks, the next fact offset, the next command position, and the last command's id."""
         ...
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
         """Save the changes, and how far the fold has come, in one step. Return False if that must wait."""
+        ...
+
+    def scrub(self) -> bool:
+        """Overwrite the old copies of deleted rows. Return False if that must wait."""
         ...
 
     def clear(self) -> None:
@@ -112,6 +120,11 @@ class State:
     def __init__(self, snapshot: Snapshot) -> None:
         """Start from the last save of the snapshot."""
         self._snapshot = snapshot
+        self.has_own_file = snapshot.has_own_file
+        self.saved_at = time.monotonic()
+        """When a save was last tried."""
+        self.keeps_erased = False
+        """Whether the snapshot may still have the digests of facts that have been erased."""
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
         self._slots = snapshot.slots()
@@ -120,6 +133,8 @@ class State:
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
+        self._new_ordinals: dict[int, dict[str, int]] = {}
+        """The ordinals of the unsaved acceptances, by slot and command."""
         self._erased_up_to: dict[object, int] = {}
         self._accepted: dict[int, int] = {}
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
@@ -215,9 +230,7 @@ class State:
 
     def _list_newest_ordinals(self, slot: int, size: int) -> list[int]:
         """Return the ordinals of the newest acceptances of a slot, newest first."""
-        fresh = {
-            command: a.ordinal for (accepted_slot, command), a in self._new.acceptances.items() if accepted_slot == slot
-        }
+        fresh = self._new_ordinals.get(slot, {})
         saved = self._snapshot.newest(slot, size + len(fresh))
         clean = (ordinal for ordinal, command in saved if command not in fresh)
         return sorted((*fresh.values(), *clean), reverse=True)[:size]
@@ -322,14 +335,18 @@ class State:
         new.written.update(delta.written)
         new.erasing.update(delta.erasing)
         new.owned.update(delta.owned)
-        for (slot, _), acceptance in delta.acceptances.items():
+        for (slot, command), acceptance in delta.acceptances.items():
+            self._new_ordinals.setdefault(slot, {})[command] = acceptance.ordinal
             self._accepted[slot] = max(acceptance.ordinal, self._accepted.get(slot, -1))
         for (stream, version), written in delta.written.items():
             self._new_written.setdefault(stream, {})[version] = written
+            if written is None:
+                self.keeps_erased = True
         for (owner, ordinal), owned in delta.owned.items():
             self._new_owned.setdefault(owner, {})[ordinal] = owned
         for stream, waits in delta.erasing.items():
             (self.erasing.add if waits else self.erasing.discard)(stream)
+            self.keeps_erased = True
 
     @property
     def unsaved(self) -> int:
@@ -338,8 +355,11 @@ class State:
 
     def save(self) -> None:
         """Save all changes to the snapshot. If that must wait, they stay in memory."""
+        self.saved_at = time.monotonic()
         if not self._snapshot.save(self._new, self.offset, self.position, self.last_command):
             return
+        if self.keeps_erased:
+            self.keeps_erased = not self._snapshot.scrub()
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
         self._hot.update(self._new.streams)
@@ -348,6 +368,7 @@ class State:
         self._unowned.difference_update(self._new_owned)
         self._new_written = {}
         self._new_owned = {}
+        self._new_ordinals = {}
         self._erased_up_to = {}
         self._prefetched_acceptances = {}
         self._prefetched_facts = {}

@@ -12,6 +12,8 @@ from mnemolog.workers.sequencer.state import LoadedStream, empty_delta
 class MemorySnapshot:
     """Keeps the state in dictionaries."""
 
+    has_own_file = False
+
     def __init__(self, key: bytes) -> None:
         """`key` are 32 random bytes with which marks are made."""
         self._key = key
@@ -34,6 +36,10 @@ class MemorySnapshot:
         all_of_it.erasing.update(changed.erasing)
         all_of_it.owned.update(changed.owned)
         self._stand = (offset, position, last)
+        return True
+
+    def scrub(self) -> bool:
+        """Do nothing: there are no old copies."""
         return True
 
     def clear(self) -> None:

@@ -118,6 +118,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
 ) -> None:
     """Its snapshot is disposable, and no command waits for it; with room again it holds all that was decided."""
     monkeypatch.setattr(snapshot_sqlite, "_SAVE_AGAIN_SECONDS", 0.0)
+    monkeypatch.setattr("mnemolog.workers.sequencer.loop._UNSAVED_LIMIT", 100)
     files: list[sqlite3.Connection] = []
 
     def full(file: Path) -> sqlite3.Connection:

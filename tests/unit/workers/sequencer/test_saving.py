@@ -1,0 +1,162 @@
+"""When a snapshot in a file of its own is saved: rarely, but soon after an erasure, and before memory fills up."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import sqlite3
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from mnemolog.domain.codec import Envelope, decode_fact, encode_command
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.rules import Rules
+from mnemolog.workers.log.sqlite import connect
+from mnemolog.workers.sequencer import loop, state
+from mnemolog.workers.sequencer.loop import SequencerLoop
+from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from tests.support import sample_commands
+from tests.support.doubles.log import MemoryLog
+from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.given import NOON
+
+pytestmark = pytest.mark.unit
+
+
+class Partition:
+    """A partition with a snapshot file, whose clock a test moves."""
+
+    def __init__(self, folder, database):
+        self.folder, self.database = folder, database
+        self.log = MemoryLog(lambda: NOON)
+        self.seconds = 0.0
+        self._numbers = itertools.count()
+
+    def open_snapshot(self):
+        return SqliteSnapshot(self.database, Rules())
+
+    def create_loop(self, partitions=1):
+        return SequencerLoop(self.log, self.open_snapshot, Rules(), 0, partitions)
+
+    async def decide(self, sequencing, *commands):
+        for command in commands:
+            number = next(self._numbers)
+            slot = slot_of_command("acme", f"c{number}", command)
+            envelope = Envelope(f"c{number}", "acme", "client/x", slot, number.to_bytes(32, "big"), command)
+            await self.log.append(0, [encode_command(envelope)])
+        return await sequencing.step()
+
+    @property
+    def saved_offset(self):
+        return self.open_snapshot().start()[1]
+
+    def has_bytes(self, needle):
+        return any(needle in file.read_bytes() for file in self.folder.iterdir())
+
+
+@pytest.fixture
+def partition(tmp_path, monkeypatch):
+    with closing(connect(tmp_path / "0.db", durable=False, alone=True)) as database:
+        partition = Partition(tmp_path, database)
+        for module in (loop, state):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: partition.seconds))
+        yield partition
+
+
+def messages(count):
+    return [sample_commands.add_message(f"message {number}") for number in range(count)]
+
+
+def test_additions_are_saved_after_half_a_minute_even_if_no_command_follows(partition):
+    async def story():
+        sequencing = partition.create_loop()
+        await sequencing.start()
+        await partition.decide(sequencing, *messages(200))
+        partition.seconds = 29
+        await sequencing.step()
+        assert partition.saved_offset == 0
+        partition.seconds = 31
+        await sequencing.step()
+        assert partition.saved_offset == 200
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("partitions", "saved_offset"), [(1, 0), (2, 150)])
+def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatch, partitions, saved_offset):
+    """One process may come to hold them all."""
+    monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 250)
+
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(150))
+        await partition.create_loop(partitions).catch_up()
+        assert partition.saved_offset == saved_offset
+
+    asyncio.run(story())
+
+
+def test_a_crash_leaves_no_more_to_replay_than_the_limit(partition, monkeypatch):
+    monkeypatch.setattr(loop, "_UNSAVED_LIMIT", 120)
+
+    async def story():
+        sequencing = partition.create_loop()
+        await sequencing.start()
+        for _ in range(7):
+            await partition.decide(sequencing, *messages(50))
+        assert await partition.create_loop().start() == 50
+
+    asyncio.run(story())
+
+
+def test_a_standby_takes_over_with_its_unsaved_state(partition):
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(5))
+        standby = partition.create_loop()
+        await standby.catch_up()
+        assert (await standby.start(), partition.saved_offset) == (0, 0)
+        transaction = await partition.decide(standby, *messages(1))
+        assert decode_fact(transaction.facts[0]).payload.number == 5
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("role", ["owner", "standby"])
+def test_guarantee_7_an_erased_digest_leaves_the_files_within_five_seconds(partition, role):
+    """The write-ahead log counts, too. A reader only delays it."""
+
+    async def story():
+        owner = keeper = partition.create_loop()
+        if role == "standby":
+            owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        work = keeper.step if role == "owner" else keeper.catch_up
+        await owner.start()
+        transaction = await partition.decide(owner, *messages(3))
+        first, second, kept = map(decode_fact, transaction.facts)
+        await work()
+        keeper.save()
+        assert all(partition.has_bytes(fact.digest) for fact in (first, second, kept))
+
+        async def erase(fact):
+            await partition.decide(owner, sample_commands.delete_message(fact.subject.removeprefix("message/")))
+            partition.seconds += 4.5
+            await work()
+
+        await erase(first)
+        assert not partition.has_bytes(first.digest)
+        with closing(sqlite3.connect(partition.folder / "0.db", isolation_level=None)) as reader:
+            reader.executescript("BEGIN; SELECT * FROM state_meta")
+            await erase(second)
+            assert partition.has_bytes(second.digest)
+            reader.execute("COMMIT")
+            partition.seconds += 4.5
+            await work()
+            assert not partition.has_bytes(second.digest)
+        assert partition.has_bytes(kept.digest)
+
+    asyncio.run(story())
