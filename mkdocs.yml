@@ -40,7 +40,9 @@ nav:
       - Learning: learning.md
       - Embedding models: models.md
   - Agents:
-      - MCP and frameworks: integrations.md
+      - Frameworks: integrations.md
+      - Guardrails, filters and caches: guardrails.md
+      - MCP: mcp.md
       - Claude Code and Codex: coding-agents.md
       - Setting up the hooks: hooks-setup.md
   - Bringing your data:
@@ -49,6 +51,7 @@ nav:
   - Privacy and audit:
       - A privacy request: privacy-requests.md
       - Erasing data: erasure.md
+      - Erasing a statement: forgetting.md
       - Retention: retention.md
       - Audit: audit.md
       - Record of processing: processing.md
@@ -96,6 +99,7 @@ nav:
   - How it works:
       - Design: flow.md
       - Guarantees: guarantees.md
+      - How recall chooses: ranking.md
       - Decisions: adr/index.md
       - Benchmarks: benchmarks.md
       - Contributing: contributing.md

@@ -3,7 +3,7 @@
 The documents stay at their places in the repository. They are copied, with these changes:
 
 1. Links between documents lead to their pages. Links to other files lead to copies of them.
-2. Metrics, routes and schemas get pages that are generated from the code.
+2. Metrics and schemas get pages that are generated from the code.
 """
 
 from __future__ import annotations
@@ -46,7 +46,6 @@ def gather(root: Path, destination: Path) -> None:
         shutil.copyfile(path, target)
     _write(destination / "schemas.md", _schemas(root))
     _write(destination / "metrics.md", _metrics())
-    _write(destination / "routes.md", _routes())
 
 
 def _pages(root: Path) -> Mapping[str, str]:
@@ -113,23 +112,6 @@ def _metrics() -> str:
     head = ["| Metric | Kind | Labels | What it says |", "|---|---|---|---|"]
     introduction = "All metrics at `/metrics`. [Monitoring](monitoring.md#metrics) explains the most important ones."
     return "\n".join(["# Metrics\n", f"{introduction}\n", *head, *sorted(table), ""])
-
-
-def _routes() -> str:
-    """Return a page of all routes."""
-    from mnemolog.gateway.app import operations
-
-    head = ["| Method | Path | What it does | Who |", "|---|---|---|---|"]
-    rows = []
-    for operation in operations():
-        rights = " or ".join(f"`{right}`" for right in operation.rights) or "any credential"
-        audience = "everybody" if operation.entrance == "open" else rights
-        rows.append(f"| {operation.method} | `{operation.path}` | {operation.summary} | {audience} |")
-    introduction = (
-        "A running server describes them in full at `/docs`, and as OpenAPI at `/openapi.json`."
-        " The last column names the [rights](security.md#credentials-and-rights) that a credential needs one of."
-    )
-    return "\n".join(["# Routes\n", f"{introduction}\n", *head, *rows, ""])
 
 
 def _write(path: Path, text: str) -> None:

@@ -27,7 +27,6 @@ def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     """A document that says something else fails the check, and writing mends it."""
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs" / "flow.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
-    (tmp_path / "docs" / "http.md").write_text("")
     (tmp_path / "SECURITY.md").write_text("")
     assert main(tmp_path, check=True, say=len) == 1
     assert main(tmp_path, check=False, say=len) == 0

@@ -46,7 +46,7 @@ def test_the_site_builds_strictly(pages: Path) -> None:
 def test_what_only_code_knows_has_a_page(pages: Path) -> None:
     """Figures, routes and schemas are listed from the code."""
     assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "metrics.md").read_text("utf-8")
-    assert "| POST | `/v1/memories` |" in (pages / "routes.md").read_text("utf-8")
+    assert "| `POST /v1/memories` |" in (pages / "routes.md").read_text("utf-8")
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
 

@@ -1,0 +1,38 @@
+"""Generate the page of all routes, with a line for each. Their fields are left to a server's `/docs`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+_INTRODUCTION = """\
+# Routes
+
+This page is generated from the code, and has a line for each route. [HTTP](http.md) shows the common ones at work.
+A running server describes their fields at `/docs`, and as OpenAPI at `/openapi.json`.
+[Security](../SECURITY.md#credentials-and-rights) says which right each route needs.
+"""
+_SDK_TITLES = {"/v1/": "For SAP's SDK", "/api/v2/": "For DataRobot's SDK"}
+"""These routes come last, because only the users of those SDKs need them."""
+_FIRST_TITLES = ("Memories", "Conversations", "People", "Audit")
+
+
+def render_page() -> str:
+    """Return the page, with the routes grouped by their subjects."""
+    from mnemolog.gateway.app import operations
+
+    sections: dict[str, list[str]] = defaultdict(list, {title: [] for title in _FIRST_TITLES})
+    sdk_sections: dict[str, list[str]] = {title: [] for title in _SDK_TITLES.values()}
+    for operation in operations():
+        sdk_title = _find_sdk_title(operation.path)
+        rows = sdk_sections[sdk_title] if sdk_title else sections[operation.tag]
+        rows.append(f"| `{operation.method} {operation.path}` | {operation.summary} |\n")
+    return _INTRODUCTION + "".join(
+        f"\n## {title}\n\n| Route | What it does |\n|---|---|\n{''.join(rows)}"
+        for title, rows in (sections | sdk_sections).items()
+    )
+
+
+def _find_sdk_title(path: str) -> str | None:
+    if path.startswith("/v1/admin/"):  # Retention and erasures have no other routes, so everybody uses these.
+        return None
+    return next((title for prefix, title in _SDK_TITLES.items() if path.startswith(prefix)), None)
