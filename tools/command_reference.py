@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Iterator
 
 from mnemolog.cli.main import parser
-from mnemolog.cli.terminal.grouped_help import _GROUPS
+from mnemolog.cli.terminal.grouped_help import group_commands
 
 _INTRODUCTION = """\
 # Commands
@@ -31,13 +31,10 @@ and 130 after Ctrl-C.
 def render_page() -> str:
     """Return the page, with the commands in the groups of `mnemolog --help`."""
     commands = dict(_list_subcommands(parser()))
-    groups = {title: names.split() for title, names in _GROUPS.items()}
-    groups["others"] = [name for name in commands if not any(name in names for names in groups.values())]
     sections = [
         f"\n## {title[0].upper()}{title[1:]}\n\n| Command | What it does |\n|---|---|\n"
         + "".join(row for name in names for row in _format_rows(name, commands[name]))
-        for title, names in groups.items()
-        if names
+        for title, names in group_commands(commands).items()
     ]
     return _INTRODUCTION + "".join(sections)
 

@@ -17,7 +17,7 @@ from mnemolog.settings.settings import Settings
 def add_conversations(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog conversations`."""
     parser.add_argument("name", nargs="?", metavar="NAME", help="the conversation to show (default: list all)")
-    parser.add_argument("--user", help="whose they are (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--user", help="whose they are (default: the token's person; `local` in a data folder)")
     parser.add_argument("--agent", help="only this agent's")
     parser.add_argument("--last", type=parse_count, metavar="N", help="only the newest conversations or messages")
     add_connection_options(parser)

@@ -68,7 +68,7 @@ class DemoServer(NamedTuple):
 def run_story(server: DemoServer | ServerProcess) -> int:
     """Run the steps that work on any runtime, on a running server; return 0 if all succeeded."""
     sdks = _import_sdks()
-    _say(f"1. A gateway of the distributed runtime: {server.url}")
+    _say(f"1. A gateway on Kafka: {server.url}")
     _show_recall(server)
     _show_sessions(sdks, server)
     _show_search(sdks, server)

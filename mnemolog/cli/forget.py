@@ -23,7 +23,7 @@ _SHOWN_CODE = re.compile(r"([0-9]{1,9})-[0-9a-f]{12}")
 
 def add_forget(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog forget`."""
-    parser.add_argument("--user", help="whose data it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--user", help="whose data it is (default: the token's person; `local` in a data folder)")
     parser.add_argument("--agent", help="look only at what this agent keeps")
     parser.add_argument("--about", metavar="ID", help="a memory or message, with its sources and echoes")
     parser.add_argument(

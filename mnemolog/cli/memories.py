@@ -19,7 +19,7 @@ from mnemolog.settings.settings import Settings
 
 def add_owner_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that say whose memory is meant, and where it is."""
-    parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
+    parser.add_argument("--user", help="whose memory it is (default: the token's person; `local` in a data folder)")
     parser.add_argument("--agent", default="assistant", help="the agent that keeps it (default assistant)")
     add_connection_options(parser)
 

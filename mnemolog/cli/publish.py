@@ -261,7 +261,7 @@ def add_publish(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("file", metavar="FILE", help="the file, or - for standard input")
     parser.add_argument("--to", metavar="SERVER", help="Kafka's host:port, or http://…; default: as configured")
     parser.add_argument("--tenant", help="the tenant of the commands; over HTTP that of the credentials")
-    parser.add_argument("--actor", help="the principal in the facts (default operator/publish; not over HTTP)")
+    parser.add_argument("--actor", help="the actor that the log names (default operator/publish; not over HTTP)")
     parser.add_argument(
         "--credentials",
         action="append",

@@ -1,4 +1,4 @@
-"""`mnemolog serve`: run the embedded server, or a gateway of the distributed runtime."""
+"""`mnemolog serve`: run a server on a data folder, or a gateway on Kafka."""
 
 from __future__ import annotations
 

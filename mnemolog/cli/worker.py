@@ -1,4 +1,4 @@
-"""`mnemolog worker`: run one role of the distributed runtime."""
+"""`mnemolog worker`: run a worker on Kafka."""
 
 from __future__ import annotations
 

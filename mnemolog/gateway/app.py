@@ -168,10 +168,10 @@ def operations() -> tuple[Operation, ...]:
             "/metrics",
             "health_metrics",
             health.metrics,
-            "The process's figures, for Prometheus, with a token of their own",
+            "The process's metrics, for Prometheus, with a token of their own",
         ),
-        make_open_operation("/openapi.json", "app_show_document", show_document, "This document"),
-        make_open_operation("/docs", "app_show_page", show_page, "This document as a page"),
+        make_open_operation("/openapi.json", "app_show_document", show_document, "All routes, as OpenAPI"),
+        make_open_operation("/docs", "app_show_page", show_page, "All routes, as a page"),
     )
     return table
 

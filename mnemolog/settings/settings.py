@@ -111,7 +111,7 @@ class Settings:
     learn_after: Annotated[int, "idle seconds after which a conversation is learned from; 0 for never"] = 0
     learn_replaces: Annotated[bool, "let the model retire learned memories that a new one outdates"] = True
     learn_tokens: Annotated[int, "the most tokens that learning may cost a tenant in a day; 0 for any"] = 2_000_000
-    runtime: Annotated[str, "what the server runs on: embedded, or kafka (the distributed runtime)"] = "embedded"
+    runtime: Annotated[str, "where the log is: embedded (in a data folder), or kafka"] = "embedded"
     token_key: Annotated[
         str, "the key that signs access tokens, at least 32 bytes in hex; the same for every gateway"
     ] = field(default="", repr=False)

@@ -44,12 +44,12 @@ def _add_owner_options(command: argparse.ArgumentParser) -> None:
 
 
 def _add_show_command(group: Subcommands) -> None:
-    command = _add_verb(group, "show", "the history of a stream, an owner or a command: when, who, what changed")
+    command = _add_verb(group, "show", "show who changed what and when: for a thing, a person or a command")
     command.add_argument(
         "stream",
         nargs="?",
         metavar="STREAM",
-        help="a stream's name, or the id of a memory, session, space, message or message group",
+        help="the id of a memory, message, conversation, session or space, or its name in the log",
     )
     command.add_argument("--command", metavar="ID", help="what the command with this id did")
     _add_owner_options(command)
@@ -90,8 +90,8 @@ def _run_verify(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _add_replay_command(group: Subcommands) -> None:
-    command = _add_verb(group, "replay", "the state of a stream, an owner or a tenant as it was at a moment")
-    command.add_argument("stream", nargs="?", metavar="STREAM", help="a stream's name or the id of something in it")
+    command = _add_verb(group, "replay", "show a thing, a person's data or a tenant as it was at a moment")
+    command.add_argument("stream", nargs="?", metavar="STREAM", help="the id of a thing, or its name in the log")
     command.add_argument(
         "--as-of", required=True, metavar="MOMENT", help="a time, all of a day, or a position as `audit show` prints it"
     )
@@ -123,7 +123,7 @@ def _run_export(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _add_import_command(group: Subcommands) -> None:
-    command = _add_verb(group, "import", "make an export the log of an empty instance; interrupted, run it again")
+    command = _add_verb(group, "import", "fill an empty log from an export; if interrupted, run it again")
     command.add_argument("folder", type=Path, metavar="FOLDER", help="the export")
     command.set_defaults(run=_run_import)
 
@@ -154,9 +154,7 @@ def _run_sign(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _add_prove_command(group: Subcommands) -> None:
-    command = _add_verb(
-        group, "prove-erasure", "write a signed receipt that something was erased; 1 if any of it is left"
-    )
+    command = _add_verb(group, "prove-erasure", "write a signed receipt of an erasure; exit code 1 if anything is left")
     command.add_argument(
         "stream", metavar="STREAM", help="the id of what was erased, or a stream's name for all that was in it"
     )
@@ -176,7 +174,7 @@ def _add_usage_command(group: Subcommands) -> None:
     command = _add_verb(group, "usage", "the usage log: who read what, when and how often, hour by hour")
     _add_owner_options(command)
     command.add_argument("--stream", help="the id of a session or space, or the name of what an audit asked about")
-    command.add_argument("--actor", help="a principal, such as client/planner")
+    command.add_argument("--actor", help="only this actor, such as client/planner")
     command.add_argument("--since", metavar="T", help="only records that began at this time or later")
     command.add_argument("--until", metavar="T", help="only records that began by this time; a day is all of it")
     command.add_argument("--before", metavar="T", help="only records that began before this time")

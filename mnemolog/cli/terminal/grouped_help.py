@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from collections.abc import Collection
 
 _GROUPS = {
     "for everyday use": "add search list update conversations context forget undo console",
@@ -14,6 +15,13 @@ _GROUPS = {
 }
 
 
+def group_commands(names: Collection[str]) -> dict[str, list[str]]:
+    """Return the commands under their headings. Those without a heading come last, and no heading is empty."""
+    groups = {title: [name for name in members.split() if name in names] for title, members in _GROUPS.items()}
+    groups["others"] = [name for name in names if not any(name in members for members in groups.values())]
+    return {title: members for title, members in groups.items() if members}
+
+
 class GroupedHelpFormatter(argparse.RawDescriptionHelpFormatter):
     """Lists commands under headings. argparse has no public way to do so."""
 
@@ -23,6 +31,6 @@ class GroupedHelpFormatter(argparse.RawDescriptionHelpFormatter):
         self._indent()
         lines = {command.dest: self._format_action(command) for command in action._get_subactions()}  # noqa: SLF001
         self._dedent()
-        groups = {title: "".join(lines.pop(name, "") for name in names.split()) for title, names in _GROUPS.items()}
-        groups["others"] = "".join(lines.values())
-        return "".join(f"\n  {title}:\n{commands}" for title, commands in groups.items() if commands)
+        return "".join(
+            f"\n  {title}:\n" + "".join(lines[name] for name in names) for title, names in group_commands(lines).items()
+        )

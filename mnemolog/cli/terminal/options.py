@@ -28,7 +28,7 @@ def add_common_options(command: argparse.ArgumentParser) -> None:
 
 def add_runtime_option(command: argparse.ArgumentParser, summary: str) -> None:
     """Add the option for the runtime. `summary` is the beginning of its description."""
-    command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{summary} (default embedded)")
+    command.add_argument("--runtime", choices=["embedded", "kafka"], help=f"{summary} (default embedded, a folder)")
 
 
 def add_json_option(command: argparse.ArgumentParser, format_name: str = "JSON") -> None:
