@@ -12,6 +12,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from functools import cache, partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Protocol, cast, runtime_checkable
@@ -73,6 +74,23 @@ def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
     return load_embedder(settings)
 
 
+def defer_other_precision(
+    settings: Settings, embedder: Embedder
+) -> Callable[[Sequence[str]], Sequence[Sequence[float]]] | None:
+    """Return what embeds in the precision that `embedder` does not use, loaded at its first call.
+
+    Only a built-in model has another precision.
+    """
+    from mnemolog.projections.embedding.model_files import find_builtin
+    from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
+
+    if find_builtin(settings.model) is None:
+        return None
+    precision = "float32" if isinstance(embedder, OnnxEmbedder) and embedder.integers else "int8"
+    load = cache(partial(load_embedder, replace(settings, embedder="onnx", precision=precision)))
+    return lambda texts: load().embed(texts)
+
+
 def locate_model_cache() -> Path:
     """Return the folder of prepared models in the user's cache folder. All data folders of a user share it."""
     from platformdirs import user_cache_path
@@ -110,11 +128,11 @@ def _load_prepared(settings: Settings) -> Embedder:
 
     for place in model_folders(settings):
         with suppress(UnusableModelError):
-            return load(settings.model, place)
+            return load(settings.model, place, settings.precision)
     models = new_models(settings)
     if find_builtin(settings.model) is None:
         _export(settings.model, models)
-    return prepare(settings.model, models)
+    return prepare(settings.model, models, settings.precision)
 
 
 def _export(model: str, models: Path) -> None:

@@ -81,6 +81,9 @@ class Settings:
         str, "the folder of prepared embedding models; without one, `mnemolog/models` in the user's cache folder"
     ] = ""
     embedder: Annotated[str, "what runs the embedding model: onnx (ONNX Runtime) or torch (PyTorch)"] = "onnx"
+    precision: Annotated[
+        str, "the numbers that a built-in embedding model runs in: int8, float32, or auto for the faster of the two"
+    ] = "auto"
     embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""
     embed_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
     embed_wait: Annotated[float, "seconds that an answer of that endpoint may take, also while its model loads"] = 120.0

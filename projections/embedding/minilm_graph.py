@@ -21,8 +21,10 @@ if TYPE_CHECKING:
 
 INPUTS = ("input_ids", "attention_mask")
 _HEADS, _EPSILON = 12, 1e-12
-_RUNTIME = "com.microsoft"
-_VERSIONS = {"": 17, _RUNTIME: 1}
+PRODUCER = "mnemolog"
+RUNTIME = "com.microsoft"
+"""The domain of ONNX Runtime's own operators."""
+_VERSIONS = {"": 17, RUNTIME: 1}
 _IR_VERSION = 9
 
 
@@ -94,7 +96,7 @@ class _Graph:
         output = helper.make_tensor_value_info("vectors", TensorProto.FLOAT, ["texts", dimension])
         graph = helper.make_graph(self._nodes, "sentences", inputs, [output], list(self._constants.values()))
         versions = [helper.make_opsetid(domain, version) for domain, version in _VERSIONS.items()]
-        return helper.make_model(graph, opset_imports=versions, ir_version=_IR_VERSION, producer_name="mnemolog")
+        return helper.make_model(graph, opset_imports=versions, ir_version=_IR_VERSION, producer_name=PRODUCER)
 
 
 def _add_embeddings(graph: _Graph) -> str:
@@ -112,10 +114,10 @@ def _add_embeddings(graph: _Graph) -> str:
 def _add_layer(graph: _Graph, name: str, hidden: str, mask: str) -> str:
     """Add a layer of the encoder: attention, then two linear layers, each added to its input and normalised."""
     projections = graph.layers(f"{name}.attention.self", ["query", "key", "value"])
-    attended = graph.node("Attention", hidden, *projections, mask, domain=_RUNTIME, num_heads=_HEADS)
+    attended = graph.node("Attention", hidden, *projections, mask, domain=RUNTIME, num_heads=_HEADS)
     attended = graph.linear(f"{name}.attention.output", attended)
     hidden = graph.add_layer_norm(f"{name}.attention.output", graph.node("Add", attended, hidden))
-    inner = graph.node("Gelu", graph.linear(f"{name}.intermediate", hidden), domain=_RUNTIME)
+    inner = graph.node("Gelu", graph.linear(f"{name}.intermediate", hidden), domain=RUNTIME)
     return graph.add_layer_norm(f"{name}.output", graph.node("Add", graph.linear(f"{name}.output", inner), hidden))
 
 

@@ -1,16 +1,18 @@
 """Embed texts with ONNX Runtime, using a sentence-transformers model that was prepared once on this machine.
 
-It gives the same vectors as `torch_model`, several times as fast, and without torch, which takes seconds to import and
-half a gigabyte of memory. `prepared_models` makes the folder that is read here.
+In floats, it gives the same vectors as `torch_model`, several times as fast, and without torch, which takes seconds to
+import and half a gigabyte of memory. In integers, the vectors are close to those. `prepared_models` makes the folder
+that is read here.
 
 1. Each time a prepared model is loaded, it must reproduce some vectors that sentence-transformers gave when it was
    made.
 2. It keeps the name and revision of the original, so its vectors belong to the same index.
 3. Long texts are not truncated: a text longer than the model's window is embedded in overlapping windows, and its
    vector is their normalised mean.
-4. Equal texts are embedded once, and windows of similar length together.
-5. A single window uses all cores. Of many windows, each core takes a few at a time, which is cheaper than dividing
-   every product among the cores; a small call leaves the other cores free.
+4. Equal texts are embedded once. In floats, windows of similar length share a run. In integers, each has its own, so
+   that no vector depends on another text.
+5. Of many windows, each core takes a few at a time, which is cheaper than dividing every product among the cores; a
+   small call leaves the other cores free. Only a single window in floats uses all cores.
 6. Any thread may call it. Calls run in parallel and share the cores, so a query does not wait for a long import.
 """
 
@@ -41,9 +43,13 @@ if TYPE_CHECKING:
 GRAPH, TOKENIZER, MANIFEST = "model.onnx", "tokenizer.json", "export.json"
 TOKEN_GRAPH = "tokens.onnx"  # noqa: S105 -- no secret
 """The same graph with the vectors of the tokens as a second output. It is used instead, if it exists."""
+INTEGER_GRAPH = "integers.onnx"
+"""A built-in model's graph with integer weights, for one window a run."""
 FORMAT = 1
 CLOSE = 1e-5
 """Vectors of length 1 that are nearer than this count as equal: sums in another order are rounded differently."""
+_CLOSE_IN_INTEGERS = 0.2
+"""The same for integers beside floats: a cosine of 0.98. The texts of the check are about 0.08 apart."""
 _MOST_THREADS = 8
 _LOT_TOKENS = 512
 
@@ -88,19 +94,24 @@ class ModelExport:
 class OnnxEmbedder:
     """Implements the port `Embedder` with ONNX Runtime."""
 
-    def __init__(self, folder: Path, *, overlap: int = 32, threads: int | None = None) -> None:
+    def __init__(self, folder: Path, *, overlap: int = 32, threads: int | None = None, integers: bool = False) -> None:
         """Load a prepared model. Raises UnusableModelError if it is incomplete or differs from its original.
 
         Neighbouring windows share `overlap` tokens. A call uses up to `threads` threads, by default as many as there
-        are cores.
+        are cores. With `integers`, the folder must have that graph.
         """
         manifest = ModelExport.read(folder)
         self._export = manifest
         self._folder = folder
+        self.integers = integers
         self._threads = threads or min(cores(), _MOST_THREADS)
         try:
             self._tokenizer: Any = import_module("tokenizers").Tokenizer.from_file(str(folder / TOKENIZER))
-            self._by_all = _load_session(folder, self._threads)
+            self._by_all = (
+                _load_session(folder / INTEGER_GRAPH, 1)
+                if integers
+                else _load_session(locate_float_graph(folder), self._threads)
+            )
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
             raise UnusableModelError(message) from error
@@ -115,10 +126,10 @@ class OnnxEmbedder:
 
     @cached_property
     def _by_one(self) -> Any:
-        """The session for batches. A program that only searches needs none, and saves a copy of the weights."""
+        """The session for batches of floats. A program that only searches needs none, and saves a copy of weights."""
         with suppress(Exception):  # the files may have been removed or replaced; the other session works, too
-            if self._threads > 1 and ModelExport.read(self._folder) == self._export:
-                return _load_session(self._folder, 1)
+            if not self.integers and self._threads > 1 and ModelExport.read(self._folder) == self._export:
+                return _load_session(locate_float_graph(self._folder), 1)
         return self._by_all
 
     def _verify_proof(self, folder: Path) -> None:
@@ -127,15 +138,15 @@ class OnnxEmbedder:
         proof = np.asarray(list(self._export.proof.values()))
         try:
             batched = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
-            vectors = np.asarray(
-                [[encoding.vector for encoding in batched], [vector for text in texts for vector in self.embed([text])]]
-            )
-            distance = float(np.linalg.norm(vectors - proof, axis=2).max())
+            vectors = [[encoding.vector for encoding in batched]]
+            if not self.integers:  # there, each text has run alone already
+                vectors.append([vector for text in texts for vector in self.embed([text])])
+            distance = float(np.linalg.norm(np.asarray(vectors) - proof, axis=2).max())
         except Exception as error:
             message = f"the export in {folder} cannot embed: {error}"
             raise UnusableModelError(message) from error
         # The comparison is negated so that NaN fails, too.
-        if not distance <= CLOSE:
+        if not distance <= (_CLOSE_IN_INTEGERS if self.integers else CLOSE):
             message = f"the export in {folder} gives other vectors than its model: they are {distance:.1e} apart"
             raise UnusableModelError(message)
 
@@ -227,9 +238,10 @@ class OnnxEmbedder:
                 indexes = lots.pop()
             except IndexError:
                 return False
-            rows[indexes], *token_outputs = session.run(None, self._pad_inputs([windows[index] for index in indexes]))
-            if with_tokens:
-                states.update(zip(indexes, token_outputs[0], strict=True))
+            for batch in [[index] for index in indexes] if self.integers else [indexes]:
+                rows[batch], *token_outputs = session.run(None, self._pad_inputs([windows[index] for index in batch]))
+                if with_tokens:
+                    states.update(zip(batch, token_outputs[0], strict=True))
             return True
 
         def help_out() -> None:
@@ -272,13 +284,17 @@ class OnnxEmbedder:
         return inputs
 
 
-def _load_session(folder: Path, threads: int) -> Any:
-    """Load the graph, to be run with this number of threads."""
+def locate_float_graph(folder: Path) -> Path:
+    """Return the file with a prepared model's graph in floats."""
+    return folder / (TOKEN_GRAPH if (folder / TOKEN_GRAPH).exists() else GRAPH)
+
+
+def _load_session(graph: Path, threads: int) -> Any:
+    """Load a graph, to be run with this number of threads."""
     runtime = import_module("onnxruntime")  # by name, so that the type checker does not have to read it
     options = runtime.SessionOptions()
     options.intra_op_num_threads = threads
     # Spinning threads would take cores from other work.
     options.add_session_config_entry("session.intra_op.allow_spinning", "0")
     options.log_severity_level = 3
-    graph = TOKEN_GRAPH if (folder / TOKEN_GRAPH).exists() else GRAPH
-    return runtime.InferenceSession(str(folder / graph), options, providers=["CPUExecutionProvider"])
+    return runtime.InferenceSession(str(graph), options, providers=["CPUExecutionProvider"])

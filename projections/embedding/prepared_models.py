@@ -4,6 +4,7 @@
 2. A model is written to a draft folder, must reproduce the vectors of sentence-transformers, and is then renamed. Of
    several processes, one makes it and the others wait. Drafts left by killed processes are deleted.
 3. If a model cannot be exported, that is remembered until the version of a library changes.
+4. All are prepared in floats. For a built-in model, `precision` adds integers, and chooses between the two.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from mnemolog.files import FileLock, fsync_path
 from mnemolog.projections.embedding import minilm, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, find_builtin, revision_of, split
 from mnemolog.projections.embedding.onnx_model import GRAPH, TOKEN_GRAPH, ModelExport, OnnxEmbedder, UnusableModelError
+from mnemolog.projections.embedding.precision import load_builtin
 from mnemolog.projections.embedding.torch_export import UnexportableError
 
 if TYPE_CHECKING:
@@ -39,55 +41,69 @@ def folder_for(model: str, models: Path) -> Path:
     return models / f"{re.sub('[^A-Za-z0-9._-]+', '-', name).strip('-')[-_SLUG_CHARACTERS:]}-{digest}"
 
 
-def load(model: str, models: Path) -> OnnxEmbedder:
+def load(model: str, models: Path, precision: str = "auto") -> OnnxEmbedder:
     """Load a prepared model. Raises UnusableModelError if the folder has none.
 
     A commit of a model on the hub may also have been prepared under its name alone.
     """
-    folder = folder_for(model, models)
-    if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists() and not (folder / GRAPH).is_symlink():
-        with suppress(Exception):  # a read-only folder works without it, and loading reports a damaged one
-            minilm.write_token_graph(folder)
     try:
-        return OnnxEmbedder(folder)
+        return _load_folder(model, folder_for(model, models), precision)
     except UnusableModelError:
         folder = folder_for(split(model)[0], models)
         if ModelExport.read(folder).model != model:
             raise
+        return _load_folder(model, folder, precision)
+
+
+def _load_folder(model: str, folder: Path, precision: str) -> OnnxEmbedder:
+    if find_builtin(model) is None:
         return OnnxEmbedder(folder)
+    if split(model)[0] == DEFAULT_MODEL and not (folder / TOKEN_GRAPH).exists() and not (folder / GRAPH).is_symlink():
+        with suppress(Exception):  # a read-only folder works without it, and loading reports a damaged one
+            minilm.write_token_graph(folder)
+    return load_builtin(folder, _locate_lock(folder), precision)
 
 
-def prepare(model: str, models: Path) -> OnnxEmbedder:
+def prepare(model: str, models: Path, precision: str = "auto") -> OnnxEmbedder:
     """Load a prepared model; make it first if it is missing or damaged.
 
     Raises UnexportableError, WrongFilesError, OSError, and ModuleNotFoundError if a library is missing.
     """
     folder = folder_for(model, models)
     models.mkdir(parents=True, exist_ok=True)
-    with FileLock(folder.with_name(f"{folder.name}.lock")):
-        try:
-            return OnnxEmbedder(folder)
-        except UnusableModelError:
-            shutil.rmtree(folder, ignore_errors=True)
-        for old_draft in models.glob(f".{folder.name}.*"):
-            shutil.rmtree(old_draft, ignore_errors=True)
-        draft = models / f".{folder.name}.{secrets.token_hex(4)}"
-        draft.mkdir()
-        try:
-            _write_draft(model, draft)
-            for path in (*draft.iterdir(), draft):
-                fsync_path(path)
-            _locate_refusal(folder).unlink(missing_ok=True)
-            draft.rename(folder)
-            fsync_path(models)
-        except UnexportableError as error:
-            _locate_refusal(folder).write_text(
-                json.dumps({"reason": str(error), "made_with": _read_versions()}), "utf-8"
-            )
-            raise
-        finally:
-            shutil.rmtree(draft, ignore_errors=True)
-    return OnnxEmbedder(folder)
+    with FileLock(_locate_lock(folder)):
+        if not _is_usable(folder):
+            _write_folder(model, folder)
+    return _load_folder(model, folder, precision)
+
+
+def _is_usable(folder: Path) -> bool:
+    try:
+        OnnxEmbedder(folder)
+    except UnusableModelError:
+        return False
+    return True
+
+
+def _write_folder(model: str, folder: Path) -> None:
+    """Replace a folder with a newly prepared model. Raises what `prepare` raises."""
+    models = folder.parent
+    for remains in (folder, *models.glob(f".{folder.name}.*")):
+        shutil.rmtree(remains, ignore_errors=True)
+    draft = models / f".{folder.name}.{secrets.token_hex(4)}"
+    draft.mkdir()
+    try:
+        _write_draft(model, draft)
+        for path in (*draft.iterdir(), draft):
+            fsync_path(path)
+        _locate_refusal(folder).unlink(missing_ok=True)
+        draft.rename(folder)
+        fsync_path(models)
+    except UnexportableError as error:
+        _locate_refusal(folder).write_text(json.dumps({"reason": str(error), "made_with": _read_versions()}), "utf-8")
+        raise
+    finally:
+        shutil.rmtree(draft, ignore_errors=True)
 
 
 def refusal(model: str, models: Path) -> str | None:
@@ -120,6 +136,10 @@ def _read_versions() -> dict[str, str]:
         except metadata.PackageNotFoundError:
             versions[library] = ""
     return versions
+
+
+def _locate_lock(folder: Path) -> Path:
+    return folder.with_name(f"{folder.name}.lock")
 
 
 def _locate_refusal(folder: Path) -> Path:

@@ -14,7 +14,16 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from mnemolog.domain.ports.audit import OnProgress
-from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, VectorHit, Vectors, embedded_part
+from mnemolog.domain.ports.storage import (
+    LEAST_COSINE_ACROSS_PRECISIONS,
+    Embedder,
+    Log,
+    Scope,
+    Store,
+    VectorHit,
+    Vectors,
+    embedded_part,
+)
 from mnemolog.projections.embedding.encoding import TextRefused
 from mnemolog.projections.vectors.indexer import Indexer, changes
 from mnemolog.projections.views import keys
@@ -22,7 +31,6 @@ from mnemolog.projections.views import keys
 _SAMPLES = 25
 _PAGE_FACTS = 250
 _TOP = 10
-_SAME_SIMILARITY = 0.99
 
 
 class Index(NamedTuple):
@@ -117,7 +125,7 @@ class Reindexer:
 
     async def _is_found(self, hits: Sequence[VectorHit], sample: _Sample) -> bool:
         """Return whether a memory, or another with the same text, is found by its own text."""
-        similar_ids = [hit.id for hit in hits if hit.similarity > _SAME_SIMILARITY]
+        similar_ids = [hit.id for hit in hits if hit.similarity > LEAST_COSINE_ACROSS_PRECISIONS]
         if sample.id in similar_ids:
             return True
         rows = await self._store.rows(

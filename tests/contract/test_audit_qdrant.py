@@ -12,6 +12,7 @@ import pytest
 from qdrant_client import AsyncQdrantClient, models
 
 from mnemolog.audit.log_reader import Differences, pages
+from mnemolog.audit.verification.embeddings import EmbeddingCheck
 from mnemolog.audit.verification.stores import FoldedViews, Memories, compare_vectors, memories
 from mnemolog.domain.ports.audit import StoredPoint
 from mnemolog.domain.ports.storage import Point, Scope
@@ -84,7 +85,7 @@ async def unnoticed(shared: qdrants.OwnLoop) -> list[str]:
 
     async def differences() -> int:
         found = Differences()
-        await compare_vectors(remembered.told.log, dump, wanted, found, EMBEDDER.embed)
+        await compare_vectors(remembered.told.log, dump, wanted, found, EmbeddingCheck(EMBEDDER.embed))
         return found.count
 
     points, missed = [point async for point in dump.points()], []
@@ -148,7 +149,7 @@ def test_what_changes_meanwhile_is_no_difference(shared: qdrants.OwnLoop) -> Non
         wanted = await remembered.more(500)
         assert await remembered.more(500) != wanted
         dump = QdrantDump(shared.client, shared.where.app)
-        await compare_vectors(remembered.told.log, dump, wanted, found, EMBEDDER.embed)
+        await compare_vectors(remembered.told.log, dump, wanted, found, EmbeddingCheck(EMBEDDER.embed))
         return found.said
 
     assert shared.run(differences()) == []

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import numpy as np
 import pytest
 from sap_cloud_sdk.agent_memory import AgentMemoryClient
 
+from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
+from mnemolog.projections.embedding.prepared_models import load
 from mnemolog.projections.embedding.torch_model import SentenceTransformerEmbedder
 
 pytestmark = pytest.mark.sdk
@@ -49,16 +53,16 @@ def test_known_pairs_have_their_known_similarity(
     """The pairs that were measured with the model come out as measured."""
     sap.add_memory(*WHO, content)
     (hit,) = sap.search_memories(*WHO, query, threshold=0.0)
-    assert hit.similarity == pytest.approx(similarity, abs=0.01)
+    assert hit.similarity == pytest.approx(similarity, abs=0.03)
     assert len(sap.search_memories(*WHO, query, threshold=0.6)) == (similarity >= 0.6)
     assert len(sap.search_memories(*WHO, query, threshold=0.3)) == 1
 
 
-def test_similarities_and_ranks_equal_those_of_brute_force(pytorch: None, sap: AgentMemoryClient) -> None:
-    """Sentence-transformers' own vectors, multiplied here, give the same; a cosine below 0 is answered as 0."""
-    model = SentenceTransformerEmbedder("all-MiniLM-L6-v2")._model
-    texts = np.asarray(model.encode(list(TEXTS), normalize_embeddings=True), dtype=np.float64)
-    queries = np.asarray(model.encode(list(QUERIES), normalize_embeddings=True), dtype=np.float64)
+def test_similarities_and_ranks_equal_those_of_brute_force(sap: AgentMemoryClient, exported_models: Path) -> None:
+    """The model's vectors, multiplied here, give the same; a cosine below 0 is answered as 0."""
+    model = load(DEFAULT_MODEL, exported_models)
+    texts = np.asarray(model.embed(TEXTS), dtype=np.float64)
+    queries = np.asarray(model.embed(QUERIES), dtype=np.float64)
     for text in TEXTS:
         sap.add_memory(*WHO, text)
     for query, row in zip(QUERIES, queries @ texts.T, strict=True):
@@ -67,3 +71,15 @@ def test_similarities_and_ranks_equal_those_of_brute_force(pytorch: None, sap: A
         assert {hit.content: hit.similarity for hit in found} == pytest.approx(expected, abs=1e-5)
         ranks = sorted((text for text in TEXTS if expected[text] > 0), key=lambda text: -expected[text])
         assert [hit.content for hit in found][: len(ranks)] == ranks
+
+
+def test_similarities_are_close_to_those_of_sentence_transformers(pytorch: None, sap: AgentMemoryClient) -> None:
+    """The model runs in integers, so they differ in the second digit."""
+    model = SentenceTransformerEmbedder(DEFAULT_MODEL)._model
+    texts, queries = (model.encode(list(part), normalize_embeddings=True) for part in (TEXTS, QUERIES))
+    for text in TEXTS:
+        sap.add_memory(*WHO, text)
+    for query, row in zip(QUERIES, queries @ texts.T, strict=True):
+        found = sap.search_memories(*WHO, query, threshold=0.0, limit=50)
+        expected = dict(zip(TEXTS, np.maximum(row, 0).tolist(), strict=True))
+        assert {hit.content: hit.similarity for hit in found} == pytest.approx(expected, abs=0.04)

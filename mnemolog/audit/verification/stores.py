@@ -11,10 +11,9 @@ fold, do not count as differences.
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable, Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mnemolog.audit.log_reader import Differences, Facts, pages
 from mnemolog.audit.verification.spilling import SpillingDict
@@ -27,6 +26,9 @@ from mnemolog.domain.values.fact_lists import locate
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.domain.values.view_ops import Drop, Move, Op, Put, Rank, Rescore, Unrank
+
+if TYPE_CHECKING:
+    from mnemolog.audit.verification.embeddings import EmbeddingCheck
 
 _ATTEMPTS = 50
 _ROWS_AT_ONCE = 1_000
@@ -212,12 +214,6 @@ def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
     return ""
 
 
-_MIN_COSINE = 0.999
-_BATCH_TEXTS = 64
-
-EmbedTexts = Callable[[Sequence[str]], Sequence[Sequence[float]]]
-
-
 class ExpectedVector(NamedTuple):
     """What a memory's vector must match. `offset` is that of the fact that last set the text."""
 
@@ -266,11 +262,11 @@ async def compare_vectors(
     vectors: StoredVectors,
     memories: Mapping[int, Memories],
     differences: Differences,
-    embed: EmbedTexts | None = None,
+    embeddings: EmbeddingCheck | None = None,
 ) -> int:
     """Compare an index with the memories of all partitions; return how many points were compared.
 
-    With `embed`, each text is embedded again, and its vector must be equal except for rounding.
+    With `embeddings`, each memory's text is embedded again, and compared with its vector.
     """
     checkpoints = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
     expected_vectors = SpillingDict[tuple[int, ExpectedVector]]()
@@ -286,7 +282,6 @@ async def compare_vectors(
         )
     compared = 0
     wrong = dict[str, str]()
-    batch: list[tuple[StoredPoint, str]] = []
     async for point in vectors.points():
         compared += 1
         partition, memory = expected_vectors.pop(point.id, (-1, None))
@@ -295,13 +290,10 @@ async def compare_vectors(
                 wrong[point.id] = text
         elif memory.offset < checkpoints[partition] and (text := _compare_point(point, memory, vectors)):
             wrong[point.id] = text
-        elif memory.offset < checkpoints[partition] and embed is not None:
-            batch.append((point, memory.content))
-        if embed is not None and len(batch) == _BATCH_TEXTS:
-            wrong |= _compare_embeddings(batch, embed)
-            batch = []
-    if embed is not None and batch:
-        wrong |= _compare_embeddings(batch, embed)
+        elif memory.offset < checkpoints[partition] and embeddings is not None:
+            embeddings.add(point, memory.content)
+    for identifier in embeddings.finish() if embeddings else ():
+        wrong[identifier] = f"vector {identifier} does not match its memory's text"
     for identifier, (partition, memory) in expected_vectors.items():
         if memory.offset < checkpoints[partition]:
             wrong[identifier] = f"memory {identifier} has no vector"
@@ -336,18 +328,3 @@ def _compare_point(point: StoredPoint, memory: ExpectedVector, vectors: StoredVe
     if (point.tenant, point.owner) != (memory.scope.tenant, vectors.owner(memory.scope)):
         return f"vector {point.id} has another owner than its memory"
     return ""
-
-
-def _compare_embeddings(batch: Sequence[tuple[StoredPoint, str]], embed: EmbedTexts) -> dict[str, str]:
-    vectors = embed([text for _, text in batch])
-    return {
-        point.id: f"vector {point.id} does not match its memory's text"
-        for (point, _), vector in zip(batch, vectors, strict=True)
-        if _compute_cosine(point.vector, vector) < _MIN_COSINE
-    }
-
-
-def _compute_cosine(left: Sequence[float], right: Sequence[float]) -> float:
-    norm_product = math.sqrt(sum(a * a for a in left)) * math.sqrt(sum(b * b for b in right))
-    dot_product = sum(a * b for a, b in zip(left, right, strict=True))
-    return dot_product / norm_product if norm_product else float(not any(left) and not any(right))

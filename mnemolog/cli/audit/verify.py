@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.audit.log_reader import Differences, Facts
+from mnemolog.audit.verification.embeddings import EmbeddingCheck
 from mnemolog.audit.verification.partition import (
     Check,
     ParallelVerifier,
@@ -49,7 +50,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.process import pool
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.projector import project
-from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.providers.embedding_model import defer_other_precision, load_embedder
 from mnemolog.settings.checks import is_key
 from mnemolog.settings.kept import list_graces
 from mnemolog.settings.settings import BadConfiguration, Settings
@@ -293,17 +294,22 @@ async def _verify_vectors(
         differences.wrong(str(error))
         return "not readable"
     try:
-        embed = load_embedder(settings).embed if options.embed else None
+        embeddings = _load_embedding_check(settings) if options.embed else None
         async with open_audit_log(settings) as audit_log, deployment(settings).views() as views:
             for partition in range(partitions):
                 if partition not in memories_by_partition:
                     memories_by_partition[partition] = await _fold_memories(audit_log.log, views, partition)
-            count = await compare_vectors(audit_log.log, index, memories_by_partition, differences, embed)
+            count = await compare_vectors(audit_log.log, index, memories_by_partition, differences, embeddings)
     except Unavailable as error:
         return f"not compared: {error}"
     finally:
         await index.close()
     return f"{count:,} compared" + (" and embedded again" if options.embed else "")
+
+
+def _load_embedding_check(settings: Settings) -> EmbeddingCheck:
+    embedder = load_embedder(settings)
+    return EmbeddingCheck(embedder.embed, defer_other_precision(settings, embedder))
 
 
 async def _fold_memories(log: Facts, views: StoredViews, partition: int) -> Memories:

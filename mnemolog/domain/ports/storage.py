@@ -232,6 +232,8 @@ class VectorHit(NamedTuple):
 
 _SELF_SIMILARITY = 1 - 1e-6
 """The similarity of every text to itself: less than 1 because vectors have single precision."""
+LEAST_COSINE_ACROSS_PRECISIONS = 0.97
+"""Two vectors of one text are at least so similar, if a built-in model has made them in integers and in floats."""
 
 
 def meets_threshold(similarity: float, threshold: float) -> bool:

@@ -64,7 +64,13 @@ def onnx(exported_models: Path) -> OnnxEmbedder:
     return OnnxEmbedder(folder_for(DEFAULT_MODEL, exported_models))
 
 
-@pytest.fixture(params=["minilm", "onnx", "hashing"])
+@pytest.fixture(scope="module")
+def integers(exported_models: Path) -> OnnxEmbedder:
+    """Load its graph in integers once."""
+    return OnnxEmbedder(folder_for(DEFAULT_MODEL, exported_models), integers=True)
+
+
+@pytest.fixture(params=["minilm", "onnx", "integers", "hashing"])
 def embedder(request: pytest.FixtureRequest) -> Embedder:
     """Give each embedder."""
     if request.param == "hashing":

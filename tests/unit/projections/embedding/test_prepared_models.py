@@ -21,6 +21,7 @@ from mnemolog.projections.embedding.encoding import encode
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
 from mnemolog.projections.embedding.onnx_model import (
     GRAPH,
+    INTEGER_GRAPH,
     MANIFEST,
     TOKEN_GRAPH,
     TOKENIZER,
@@ -233,6 +234,8 @@ def test_of_two_processes_one_prepares_and_neither_needs_torch(tmp_path: Path) -
 
 def test_a_model_that_an_earlier_version_prepared_gets_token_vectors(copy):
     (copy / TOKEN_GRAPH).unlink()
+    for path in (copy / INTEGER_GRAPH, *copy.glob("trial-*")):
+        path.unlink()
     own(copy / GRAPH)
     own(copy / f"{GRAPH}.data")
     encodings = encode(load(DEFAULT_MODEL, copy.parent), ["my dog", "Zbigniew walks a puppy in the rain"])

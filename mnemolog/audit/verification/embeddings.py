@@ -1,0 +1,99 @@
+"""Compare stored vectors with those that their texts get now.
+
+A vector must be equal except for rounding. A built-in model, however, may have run in integers or in floats:
+
+1. A vector that equals that of either precision is right.
+2. In integers, another kind of processor gives a slightly different vector, so one that is merely close is accepted.
+3. Unless it equals that of another such text. So two vectors that were swapped are noticed, even if their texts are
+   nearly the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.domain.ports.audit import StoredPoint
+from mnemolog.domain.ports.storage import LEAST_COSINE_ACROSS_PRECISIONS, embedded_part
+
+EmbedTexts = Callable[[Sequence[str]], Sequence[Sequence[float]]]
+_Matrix = NDArray[np.float32]
+
+_EQUAL_COSINE = 0.999
+_BATCH_TEXTS = 64
+_MOST_CLOSE_VECTORS = 2_048
+"""So many are compared with each other at a time. Only an index from another processor has more."""
+
+
+class _CloseVector(NamedTuple):
+    """A stored vector that is close to its text's, and the text's vectors in both precisions."""
+
+    id: str
+    stored: _Matrix
+    expected: _Matrix
+
+
+class EmbeddingCheck:
+    """Takes points with their texts, and finds those whose vector is not their text's."""
+
+    def __init__(self, embed: EmbedTexts, embed_in_other_precision: EmbedTexts | None = None) -> None:
+        """The second function is for a model with two precisions. It gets only the texts that the first leaves open."""
+        self._embed = embed
+        self._embed_in_other_precision = embed_in_other_precision
+        self._batch: list[tuple[StoredPoint, str]] = []
+        self._close: list[_CloseVector] = []
+        self._wrong_ids: list[str] = []
+
+    def add(self, point: StoredPoint, text: str) -> None:
+        """Check a point, now or with the next ones."""
+        self._batch.append((point, embedded_part(text)))
+        if len(self._batch) == _BATCH_TEXTS:
+            self._compare_batch()
+        if len(self._close) >= _MOST_CLOSE_VECTORS:
+            self._find_swapped()
+
+    def finish(self) -> list[str]:
+        """Return the ids of the wrong vectors."""
+        self._compare_batch()
+        self._find_swapped()
+        return self._wrong_ids
+
+    def _compare_batch(self) -> None:
+        batch, self._batch = self._batch, []
+        unequal = []
+        for (point, text), vector in zip(batch, self._embed([text for _, text in batch]) if batch else [], strict=True):
+            cosine = _compute_cosine(point.vector, vector)
+            if cosine >= _EQUAL_COSINE:
+                continue
+            if self._embed_in_other_precision and cosine >= LEAST_COSINE_ACROSS_PRECISIONS:
+                unequal.append((point, text, vector))
+            else:
+                self._wrong_ids.append(point.id)
+        if unequal and self._embed_in_other_precision:
+            other_vectors = self._embed_in_other_precision([text for _, text, _ in unequal])
+            self._close += [
+                _CloseVector(point.id, _normalise(point.vector), np.stack([_normalise(vector), _normalise(other)]))
+                for (point, _, vector), other in zip(unequal, other_vectors, strict=True)
+                if _compute_cosine(point.vector, other) < _EQUAL_COSINE
+            ]
+
+    def _find_swapped(self) -> None:
+        close, self._close = self._close, []
+        if close:
+            expected = np.concatenate([vector.expected for vector in close])
+            self._wrong_ids += [vector.id for vector in close if (expected @ vector.stored).max() >= _EQUAL_COSINE]
+
+
+def _normalise(vector: Sequence[float]) -> _Matrix:
+    array = np.asarray(vector, dtype=np.float32)
+    return array / np.float32(np.linalg.norm(array) or 1)
+
+
+def _compute_cosine(left: Sequence[float], right: Sequence[float]) -> float:
+    """Return 1 for two vectors of zeros, and 0 for vectors of different lengths."""
+    if len(left) != len(right):
+        return 0.0
+    return float(_normalise(left) @ _normalise(right)) if any(left) or any(right) else 1.0

@@ -1,0 +1,91 @@
+"""Turn a built-in model's graph into one that multiplies in integers, for one text a run.
+
+1. Weights get seven bits, because sums of products with eight can overflow on x86 processors without VNNI.
+2. The other factor is rounded to eight bits during the run, with one scale for the whole input. In a batch, that scale
+   would depend on the other texts.
+3. The graph is made from the one in floats, so it needs no downloaded files. The embeddings of the tokens remain
+   floats, and both graphs read them from the same file.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import onnx
+from onnx import helper, numpy_helper
+
+from mnemolog.projections.embedding.minilm_graph import PRODUCER, RUNTIME
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from onnx import NodeProto
+
+_LARGEST_WEIGHT = 63
+
+
+def quantize_graph(file: Path) -> bytes:
+    """Return the graph in a file with integer weights. It must be stored in the same folder.
+
+    Raises ValueError for a graph that `minilm_graph` has not written.
+    """
+    model = onnx.load(file, load_external_data=False)
+    if model.producer_name != PRODUCER:
+        message = f"{file} was written by {model.producer_name}; delete its folder to prepare the model again"
+        raise ValueError(message)
+    graph = _IntegerGraph(model.graph, file.parent)
+    for node in model.graph.node:
+        graph.convert(node)
+    constants = list(graph.constants.values())
+    model.graph.CopyFrom(
+        helper.make_graph(graph.nodes, model.graph.name, model.graph.input, model.graph.output, constants)
+    )
+    return bytes(model.SerializeToString())
+
+
+class _IntegerGraph:
+    """Collects the converted nodes, and the constants that they use."""
+
+    def __init__(self, floats: onnx.GraphProto, folder: Path) -> None:
+        self.nodes: list[NodeProto] = []
+        self.constants = {constant.name: constant for constant in floats.initializer}
+        self._folder = folder
+
+    def convert(self, node: NodeProto) -> None:
+        """Add a node, or the nodes that replace it."""
+        if node.op_type == "Attention":
+            self._add_attention(node)
+        elif node.op_type == "MatMul" and node.input[1] in self.constants:
+            hidden, weight = node.input
+            rows, columns = self.constants[weight].dims
+            is_feed_forward = rows != columns
+            (self._add_product_by_token if is_feed_forward else self._add_product)(hidden, weight, node.output[0])
+        else:
+            self.nodes.append(node)
+
+    def _add_attention(self, node: NodeProto) -> None:
+        hidden, weight, bias, mask = node.input
+        (heads,) = node.attribute
+        parts = [f"{weight}.{part}" for part in ("queries", "keys", "values")]
+        self.nodes.append(helper.make_node("Split", [self._add_product(hidden, weight)], parts, axis=2))
+        # Without a mask, ONNX Runtime would choose the order of its sums by the size of the processor's cache.
+        self._add("MultiHeadAttention", *parts, bias, mask, output=node.output[0], domain=RUNTIME, num_heads=heads.i)
+
+    def _add_product_by_token(self, hidden: str, weight: str, output: str) -> str:
+        """Multiply with a scale for each token. The first token has values so large that they would blur all others."""
+        scales = self._add("ReduceMax", self._add("Abs", hidden), axes=[-1])
+        return self._add("Mul", self._add_product(self._add("Div", hidden, scales), weight), scales, output=output)
+
+    def _add_product(self, hidden: str, weight: str, output: str = "") -> str:
+        floats = numpy_helper.to_array(self.constants.pop(weight), str(self._folder))
+        scales = np.abs(floats).max(axis=0) / np.float32(_LARGEST_WEIGHT)
+        arrays = {f"{weight}.integers": np.rint(floats / scales).astype(np.int8), f"{weight}.scales": scales}
+        self.constants |= {name: numpy_helper.from_array(array, name) for name, array in arrays.items()}
+        return self._add("DynamicQuantizeMatMul", hidden, *arrays, output=output, domain=RUNTIME)
+
+    def _add(self, operator: str, *inputs: str, output: str = "", domain: str = "", **attributes: Any) -> str:
+        """Add a node with one output, and return that output's name."""
+        output = output or f"integers.{operator}.{len(self.nodes)}"
+        self.nodes.append(helper.make_node(operator, inputs, [output], domain=domain, **attributes))
+        return output

@@ -1,0 +1,137 @@
+"""Choose whether a prepared built-in model runs in integers or in floats.
+
+1. The graph in integers is added to the prepared model's folder. Earlier versions share that folder, and ignore it.
+2. Integers are used if they pass the model's check and take less processor time. That is tried once for each processor
+   and version of ONNX Runtime, and the result stays in the folder, so a busy machine cannot change it later.
+3. In a read-only folder nothing is tried, as the result could not be kept: integers are used if they are there.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import os
+import platform
+import time
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple
+
+from mnemolog.files import FileLock, fsync_path
+from mnemolog.projections.embedding.onnx_model import (
+    INTEGER_GRAPH,
+    ModelExport,
+    OnnxEmbedder,
+    UnusableModelError,
+    locate_float_graph,
+)
+
+_log = logging.getLogger(__name__)
+_TIMED_QUERIES = ["Where did we have dinner?", "When does the late train to Porto leave?", "What does Ann like?"]
+_TIMED_BATCH = [f"We took the train to Porto, and had dinner by the river{' again' * count}." for count in range(4)]
+_TIMED_ROUNDS = 5
+_NAME_FIELDS = ("model name", "CPU part")
+"""What Linux calls the name of a processor on x86 and on ARM."""
+
+
+class _Trial(NamedTuple):
+    """How many times as fast as floats the integers were, or why they could not be used."""
+
+    speedup: float = 0.0
+    failure: str = ""
+
+
+def load_builtin(folder: Path, lock: Path, precision: str) -> OnnxEmbedder:
+    """Load a prepared built-in model in a precision: `int8`, `float32` or `auto`. Raises UnusableModelError.
+
+    Whoever writes to the folder holds `lock`.
+    """
+    if precision == "float32":
+        return OnnxEmbedder(folder)
+    ModelExport.read(folder)  # A folder without a model gets no lock and no trial.
+    with suppress(UnusableModelError):
+        return _follow_trial(folder, precision)
+    if os.access(folder, os.W_OK):
+        with suppress(OSError), FileLock(lock):
+            with suppress(UnusableModelError):  # Another process may have had the lock for the same purpose.
+                return _follow_trial(folder, precision)
+            _replace_file(_locate_trial(folder), json.dumps(_try_integers(folder)._asdict()).encode())
+            return _follow_trial(folder, precision)
+    try:
+        return OnnxEmbedder(folder, integers=True)
+    except UnusableModelError:
+        return _load_floats(folder, precision, f"{folder} has no usable graph in integers, and cannot be written to")
+
+
+def _follow_trial(folder: Path, precision: str) -> OnnxEmbedder:
+    """Load what this machine's trial has chosen. Raises UnusableModelError if there is none, or that graph fails."""
+    try:
+        trial = _Trial(**json.loads(_locate_trial(folder).read_bytes()))
+        is_faster = trial.speedup > 1
+    except (OSError, ValueError, TypeError) as error:
+        raise UnusableModelError(str(error)) from error
+    if trial.failure:
+        return _load_floats(folder, precision, trial.failure)
+    if is_faster or precision == "int8":
+        return OnnxEmbedder(folder, integers=True)
+    return _load_floats(folder, precision, "integers are not faster on this processor")
+
+
+def _load_floats(folder: Path, precision: str, reason: str) -> OnnxEmbedder:
+    embedder = OnnxEmbedder(folder)
+    _log.log(logging.WARNING if precision == "int8" else logging.INFO, "the embedding model runs in floats: %s", reason)
+    return embedder
+
+
+def _try_integers(folder: Path) -> _Trial:
+    """Write the graph in integers, check it, and time it. Raises OSError, and UnusableModelError if floats fail."""
+    from mnemolog.projections.embedding.integer_graph import quantize_graph
+
+    floats = OnnxEmbedder(folder, threads=1)
+    try:
+        graph = quantize_graph(locate_float_graph(folder))
+    except Exception as error:  # noqa: BLE001 -- whatever it is, floats still work
+        return _Trial(failure=f"its graph cannot be converted: {error}")
+    _replace_file(folder / INTEGER_GRAPH, graph)
+    try:
+        integers = OnnxEmbedder(folder, threads=1, integers=True)
+    except UnusableModelError as error:
+        return _Trial(failure=str(error))
+    return _Trial(round(_measure_speedup(floats, integers), 2))
+
+
+def _measure_speedup(floats: OnnxEmbedder, integers: OnnxEmbedder) -> float:
+    """Let both take turns on this thread. Its processor time counts neither other programs nor other threads."""
+    seconds = {floats: 0.0, integers: 0.0}
+    for embedder in [floats, integers] * _TIMED_ROUNDS:
+        start = time.thread_time()
+        for texts in (_TIMED_BATCH, *([query] for query in _TIMED_QUERIES)):
+            embedder.embed(texts)
+        seconds[embedder] += time.thread_time() - start
+    # The clock of Windows is so coarse that it may not have moved.
+    return seconds[floats] / seconds[integers] if seconds[integers] else 2.0
+
+
+def _locate_trial(folder: Path) -> Path:
+    """Return the file for this machine's trial. Machines of several kinds may share a folder, or an image."""
+    machine = f"{platform.machine()} {name_processor()} {import_module('onnxruntime').__version__}"
+    return folder / f"trial-{hashlib.sha256(machine.encode()).hexdigest()[:12]}.json"
+
+
+def name_processor() -> str:
+    """Return the name of this machine's processor, as far as the system tells it."""
+    try:
+        with Path("/proc/cpuinfo").open(encoding="utf-8", errors="replace") as lines:
+            return next((line.partition(":")[2].strip() for line in lines if line.startswith(_NAME_FIELDS)), "")
+    except OSError:
+        return platform.processor()
+
+
+def _replace_file(file: Path, content: bytes) -> None:
+    """Write a file whole or not at all. The next writer overwrites the draft that a killed one has left."""
+    draft = file.with_name(".draft")
+    draft.write_bytes(content)
+    fsync_path(draft)
+    draft.replace(file)
