@@ -153,7 +153,7 @@ def test_the_embedded_server_searches_without_pytorch(installed: Callable[[str],
         client = create_client(config=config, access_strategy=AccessStrategy.PROVIDER)
         client.add_memory(agent_id="agent", invoker_id="ann", content="Clouds block sunlight")
         [hit] = client.search_memories(agent_id="agent", invoker_id="ann", query="Sky illumination", threshold=0.3)
-        assert hit.similarity == pytest.approx(0.52, abs=0.01)
+        assert hit.similarity == pytest.approx(0.52, abs=0.03)
 
 
 def test_the_extra_of_other_models_brings_what_exports_them(

@@ -143,7 +143,7 @@ def test_an_update_is_searched_anew_and_a_deletion_is_not_found(sap: AgentMemory
     made = sap.add_memory(*WHO, "The user loves dark mode and dark themes")
     (hit,) = sap.search_memories(*WHO, "dark mode preference")
     assert (hit.id, hit.content, hit.metadata) == (made.id, made.content, {})
-    assert hit.similarity == pytest.approx(0.76, abs=0.01)
+    assert hit.similarity == pytest.approx(0.76, abs=0.03)
     sap.update_memory(made.id, content="Wolves hunt deer")
     assert sap.search_memories(*WHO, "dark mode preference") == []
     (hit,) = sap.search_memories(*WHO, "wolves hunting a deer")

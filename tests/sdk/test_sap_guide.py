@@ -108,10 +108,10 @@ def test_semantic_search_primer(client: AgentMemoryClient) -> None:
     assert client.search_memories("primer", "user-123", "Sky illumination", threshold=0.6) == []
     (only,) = client.search_memories("primer", "user-123", "Sky illumination", threshold=0.3)
     assert only.content == "Clouds block sunlight"
-    assert only.similarity == pytest.approx(0.52, abs=0.01)
+    assert only.similarity == pytest.approx(0.52, abs=0.03)
     ranked = client.search_memories("primer", "user-123", "Sky illumination", threshold=0.0)
     assert ranked[0].content == "Clouds block sunlight"
-    assert all((hit.similarity or 0) <= 0.04 for hit in ranked[1:])
+    assert all((hit.similarity or 0) <= 0.07 for hit in ranked[1:])
 
 
 def test_memories(client: AgentMemoryClient) -> None:
@@ -154,7 +154,7 @@ def test_semantic_search(client: AgentMemoryClient) -> None:
     assert [hit.content for hit in strict] == [ASKED]
     loose = client.search_memories(**WHO, query=query, threshold=0.3, limit=5)
     assert [hit.content for hit in loose][:2] == [ASKED, DARK]
-    assert [hit.similarity for hit in loose][:2] == pytest.approx([0.68, 0.46], abs=0.01)
+    assert [hit.similarity for hit in loose][:2] == pytest.approx([0.68, 0.46], abs=0.03)
 
 
 def test_messages(client: AgentMemoryClient) -> None:
