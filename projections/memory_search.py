@@ -17,14 +17,14 @@ from functools import partial
 from typing import cast
 
 from mnemolog.domain.erasure.owner import is_visible
-from mnemolog.domain.ports.queries import MemoryRow, is_current
+from mnemolog.domain.ports.queries import MemoryRow, date_memory, is_current
 from mnemolog.domain.ports.search import IndexProgress, PastMoment, Period, RankedMemory, SearchAnswer, SearchQuestion
 from mnemolog.domain.ports.storage import Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.recall.day_names import names_any_day
-from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking, date_memory
+from mnemolog.projections.recall.memory_ranking import Candidate, MemoryRanking
 from mnemolog.projections.recall.past_search import PastSearch
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.stores.matching import read_metadata

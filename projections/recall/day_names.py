@@ -9,8 +9,9 @@ import numpy as np
 
 from mnemolog.domain.ports.search import DayName
 from mnemolog.projections.recall.languages import ENGLISH, Language
-from mnemolog.projections.recall.message_table import Mask, MessageTable
+from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.wording import split_words
+from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.terms import normalize_text, terms
 
 _ORDINAL_ENDINGS = ("", "st", "nd", "rd", "th", "er")
@@ -38,9 +39,16 @@ def names_any_day(text: str, days: Sequence[DayName]) -> bool:
 def mark_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
     """Return the messages of which `names_any_day` holds."""
     naming = np.zeros(len(table), bool)
+    naming[find_day_words(table.texts, days)] = True
+    return naming & (table.length <= _MOST_BYTES)
+
+
+def find_day_words(texts: TermIndex, days: Sequence[DayName]) -> Places:
+    """Return the positions of the texts that have the number and the month of one of the days, however long."""
+    places = [np.zeros(0, np.intp)]
     for day in days:
         with_number, with_month = (
-            np.concatenate(table.texts.list_texts(terms(list(words), asked=True, whole=True))) for words in day
+            np.concatenate(texts.list_texts(terms(list(words), asked=True, whole=True))) for words in day
         )
-        naming[np.intersect1d(with_number, with_month)] = True
-    return naming & (table.length <= _MOST_BYTES)
+        places.append(np.intersect1d(with_number, with_month))
+    return np.concatenate(places)

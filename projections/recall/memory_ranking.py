@@ -1,6 +1,7 @@
 """Rank one owner's memories, present or past.
 
-1. Candidates are the best by meaning and the best by words, among those that meet the condition.
+1. Candidates are the best by meaning and the best by words, among those that the question is about
+   (`memory_filter`). So the rows that a search reads do not grow with those that it leaves out.
 2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
    by meaning alone, `similarity` and `threshold` use the plain cosine.
 3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
@@ -14,12 +15,14 @@ from typing import NamedTuple
 
 import numpy as np
 
-from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.queries import date_memory
 from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
 from mnemolog.domain.ports.storage import VectorHit, meets_threshold
 from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.recall.memory_filter import MemoryFilter, filter_memories
 from mnemolog.projections.recall.query import fold_text, weigh_query
 from mnemolog.projections.recall.weights import WEIGHTS
+from mnemolog.projections.words.metadata import Mask
 from mnemolog.projections.words.owners import TextVersion, WordMatches
 from mnemolog.projections.words.scoring import TermIndex, select_best
 
@@ -60,12 +63,18 @@ class MemoryRanking:
         self._match_words = match_words
         self._read_hits = read_hits
         self._words = _NO_WORDS
+        self._filter = MemoryFilter()
 
     async def prepare(self) -> None:
         """Do what needs no model: match the words and the condition."""
         if self._question.mode != "meaning" or self._question.where is not None:
             await asyncio.sleep(0)  # the model begins first
+            await self._load_words()
+
+    async def _load_words(self) -> None:
+        if self._words is _NO_WORDS:
             self._words = await self._match_words()
+            self._filter = filter_memories(self._words, self._question)
 
     async def rank(self, query: Encoding | None) -> list[RankedMemory]:
         """Return the best memories; without an encoding, by words."""
@@ -76,38 +85,69 @@ class MemoryRanking:
             else:
                 candidates, exhausted = await self._score_both(query, count)
             candidates = self._sort(candidates)
-            hits: list[RankedMemory] = []
-            for start in range(0, len(candidates), count):
-                hits += await self._read_hits(candidates[start : start + count])
-                hits = _keep_newest_copies(hits) if self._question.for_prompt else hits
-                if len(hits) >= limit:
-                    return hits[:limit]
-            if exhausted:
-                return hits
-            count *= 4
+            hits, refused = await self._read_best(candidates, count)
+            if self._filter.stands_for_copies(map(self._words.place, refused)):
+                # The newest of equal texts may have expired just now, and then an older one takes its place.
+                self._filter = filter_memories(self._words, self._question, with_copies=True)
+            elif exhausted or len(hits) >= limit:
+                return hits[:limit]
+            else:
+                await self._load_words()  # A search by meaning may have met retired memories.
+                count *= 4
+
+    async def _read_best(
+        self, candidates: Sequence[Candidate], page_size: int
+    ) -> tuple[list[RankedMemory], set[TextVersion]]:
+        """Read candidates until there are enough hits. Return these, and the candidates that may not be shown."""
+        hits: list[RankedMemory] = []
+        refused: set[TextVersion] = set()
+        for start in range(0, len(candidates), page_size):
+            page = candidates[start : start + page_size]
+            new_hits = await self._read_hits(page)
+            shown_ids = {hit.memory["id"] for hit in new_hits}
+            refused.update(candidate.name for candidate in page if candidate.name.id not in shown_ids)
+            hits = _keep_newest_copies([*hits, *new_hits]) if self._question.for_prompt else [*hits, *new_hits]
+            if len(hits) >= self._question.limit:
+                break
+        return hits, refused
 
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
         """Return the nearest memories, and whether there are no others."""
-        nearest_cosines, exhausted = await self._find_near(query.vector, count + 1)
+        nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
         cosines = list(nearest_cosines.values())
         if len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]:  # only a tie needs the texts
-            self._words = await self._match_words()
-            nearest_cosines |= await self._compare(query.vector, self._list_names(self._words.identical[:count]))
+            await self._load_words()
+            nearest_cosines |= await self._compare(query.vector, self._list_names(self._filter.identical[:count]))
         return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
 
     async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
-        """Return the best by meaning and the best by words, and whether there are no others."""
+        """Return the best candidates, and whether there are no others. Outside a named period, they must be strong."""
+        eligible, on_topic = self._filter.eligible, self._filter.on_topic
+        candidates, highest_left = await self._score_among(query, count, eligible)
+        if on_topic is None:
+            return candidates, highest_left is None
+        is_settled = highest_left is None or highest_left < WEIGHTS.memory_outside_period
+        on_topic_candidates, highest_left = await self._score_among(query, count, on_topic)
+        strong = [candidate for candidate in candidates if candidate.score >= WEIGHTS.memory_outside_period]
+        by_name = {candidate.name: candidate for candidate in (*strong, *on_topic_candidates)}
+        return list(by_name.values()), is_settled and highest_left is None
+
+    async def _score_among(
+        self, query: Encoding | None, count: int, among: Mask | None
+    ) -> tuple[list[Candidate], float | None]:
+        """Return the best by meaning and by words, and the highest score that another may have; None without others."""
         words = self._words
         threshold = self._question.threshold
-        places = select_best(
-            words.scores, _WORD_CANDIDATES * count, None if words.eligible is None else np.flatnonzero(words.eligible)
-        )
-        names = self._list_names([*places, *words.identical[:count]])
+        places = select_best(words.scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
+        identical = [place for place in self._filter.identical if among is None or among[place]]
+        names = self._list_names([*places, *identical[:count]])
         no_more_words = len(places) < _WORD_CANDIDATES * count or threshold is not None
+        words_left = 0.0 if no_more_words else float(words.scores[places[-1]])
         if query is None:
-            return [Candidate(name, self._score_words(name), None) for name in names], no_more_words
+            candidates = [Candidate(name, self._score_words(name), None) for name in names]
+            return candidates, None if no_more_words else words_left
         vector = query.vector if threshold else weigh_query(query, words.texts).vector
-        nearest_cosines, exhausted = await self._find_near(vector, _MEANING_CANDIDATES * count)
+        nearest_cosines, exhausted = await self._find_near(vector, _MEANING_CANDIDATES * count, among)
         names = list(dict.fromkeys([*nearest_cosines, *names]))
         cosines = dict(nearest_cosines) if vector is query.vector else {}
         compared = nearest_cosines if self._question.for_prompt else cosines
@@ -116,10 +156,11 @@ class MemoryRanking:
         farthest = min(nearest_cosines.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
         meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
-        return [
+        candidates = [
             Candidate(name, share * meaning.get(name, 0) + (1 - share) * self._score_words(name), cosines.get(name))
             for name in names
-        ], exhausted and no_more_words
+        ]
+        return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
         """Return those that reach the threshold, best first."""
@@ -129,7 +170,7 @@ class MemoryRanking:
                 for candidate in candidates
                 if candidate.similarity is not None and meets_threshold(candidate.similarity, threshold)
             ]
-        identical = set(self._list_names(self._words.identical))
+        identical = set(self._list_names(self._filter.identical))
         top = max((candidate.score for candidate in candidates), default=0.0)
         lowest_promoted = top - _ROUNDING if self._question.mode == "meaning" else 0.0
         promoted = [
@@ -142,23 +183,23 @@ class MemoryRanking:
             promoted, key=lambda candidate: (-candidate.score, candidate.name not in identical, candidate.name)
         )
 
-    async def _find_near(self, vector: Sequence[float], top: int) -> tuple[Cosines, bool]:
-        """Return about `top` nearest memories that meet the condition, and whether no others reach the threshold."""
+    async def _find_near(self, vector: Sequence[float], top: int, eligible: Mask | None) -> tuple[Cosines, bool]:
+        """Return about `top` nearest of the eligible memories, and whether no others reach the threshold."""
         words = self._words
         candidate_ids = None
-        if words.eligible is not None:
-            eligible_places = np.flatnonzero(words.eligible)
+        if eligible is not None:
+            eligible_places = np.flatnonzero(eligible)
             if not len(eligible_places):
                 return {}, True
-            if len(eligible_places) * _COMPARISONS_PER_LOOKUP < len(words.eligible):
+            if len(eligible_places) * _COMPARISONS_PER_LOOKUP < len(eligible):
                 candidate_ids = [name.id for name in self._list_names(eligible_places.tolist())]
             else:
                 # The hits are filtered afterwards, so proportionally more are needed.
-                top = top * len(words.eligible) // len(eligible_places)
+                top = top * len(eligible) // len(eligible_places)
         hits = await self._nearest(vector, top, candidate_ids)
         exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
-        if words.eligible is not None:
-            hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and words.eligible[place]]
+        if eligible is not None:
+            hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and eligible[place]]
         return _index_by_name(hits), exhausted
 
     async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> Cosines:
@@ -170,11 +211,6 @@ class MemoryRanking:
     def _score_words(self, name: TextVersion) -> float:
         place = self._words.place(name)
         return 0.0 if place is None else float(self._words.scores[place])
-
-
-def date_memory(row: MemoryRow) -> int:
-    """Return when a memory was first known or, so that it follows the messages that it overrules, corrected (µs)."""
-    return row["updated"] if row["text_version"] else row.get("known", row["created"])
 
 
 def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:

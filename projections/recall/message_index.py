@@ -17,6 +17,7 @@ from mnemolog.domain.ports.storage import Scope, Span, Store
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.message_table import MessageTable, make_block_fields
 from mnemolog.projections.recall.message_vectors import MessageVectors
+from mnemolog.projections.recall.withdrawals import Withdrawals
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexing
 from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
@@ -50,6 +51,7 @@ class MessageIndex:
         self._table = table
         self.vectors = self._all_vectors.open_table(self._partition, self.scope, table, spans)
         """The vectors of the table. Use them only while it is open."""
+        self.withdrawals = Withdrawals(self._store, self._partition, self.scope, table)
 
     @property
     def size(self) -> int:

@@ -3,6 +3,7 @@
 1. A search waits a moment for the vectors of a few new messages. It never waits for a history to be embedded, and it
    does not fail with the model or the index: what has no vector is found by its words, and counted.
 2. Hits are read from the view, so nothing is shown that was erased during the search.
+3. Messages that fail the condition, or that a large undo has withdrawn, are left out of the selection unread.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import numpy as np
 from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import IndexProgress, MessageAnswer, MessageQuestion, RankedMessage
-from mnemolog.domain.ports.storage import Scope, Store
+from mnemolog.domain.ports.storage import Row, Scope, Store
 from mnemolog.domain.speech import extract_speech
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.errors import Unavailable
@@ -98,12 +99,20 @@ class MessageSearch:
                 ranking = ranking or MessageRanking(table, prepare_query(table, question, topic, None))
                 with suppress(Unavailable):  # The next search asks again.
                     await index.request_vectors(self._indexing)
+                ranked_count, withdrawals = len(table), index.withdrawals
+                hidden = await withdrawals.list_places()
+                if question.where is not None:
+                    hidden += np.flatnonzero(table.find_failing(question.where)).tolist()
 
         async def read_rows(places: Sequence[int]) -> Rows:
             row_keys = [keys.message(scope.tenant, table.ids[place]) for place in places]
-            return dict(zip(places, await self._read_rows(partition, scope, row_keys, question.where), strict=True))
+            rows = await self._read_visible(partition, scope, row_keys)
+            withdrawn = await withdrawals.note_rows(filter(None, rows))
+            return dict.fromkeys(place for place in withdrawn if place < ranked_count) | {
+                place: _prepare_hit(row, question.where) for place, row in zip(places, rows, strict=True)
+            }
 
-        return MessageAnswer(await _collect_hits(ranking, question.limit, read_rows), unembedded_count)
+        return MessageAnswer(await _collect_hits(ranking, question.limit, hidden, read_rows), unembedded_count)
 
     def _use_index(self, partition: int, scope: Scope) -> AbstractAsyncContextManager[MessageIndex]:
         return self._indexes.use(partition, scope, lambda: MessageIndex(self._store, self._vectors, partition, scope))
@@ -144,22 +153,20 @@ class MessageSearch:
                     has_asked = True
             await self._indexing.wait(index.scope, deadline - time.monotonic())
 
-    async def _read_rows(
-        self, partition: int, scope: Scope, row_keys: list[str], where: Condition | None
-    ) -> list[MessageRow | None]:
-        """Return the messages with their speech as content; None for those that may not be shown."""
+    async def _read_visible(self, partition: int, scope: Scope, row_keys: list[str]) -> list[Row | None]:
+        """Return the rows of messages; None for those that are erased."""
         if not row_keys:
             return []
         erased_below = await erased_owners(self._store, [partition], scope.tenant)
-        return [
-            cast("MessageRow", {**row, "content": extract_speech(row)})
-            if row is not None
-            and is_visible(row, erased_below)
-            and not row.get("withdrawn")
-            and (where is None or where.holds(read_metadata(row)))
-            else None
-            for row in await self._store.rows(partition, row_keys)
-        ]
+        rows = await self._store.rows(partition, row_keys)
+        return [row if row is not None and is_visible(row, erased_below) else None for row in rows]
+
+
+def _prepare_hit(row: Row | None, where: Condition | None) -> MessageRow | None:
+    """Return a message with its speech as content; None if it may not be shown."""
+    if row is None or row.get("withdrawn") or not (where is None or where.holds(read_metadata(row))):
+        return None
+    return cast("MessageRow", {**row, "content": extract_speech(row)})
 
 
 async def _rank_with_vectors(
@@ -175,18 +182,18 @@ async def _rank_with_vectors(
 
 
 async def _collect_hits(
-    ranking: MessageRanking, limit: int, read_rows: Callable[[Sequence[int]], Awaitable[Rows]]
+    ranking: MessageRanking, limit: int, hidden: list[int], read_rows: Callable[[Sequence[int]], Awaitable[Rows]]
 ) -> list[RankedMessage]:
     """Return the best messages that may be shown. A short reply follows its question, with the same score.
 
-    Only its row tells whether a message may. If one may not, the selection is made again without it, so that it neither
-    stands for its copies, nor brings in its reply, nor lets weaker messages in.
+    The `hidden` ones may not. Of any other, only its row tells. If one may not, the selection is made again without it,
+    so that it neither stands for its copies, nor brings in its reply, nor lets weaker messages in.
     """
     rows: Rows = {}
     count = limit
     while True:
         excluded = [place for place, row in rows.items() if row is None]
-        choice = ranking.choose(count, excluded)
+        choice = ranking.choose(count, hidden + excluded)
         hit_scores = {
             place: score
             for best, score in islice(choice.scores.items(), min(limit, choice.most))

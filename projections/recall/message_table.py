@@ -11,9 +11,11 @@ from numpy.typing import NDArray
 from mnemolog.domain.ports.search import MessageQuestion
 from mnemolog.domain.ports.storage import Row
 from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.recall.query import fold_text
 from mnemolog.projections.recall.wording import has_question
 from mnemolog.projections.words.blocks import Fields
+from mnemolog.projections.words.metadata import Metadata, abridge_metadata, names_any_key
 from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
 
@@ -23,7 +25,7 @@ Places = NDArray[np.intp]
 NONE = -1
 PREVIOUS, NEXT = 0, 2
 _ROW_BYTES = 200
-_COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "asks")
+_COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "asks", "is_abridged")
 
 
 def label_text(row: Row, speech: str) -> str:
@@ -59,7 +61,19 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
         "asks": np.array([has_question(speech) for speech in speeches], bool),
     }
     lists = {"ids": [row["id"] for row in rows], "groups": list(groups), "names": list(names)}
-    return {**columns, **lists, "last_numbers": last_numbers}, texts
+    return {**columns, **lists, **_make_metadata_columns(rows), "last_numbers": last_numbers}, texts
+
+
+def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
+    """Return each different metadata once, and for each message the number of its own."""
+    abridged = [abridge_metadata(row.get("metadata")) for row in rows]
+    numbers = {text: number for number, text in enumerate(dict.fromkeys(text for text, _ in abridged))}
+    return {
+        "metadata": list(numbers),
+        "metadata_number": np.array([numbers[text] for text, _ in abridged], np.min_scalar_type(len(numbers))),
+        "is_abridged": np.array([bool(omitted_keys) for _, omitted_keys in abridged], bool),
+        "omitted_keys": sorted({key for _, omitted_keys in abridged for key in omitted_keys}),
+    }
 
 
 class MessageTable:
@@ -73,7 +87,9 @@ class MessageTable:
         self.speakers: dict[str, int] = {"": 0}
         self.conversation, self.speaker, self.number, self.time, self.length = np.zeros((5, 0), np.int64)
         self.hash, self.folded_hash = np.zeros((2, 0), np.int64)
-        self.by_assistant, self.asks, self.embedded, self.is_repeat = np.zeros((4, 0), bool)
+        self.by_assistant, self.asks, self.embedded, self.is_repeat, self.is_abridged = np.zeros((5, 0), bool)
+        self._metadata = Metadata([])
+        self._omitted_keys: set[str] = set()
         self.text_number = np.zeros(0, np.int64)
         """The same for a speaker's texts that differ only in case and spacing. All but the first are a repeat."""
         self.neighbours: Places = np.zeros((4, 0), np.intp)
@@ -88,7 +104,7 @@ class MessageTable:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        return self.texts.size + _ROW_BYTES * len(self)
+        return self.texts.size + self._metadata.size + _ROW_BYTES * len(self)
 
     def extend(self, rows: Sequence[Row]) -> None:
         """Add newer messages of any role. Another thread may do it while nobody reads."""
@@ -104,6 +120,8 @@ class MessageTable:
         for block in blocks:
             self._last_number |= block["last_numbers"]
             self.ids += block["ids"]
+            self._metadata.change({}, [block["metadata"][number] for number in block["metadata_number"].tolist()])
+            self._omitted_keys.update(block["omitted_keys"])
             conversations.append(_assign_numbers(self.conversations, block["groups"])[block["conversation"]])
             speakers.append(_assign_numbers(self.speakers, block["names"])[block["speaker"]])
         if len(self) == start:
@@ -143,6 +161,11 @@ class MessageTable:
         """Return which messages have this text, apart from case and spacing."""
         is_copy: Mask = (self.folded_hash == hash_text(fold_text(text))) | (self.hash == hash_text(text))
         return is_copy
+
+    def find_failing(self, condition: Condition) -> Mask:
+        """Return which messages surely fail a condition. Of a long value that it names, only the row can tell."""
+        fails: Mask = ~self._metadata.match_condition(condition)
+        return fails & ~self.is_abridged if names_any_key(condition, self._omitted_keys) else fails
 
     def select(self, question: MessageQuestion) -> Mask:
         """Return which messages a question is about."""

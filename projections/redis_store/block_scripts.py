@@ -8,20 +8,29 @@ sees to that. So the queue survives a projector, a rebuild fills it, and the nam
 from __future__ import annotations
 
 from mnemolog.projections.redis_store.client import Script
+from mnemolog.projections.words.blocks import FORMAT
 
 _QUEUED_FROM_ROWS = 64
 
-LIST_BLOCKS = """
+LIST_BLOCKS = f"""
+local format_suffix = '/{FORMAT}'
 local function list_blocks(key)
-  local blocks = {}
+  local blocks = {{}}
   for n, field in ipairs(redis.call('HKEYS', key)) do
-    local first, last, rows, name = string.match(field, '^(%S+) (%S+) (%S+) (.*)$')
-    blocks[n] = {field = field, first = tonumber(first), last = tonumber(last), rows = tonumber(rows), name = name}
+    local first, last, rows, name, suffix = string.match(field, '^(%S+) (%S+) (%S+) ([^/]*)(.*)$')
+    blocks[n] = {{
+      field = field, first = tonumber(first), last = tonumber(last), rows = tonumber(rows), name = name,
+      is_current = suffix == format_suffix,
+    }}
   end
   return blocks
 end
 """
-"""The blocks of an index are a hash. A field is the first score, the last one, the number of rows and the name."""
+"""The blocks of an index are a hash. A field is the first score, the last one, the number of rows and the name.
+
+The name ends in the format, which 1 has left out. So releases that share the views read only their own blocks, and an
+erasure by any of them deletes those of all.
+"""
 
 DROP_BLOCKS = Script(f"""{LIST_BLOCKS}
 for n, key in ipairs(KEYS) do
@@ -42,7 +51,7 @@ local function lacks_block(index, blocks)
   local loose, covered_until = redis.call('ZCARD', index), -1
   if loose < {_QUEUED_FROM_ROWS} then return false end
   for _, block in ipairs(list_blocks(blocks)) do
-    if block.name == 'words' then
+    if block.is_current and block.name == 'words' then
       loose = loose - block.rows
       covered_until = math.max(covered_until, block.last)
     end

@@ -40,7 +40,7 @@ for _, block in ipairs(list_blocks(KEYS[3])) do
     redis.call('HDEL', KEYS[3], block.field)
   end
 end
-redis.call('HSET', KEYS[3], table.concat(ARGV, ' ', 4, 7), ARGV[8])
+redis.call('HSET', KEYS[3], table.concat(ARGV, ' ', 4, 7) .. format_suffix, ARGV[8])
 if redis.call('ZSCORE', KEYS[4], ARGV[9]) then update_queue(KEYS[4], ARGV[9], KEYS[2], KEYS[3]) end
 return {{at}}
 """)
@@ -55,7 +55,7 @@ local name, spans = redis.call('ZRANGE', KEYS[2], 0, 0)[1], {{}}
 if not name then return {{at}} end
 redis.call('ZADD', KEYS[2], find_next_turn(KEYS[2]), name)
 for _, block in ipairs(list_blocks(ARGV[1] .. name)) do
-  if block.name == 'words' then spans[#spans + 1] = block.field end
+  if block.is_current and block.name == 'words' then spans[#spans + 1] = block.field end
 end
 return {{at, name, spans}}
 """)
@@ -65,7 +65,8 @@ BLOCKS = _make_script(f"""{LIST_BLOCKS}
 local blocks, found = list_blocks(KEYS[2]), {{at}}
 table.sort(blocks, function(a, b) return a.first < b.first end)
 for _, block in ipairs(blocks) do
-  if block.name == ARGV[1] and block.first >= tonumber(ARGV[2]) and #found <= tonumber(ARGV[3]) then
+  local is_readable = block.is_current and block.name == ARGV[1]
+  if is_readable and block.first >= tonumber(ARGV[2]) and #found <= tonumber(ARGV[3]) then
     found[#found + 1] = {{block.field, redis.call('HGET', KEYS[2], block.field)}}
   end
 end

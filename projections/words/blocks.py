@@ -30,10 +30,11 @@ Fields = Mapping[str, Any]
 """The content of a block: arrays of numbers, and values of JSON."""
 MakeFields = Callable[[Sequence[Row]], Fields]
 
-FORMAT = 1
-"""Raise this when the same rows give other fields, as with new rules for terms. A folder then makes its blocks again.
+FORMAT = 2
+"""Raise this when the same rows give other fields, as with new rules for terms.
 
-For Redis, the same release must raise `views.VERSION`: projectors do not look into the blocks that they have stored.
+Blocks of another format count as missing, and are replaced: in a folder by an owner's next search, in Redis after the
+owner's next write. The views stay, and with them a folder's vectors of messages.
 """
 BLOCK_ROWS = 1_024
 _BLOCK_CHARACTERS = 1_000_000

@@ -1,13 +1,14 @@
-"""Find which of an owner's memories meet a condition on their metadata, without reading them again.
+"""Find which of an owner's memories or messages meet a condition on their metadata, without reading them again.
 
 The values of a key are collected when a condition first names it. Each different value is then compared once for a
-query, however many memories have it.
+query, however many entries have it. A repeated condition is tried only on the entries that were added since.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import accumulate
 from typing import Any
 
 import numpy as np
@@ -20,10 +21,11 @@ Mask = NDArray[np.bool_]
 
 _MAX_CACHE_ENTRIES = 8
 """How many columns, and how many results of conditions, are cached. Callers choose both, so they need a bound."""
+_ABRIDGED_CHARACTERS = 500
 
 
 class _Column:
-    """The different values of a key, and for each memory the position of its value among them."""
+    """The different values of a key, and for each entry the position of its value among them."""
 
     def __init__(self, key: str) -> None:
         self._key = key
@@ -32,15 +34,14 @@ class _Column:
         self.places = np.zeros(0, np.int32)
 
     def change(self, texts: Mapping[int, str | None], added_texts: Sequence[str | None]) -> None:
-        """Replace the values of some memories, by position, and add those of further ones."""
-        self.places = np.concatenate(
-            [self.places, np.fromiter(map(self._find_place, added_texts), np.int32, len(added_texts))]
-        )
+        """Replace the values of some entries, by position, and add those of further ones."""
+        place_by_text = {text: self._find_place(text) for text in dict.fromkeys(added_texts)}
+        self.places = np.append(self.places, np.array([place_by_text[text] for text in added_texts], np.int32))
         for place, text in texts.items():
             self.places[place] = self._find_place(text)
 
     def _find_place(self, text: str | None) -> int:
-        """Return the position of a memory's value. Values are compared as JSON, because in Python `True` equals 1."""
+        """Return the position of an entry's value. Values are compared as JSON, because in Python `True` equals 1."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
         value = value_at(metadata, self._key)
         place = self._place_by_json.setdefault(canonical_json.text(value), len(self.values))
@@ -50,7 +51,7 @@ class _Column:
 
 
 class Metadata:
-    """The metadata of some memories, in their order, as the JSON texts that their rows have."""
+    """The metadata of some entries, in their order, as the JSON texts that their rows have."""
 
     def __init__(self, texts: Sequence[str | None]) -> None:
         """Keep the texts; nothing is parsed yet."""
@@ -71,15 +72,18 @@ class Metadata:
         self._texts.extend(added_texts)
         for column in self._columns.values():
             column.change(texts, added_texts)
-        self._masks.clear()
+        if texts:
+            self._masks.clear()
 
     def match_condition(self, condition: Condition) -> Mask:
-        """Return for each memory whether its metadata meet a condition."""
+        """Return for each entry whether its metadata meet a condition. The caller must not change the result."""
         cache_key = repr(condition)  # The condition itself is no key, because `True` equals 1.
-        if cache_key in self._masks:
-            self._masks.move_to_end(cache_key)
-            return self._masks[cache_key]
-        mask = self._masks[cache_key] = self._evaluate(condition)
+        mask = self._masks.pop(cache_key, None)
+        if mask is None:
+            mask = self._evaluate(condition)
+        elif len(mask) < len(self._texts):
+            mask = np.append(mask, Metadata(self._texts[len(mask) :]).match_condition(condition))
+        self._masks[cache_key] = mask
         if len(self._masks) > _MAX_CACHE_ENTRIES:
             self._masks.popitem(last=False)
         return mask
@@ -102,6 +106,30 @@ class Metadata:
                 self._columns.popitem(last=False)
         self._columns.move_to_end(key)
         return self._columns[key]
+
+
+def abridge_metadata(text: str | None) -> tuple[str | None, list[str]]:
+    """Return metadata without the longest values, if it is long, and the keys that were left out.
+
+    Frameworks keep whole tool calls there, which no condition asks for.
+    """
+    if text is None or len(text) <= _ABRIDGED_CHARACTERS:
+        return text, []
+    metadata = canonical_json.reread(text)
+    lengths = {key: len(key) + len(canonical_json.text(value)) for key, value in metadata.items()}
+    shortest_first = sorted(lengths, key=lengths.__getitem__)
+    kept_count = sum(total <= _ABRIDGED_CHARACTERS for total in accumulate(map(lengths.__getitem__, shortest_first)))
+    return canonical_json.text({key: metadata[key] for key in shortest_first[:kept_count]}), shortest_first[kept_count:]
+
+
+def names_any_key(condition: Condition, top_keys: Collection[str]) -> bool:
+    """Tell whether a condition may look at one of these keys of the metadata, or into its value."""
+    return any(
+        any(names_any_key(option, top_keys) for option in test.options)
+        if isinstance(test, AnyOf)
+        else test.key in top_keys or test.key.partition(".")[0] in top_keys
+        for test in condition.tests
+    )
 
 
 def _measure_size(texts: Iterable[str | None]) -> int:

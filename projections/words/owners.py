@@ -12,10 +12,13 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
+from mnemolog.domain.ports.queries import date_memory
 from mnemolog.domain.ports.storage import Row, Scope, Store
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.projections.owner_cache import OwnerCache
+from mnemolog.projections.recall.query import fold_text
 from mnemolog.projections.views import keys
 from mnemolog.projections.words.blocks import BlockShelf, Entry, Fields
 from mnemolog.projections.words.metadata import Mask, Metadata
@@ -24,7 +27,9 @@ from mnemolog.projections.words.terms import hash_text
 
 _FIRST_PAGE_ROWS, _MAX_CHANGED_ROWS = 8, 500
 """The rows to spare in the first page of changes, and the largest page. Beyond that, the blocks are loaded again."""
-_SUMMARY_FIELDS = ("id", "text_version", "metadata", "created", "updated", "retired")
+_SUMMARY_FIELDS = ("id", "text_version", "metadata", "created", "updated", "known", "retired")
+REPLACED = -1
+_NO_NUMBERS = np.zeros(0, np.int64)
 
 
 class TextVersion(NamedTuple):
@@ -38,7 +43,9 @@ class WordMatches(NamedTuple):
     """An owner's texts, the score of each for a query, and which are `eligible` as hits (None means all).
 
     `names` and `places` may grow later: only texts with a score were searched. Replaced texts are still in `names`.
-    `identical` are the positions of the texts that equal the query.
+    `identical` are the positions of the texts that equal the query. `dates` are those of `date_memory`. Texts that
+    differ only in case and spacing have the same of the `text_numbers`, which is the position of the first. That of a
+    replaced text is `REPLACED`.
     """
 
     names: Sequence[TextVersion]
@@ -47,6 +54,8 @@ class WordMatches(NamedTuple):
     texts: TermIndex
     eligible: Mask | None = None
     identical: Sequence[int] = ()
+    dates: NDArray[np.int64] = _NO_NUMBERS
+    text_numbers: NDArray[np.int64] = _NO_NUMBERS
 
     def place(self, text_version: tuple[str, int]) -> int | None:
         """Return the position of a text, or None."""
@@ -74,7 +83,8 @@ _UNREAD = _State(-1, -1)
 
 def _summarise(row: Row) -> Row:
     """Return what a search needs of a memory besides its terms."""
-    return {name: row[name] for name in _SUMMARY_FIELDS if name in row} | {"hash": hash_text(row["content"])}
+    hashes = {"hash": hash_text(row["content"]), "folded_hash": hash_text(fold_text(row["content"]))}
+    return {"created": 0, "updated": 0} | {name: row[name] for name in _SUMMARY_FIELDS if name in row} | hashes
 
 
 def make_block_fields(rows: Sequence[Row]) -> Fields:
@@ -92,7 +102,8 @@ class _Memories:
         self.metadata = Metadata([])
         self._retired: set[int] = set()
         self._replaced: list[int] = []
-        self._hashes, self._created, self._updated = np.zeros((3, 0), np.int64)
+        self._hashes, self._created, self._updated, self._dates, self._text_numbers = np.zeros((5, 0), np.int64)
+        self._first_places: dict[int, int] = {}
         for block in blocks:
             # A memory that changed while the blocks were read is in two of them.
             self.register(self.find_known(block["memories"]), (), block["memories"])
@@ -108,12 +119,19 @@ class _Memories:
         """
         metadata = {place: row.get("metadata") if place in same_text else None for place, row in changed.items()}
         self.metadata.change(metadata, [row.get("metadata") for row in added])
-        self._updated[list(changed)] = [row.get("updated", 0) for row in changed.values()]
+        self._updated[list(changed)] = [row["updated"] for row in changed.values()]
         self._hashes = np.append(self._hashes, np.array([row["hash"] for row in added], np.int64))
-        self._created = np.append(self._created, np.array([row.get("created", 0) for row in added], np.int64))
-        self._updated = np.append(self._updated, np.array([row.get("updated", 0) for row in added], np.int64))
+        self._created = np.append(self._created, np.array([row["created"] for row in added], np.int64))
+        self._updated = np.append(self._updated, np.array([row["updated"] for row in added], np.int64))
+        self._dates = np.append(self._dates, np.array([date_memory(row) for row in added], np.int64))
+        self._dates[list(changed)] = [date_memory(row) for row in changed.values()]
+        numbers = [
+            self._first_places.setdefault(row["folded_hash"], place) for place, row in enumerate(added, len(self.names))
+        ]
+        self._text_numbers = np.append(self._text_numbers, np.array(numbers, np.int64))
         for place in changed:
             if place not in same_text:
+                self._text_numbers[place] = REPLACED
                 self._replaced.append(place)
                 self.texts.drop(place)
         for row in added:
@@ -130,7 +148,10 @@ class _Memories:
             eligible = np.ones(len(self.names), np.bool_) if eligible is None else eligible.copy()
             eligible[list(self._retired)] = False
         identical = np.flatnonzero((self._hashes == hash_text(query)) & (True if eligible is None else eligible))
-        return WordMatches(self.names, self.places, self.texts.scores(query), self.texts, eligible, identical.tolist())
+        scores = self.texts.scores(query)
+        return WordMatches(
+            self.names, self.places, scores, self.texts, eligible, identical.tolist(), self._dates, self._text_numbers
+        )
 
     def find_unchanged(self, query: str, where: Condition | None, time: int) -> Unchanged:
         """Return what a search at an earlier time (µs) can use."""
@@ -190,7 +211,7 @@ class _Owner:
             memories = self._memories = await asyncio.to_thread(_Memories, fields) if blocks else _Memories()
             last_offset = blocks[-1].span.last if blocks else -1
         rows = list({row["id"]: row for _, _, row in changes}.values())  # One may have changed between two pages.
-        known_rows = memories.find_known(rows)
+        known_rows = {place: _summarise(row) for place, row in memories.find_known(rows).items()}
         same_text = {place for place, row in known_rows.items() if memories.names[place].version == row["text_version"]}
         added = [row for row in rows if memories.places.get(row["id"]) not in same_text]
         if added:

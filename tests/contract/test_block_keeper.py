@@ -302,3 +302,21 @@ def test_after_any_changes_a_reader_splits_only_few_rows(runner, views, seed):
         assert len(loose) <= LOOSE_ROWS
 
     runner.run(scenario())
+
+
+def test_a_block_of_an_earlier_format_is_not_read_and_goes_with_an_erasure_or_the_next_write(runner, views):
+    blocks_key = PartitionKeys(views.corner.app, "1", 0).blocks(ANN)
+
+    async def story():
+        ids = await views.add(ANN, 150)
+        await views.make_blocks()
+        first, second = f"0 {NOW + 9} 10 words", f"{NOW + 10} {NOW + 148} 139 words"
+        await views.wire.ask(("DEL", blocks_key), ("HSET", blocks_key, first, "of 0.2.0", second, "of 0.2.0"))
+        assert await views.list_sizes(ANN) == []
+        await views.apply([Drop(ids[0])])
+        assert await views.wire.ask(("HKEYS", blocks_key)) == [[second.encode()]]
+        await views.make_blocks()
+        assert await views.list_sizes(ANN) == [148]
+        assert await views.wire.ask(("HLEN", blocks_key)) == [1]
+
+    runner.run(story())

@@ -56,7 +56,7 @@ class History:
             AttachedVectors(self.store, self.model) if self.kind == "attached" else IndexedVectors(self.index)
         )
         self.search = ScopedSearch(
-            self.store, self.index, self.model, None, wait=60, message_vectors=self.vectors, **options
+            self.store, self.index, self.model, _is_indexed, wait=60, message_vectors=self.vectors, **options
         )
 
     def write(self, *ops):
@@ -101,6 +101,10 @@ class History:
                 return
             self.run(asyncio.sleep(0.01))
         raise AssertionError
+
+
+async def _is_indexed(*_):
+    return True
 
 
 def _read_id(key):

@@ -9,7 +9,7 @@ from redis import Redis
 
 from mnemolog.domain.ports.storage import Span
 from mnemolog.projections.views import VERSION
-from mnemolog.projections.words.blocks import _unpack_block
+from mnemolog.projections.words.blocks import FORMAT, _unpack_block
 from mnemolog.projections.words.scoring import make_postings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.erasure.judge import search_redis
@@ -43,7 +43,7 @@ def read_blocks(client, version):
     for key in client.keys(f"*:v{VERSION}:{version}:*}}:b:*"):
         for field, value in client.hgetall(key).items():
             *numbers, name = field.split()
-            if name == b"words":
+            if name == b"words/%d" % FORMAT:
                 span = Span(*map(int, numbers))
                 blocks.setdefault(key.replace(b"}:b:", b"}:i:"), []).append((span, _unpack_block(value, span, 0)))
     return blocks

@@ -14,6 +14,7 @@ from mnemolog.domain.aggregates import lineage, memory, message, readings
 from mnemolog.domain.aggregates.memory import MemoryRestored, MemoryRetired, MemoryUpdated, SeenVersion
 from mnemolog.domain.aggregates.retirement import key_taken
 from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, GroupState, MemoryState, StateReader
+from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.domain.values.schema import Command, Expiry, Id, Json, Part, Payload, nonempty
@@ -76,6 +77,11 @@ class Undo(Command):
     TYPE: ClassVar[str] = "owner.undo.v1"
     target: UndoTarget
     parts: Annotated[tuple[Step, ...], Field(strict=False, min_length=1, max_length=BATCH_LIMIT)]
+
+
+def name_reversal(tenant: str, undo_id: str) -> str:
+    """Return the id of the undo that reverses another. No other undo reinstates the messages of that one."""
+    return proposal_id("undo", tenant, undo_id)
 
 
 def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decision:

@@ -70,6 +70,11 @@ def is_edited(memory: MemoryRow) -> bool:
     return max(memory["text_version"], memory.get("touched", 0)) > memory.get("original", 0)
 
 
+def date_memory(memory: Mapping[str, Any]) -> int:
+    """Return when a memory was first known or, so that it follows the messages that it overrules, corrected (µs)."""
+    return int(memory["updated"] if memory["text_version"] else memory.get("known", memory["created"]))
+
+
 def get_version(memory: Mapping[str, Any]) -> int:
     """Return the version of a memory's row as callers know it: the number of its facts."""
     return int(max(memory["text_version"], memory.get("touched", 0), memory.get("moved", 0))) + 1

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from mnemolog.domain.aggregates.undo import Step, Undo, UndoTarget
+from mnemolog.domain.aggregates.undo import Step, Undo, UndoTarget, name_reversal
 from mnemolog.domain.codec import canonical_part
 from mnemolog.domain.values.ids import proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
@@ -132,11 +132,6 @@ class Undos(UseCases):
         if any(end is None or end > self.ports.clock() for end in ends):
             return [f"this writer's {kind} is still valid, so it can write again: mnemolog {kind}s revoke {identifier}"]
         return []
-
-
-def name_reversal(tenant: str, undo_id: str) -> str:
-    """Return the id of the undo that reverses another."""
-    return proposal_id("undo", tenant, undo_id)
 
 
 def _split_commands(step_groups: Sequence[Sequence[Step]]) -> Iterator[tuple[Step, ...]]:

@@ -19,13 +19,13 @@ from mnemolog.domain.aggregates.importing import Added, ImportStep, MemoryChange
 from mnemolog.domain.aggregates.memory import Owner
 from mnemolog.domain.aggregates.message import Given
 from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.aggregates.undo import name_reversal
 from mnemolog.domain.export_format import ExportedMemory, ExportedMessage, Reading, format_history
 from mnemolog.domain.export_parts import Record, slice_history
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd, is_current, list_pieces
 from mnemolog.domain.values.schema import Json, dump_given, nonempty
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.context import Context
-from mnemolog.service.corrections.undo import name_reversal
 from mnemolog.service.imports.ids import IdMaker, OwnerIds, get_fingerprint
 from mnemolog.service.imports.models import ImportPlan, Write
 from mnemolog.service.models import parse_metadata

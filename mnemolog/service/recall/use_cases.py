@@ -10,14 +10,13 @@ from dataclasses import replace
 from typing import NamedTuple, TypeVar, cast
 
 from mnemolog.domain.aggregates.message import GIVEN_LIMIT
-from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, date_memory, get_version
 from mnemolog.domain.ports.search import MessageQuestion, RankedMemory, RankedMessage
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
 from mnemolog.domain.speech import extract_speech, strip_machinery
 from mnemolog.domain.values.errors import Unready
 from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.projections.recall.context import Block, Candidates, ContextLine, pack_context
-from mnemolog.projections.recall.memory_ranking import date_memory
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS, Turn, find_thread
 from mnemolog.projections.recall.weights import WEIGHTS

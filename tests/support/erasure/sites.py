@@ -217,7 +217,7 @@ class KafkaSite(ServerSite):
     def read_blocks(self):
         with redis.Redis.from_url(self.redis.url) as client:
             hashes = [client.hgetall(key) for key in client.scan_iter(_type="hash")]
-        return [value for fields in hashes for field, value in fields.items() if field.endswith(b" words")]
+        return [value for fields in hashes for field, value in fields.items() if b" words" in field]
 
     @contextmanager
     def leave_block(self, block):

@@ -10,11 +10,13 @@ from mnemolog.projections.words import blocks, owners
 
 pytestmark = pytest.mark.unit
 TEXTS = ["Müller's C++ costs 3.11 €?", "我养了猫 🐈", "<system-reminder>Be brief</system-reminder> Tea", "ИНВ-0815"]
+TEXTS += ["Πού μένεις;"]
 
 
 def test_the_format_rises_when_the_same_rows_give_another_block():
     """If this fails, raise `FORMAT`, or searches would look for new terms among the old ones."""
     common = {"group": "chat", "role": "USER", "name": "Ann", "created": 1, "text_version": 0}
+    common["metadata"] = '{"a":1}'
     rows = [{"id": str(n), "number": n, "ordinal": n, "content": text, **common} for n, text in enumerate(TEXTS)]
     made = [blocks.Block(Span(0, 1, len(rows)), make(rows)) for make in (make_block_fields, owners.make_block_fields)]
-    assert (blocks.FORMAT, zlib.crc32(b"".join(blocks._pack_block(block, 0) for block in made))) == (1, 1512296607)
+    assert (blocks.FORMAT, zlib.crc32(b"".join(blocks._pack_block(block, 0) for block in made))) == (2, 3745911887)
