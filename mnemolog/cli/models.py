@@ -48,7 +48,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         threading.Thread(target=_exit_with_parent, daemon=True).start()
     models = new_models(settings)
     try:
-        prepare(model, models, settings.precision)
+        prepare(model, models, settings.model_precision)
     except (UnexportableError, OSError) as error:
         if not options.attached:
             message = f"{model} {'cannot be prepared' if find_builtin(model) else 'can only run on PyTorch'}: {error}"

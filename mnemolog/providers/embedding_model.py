@@ -87,7 +87,7 @@ def defer_other_precision(
     if find_builtin(settings.model) is None:
         return None
     precision = "float32" if isinstance(embedder, OnnxEmbedder) and embedder.integers else "int8"
-    load = cache(partial(load_embedder, replace(settings, embedder="onnx", precision=precision)))
+    load = cache(partial(load_embedder, replace(settings, embedder="onnx", model_precision=precision)))
     return lambda texts: load().embed(texts)
 
 
@@ -128,11 +128,11 @@ def _load_prepared(settings: Settings) -> Embedder:
 
     for place in model_folders(settings):
         with suppress(UnusableModelError):
-            return load(settings.model, place, settings.precision)
+            return load(settings.model, place, settings.model_precision)
     models = new_models(settings)
     if find_builtin(settings.model) is None:
         _export(settings.model, models)
-    return prepare(settings.model, models, settings.precision)
+    return prepare(settings.model, models, settings.model_precision)
 
 
 def _export(model: str, models: Path) -> None:

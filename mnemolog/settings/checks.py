@@ -28,7 +28,7 @@ _CHOICES = {
     "runtime": ("embedded", "kafka"),
     "usage": ("counts", "queries", "off"),
     "embedder": ("onnx", "torch"),
-    "precision": ("auto", "int8", "float32"),
+    "model_precision": ("auto", "int8", "float32"),
     "console": ("on", "off"),
     "kafka_sasl": ("", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
 }

@@ -81,7 +81,7 @@ class Settings:
         str, "the folder of prepared embedding models; without one, `mnemolog/models` in the user's cache folder"
     ] = ""
     embedder: Annotated[str, "what runs the embedding model: onnx (ONNX Runtime) or torch (PyTorch)"] = "onnx"
-    precision: Annotated[
+    model_precision: Annotated[
         str, "the numbers that a built-in embedding model runs in: int8, float32, or auto for the faster of the two"
     ] = "auto"
     embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""

@@ -27,14 +27,16 @@ PRECISIONS = ("int8", "float32")
 @pytest.fixture(scope="module")
 def vectors(exported_models):
     return {
-        precision: np.array(load_embedder(Settings(models=str(exported_models), precision=precision)).embed(TEXTS))
+        precision: np.array(
+            load_embedder(Settings(models=str(exported_models), model_precision=precision)).embed(TEXTS)
+        )
         for precision in PRECISIONS
     }
 
 
 @pytest.fixture(scope="module", params=PRECISIONS)
 def embedders(request, exported_models):
-    settings = Settings(models=str(exported_models), precision=request.param)
+    settings = Settings(models=str(exported_models), model_precision=request.param)
     embedder = load_embedder(settings)
     return embedder.embed, defer_other_precision(settings, embedder)
 

@@ -50,7 +50,7 @@ def speedups(monkeypatch):
 
 
 def runs_in_integers(folder, setting="auto"):
-    return load_embedder(Settings(models=str(folder.parent), precision=setting)).integers
+    return load_embedder(Settings(models=str(folder.parent), model_precision=setting)).integers
 
 
 def test_vectors_and_token_vectors_are_close_to_those_in_floats(integers, exported_models):
