@@ -45,6 +45,7 @@ PATTERNS = [
     *("1 ", "1,", "a1", "a.", "a-", "a@", "a/", "a'", ". ", "A. ", "\r", "\t", " \n", "ha", "\ufdfa", "\u0f73", "\\n"),
     *("<", "<think>", "</think>", "<recalled ", "<recalled note=>", "\n<ide_a>", "[", "[since ", "{", '"', "`"),
     *("://", "://a:", "token=", "password: ", "bearer ", "eyJ", "sk-", "1Q~", "curl ", "mysql -a ", "--a-"),
+    *("KEY=a(", "\nDB_PASS=x ", 'token="', "key is ", "key=/a", "A_B={{", "Cookie: a=b; ", "pwd>"),
     *("-----BEGIN PRIVATE KEY-----", "\ue200", "\u3010a\u2020", "- ", "<!--", "=", "*", "#", "a" * 59 + " "),
 ]  # fmt: skip
 

@@ -44,7 +44,37 @@ SECRETS = [
     ("tool --auth-token={} run", "Abc12345xyz"),
     ("curl -s -u bob:{} example.org", "Tr0ub4dor&3"),
     ("mysqldump -h db -u root -p{} shop", "hunter2!"),
-    ("curl -H 'Cookie: theme={}' example.org", f"dark; sessionid={RANDOM}"),
+    ("curl -H 'Cookie: theme=dark; sessionid={}' example.org", f"{RANDOM}; csrf=Zq7x"),
+    ("Set-Cookie: id={}; Path=/ lacks SameSite. Never allow that.", RANDOM),
+    ("TELEGRAM_BOT={}", f"1234567890:AA{RANDOM}"),
+    ("https://api.telegram.example/bot{}/getMe", f"1234567890:AA{RANDOM[:33]}"),
+    ("DISCORD_TOKEN={}", f"MTAxMjM0.Gh7k2a.{RANDOM}"),
+    ("SECRET_KEY='{}' # from Django", 'django-insecure-a8$k2(m9)"x #7'),
+    ('JWT_SECRET="{}"', 'a8$k \\" 9'),
+    ("JWT_SECRET={}", "$2b$10$k2(m9)Zq7x,"),
+    ("SECRET_KEY_BASE={}\r\nPORT=80", "0f3a" * 16),
+    ("APP_KEY={}", f"base64:{RANDOM}="),
+    ("A_NAME_THAT_NO_LIST_HAS={}", RANDOM[:20]),
+    ("clave_de_acceso: {}", RANDOM),
+    ("API_SECRET={}", f"/{RANDOM}+/Zq7x="),
+    ("API_TOKEN={}", f"ghp_{RANDOM}$and-more"),
+    ("DB_PASS={} # the old one", "correct horse battery staple"),
+    ("PORT=80\nDB_PASS={}\nDEBUG=1", "Tr0ub4dor and horses"),
+    ("    POSTGRES_PASSWORD: {}\n", "correct horse"),
+    ("- name: DB_PASSWORD\n  value: {}\n", "sunshine"),
+    ("<password>{}</password>", "sunshine"),
+    ("spring.datasource.password={}", "sunshine"),
+    ("  password: {}", "hunter22"),
+    ('$env:API_TOKEN = "{}"', "Zx81kdLq0aPp"),
+    ("Server=db;User Id=sa;Password={};Encrypt=true", "Wint3r!now"),
+    ("https://example.org/feed?token={}&page=2", "Zx81kdLq0aPp"),
+    ("https://{}@git.example/shop", RANDOM),
+    ("postgres://shop:{}@db.example/shop", "p4ss/w0rd!"),
+    ("I set `DB_PASS={}`, and it fails.", "hunter2!"),
+    ("I set DB_PASS={}. Never log it.", "hunter22"),
+    ("The password is {} for now.", "Wint3r!now"),
+    ("Use the key {}, please.", RANDOM),
+    ('"A=1\\nDB_PASS={}\\nB=2"', "sunshine"),
     ("my key:\n{}\nWhy does it fail?", f"{BEGIN}\n{RANDOM}\n{RANDOM}\nZq==\n{END}"),
     ('"{}\\n"', f"{BEGIN}\\n{RANDOM}\\nZq==\\n{END}"),
     ("{}\n\nThat was cut off.", f"{BEGIN}\n{RANDOM}"),
@@ -69,6 +99,20 @@ HARMLESS = [
     "curl example.org && docker run -u 1000:1000 shop",
     "mysql -u root -p shop",
     "docker run --name mysql -p3306:3306 mysql",
+    "The Set-Cookie: theme=dark header lacks SameSite. Never use localStorage for this.",
+    "postgres://shop:${DB_PASS}@db/shop and postgres://user:<password>@db/shop",
+    'forgotPassword: "/forgot-password", resetToken: "/users/:id/reset2"',
+    "API_KEY=your-api-key-here\nDB_PASS=changeme\nSECRET=<secret>\nTOKEN=sk-...\nDB_PASSWORD=\nPORT=5432",
+    "POSTGRES_PASSWORD: ${DB_PASSWORD}\nGITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}",
+    "TOKEN=$(cat token.txt) GOOGLE_CREDENTIALS=./keys/shop.json PWD=/home/ann",
+    "MODEL=claude-sonnet-4-5-20250929 CACHE_KEY=sessions-v2 MAX_TOKENS=4096 USE_PASSWORD=false",
+    "GIT_SHA=3f786850e387550fdab836ed7e6dc881de23001b session_id: 6d8a4589-bdfd-43a7-9e68-973c7cf757ba",
+    "--- PASS: TestReadsUtf8Files (0.00s)",
+    "GITHUB_TOKEN: needed for a release",
+    'password: "Must have 8 characters"',
+    "password: z.string().min(8), token: randomUUID(), hasPassword: !!link.password",
+    "connect(password=password, api_key=settings.key2)",
+    "<li key={item.id}>{`/join?token=${invitation.token}`}</li>",
     "Use bearer authentication-with-the-gateway",
 ]
 
@@ -90,6 +134,12 @@ def test_masking_twice_changes_nothing(texts):
     assert mask_secrets(masked) == masked
 
 
+@given(st.lists(st.sampled_from([*"=:\"' \n;&#.(", "DB_PASS", "key", "A", "hunter2!", "is", RANDOM, f"ghp_{RANDOM}"])))
+def test_masking_any_pieces_twice_changes_nothing(pieces):
+    masked = mask_secrets("".join(pieces))
+    assert mask_secrets(masked) == masked
+
+
 def test_a_long_text_keeps_its_ends_and_no_half_of_a_secret():
     text = prepare_text(f"{'a ' * 24_985}ghp_{RANDOM} {'b ' * 500_000}\ud83d Why?")
     assert len(text) <= 100_000
@@ -99,5 +149,4 @@ def test_a_long_text_keeps_its_ends_and_no_half_of_a_secret():
 
 
 def test_a_long_run_of_assignments_is_one_secret():
-    """Rejecting it for the bracket at its end, again for each assignment, would take quadratic time."""
-    assert mask_secrets("TOKEN=a1" * 10_000 + "(") == "TOKEN=[masked]("
+    assert mask_secrets("TOKEN=a1" * 10_000 + "(") == "TOKEN=[masked]"

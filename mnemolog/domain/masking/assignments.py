@@ -1,0 +1,210 @@
+"""Mask the values of assignments, such as `DB_PASS=…`, `"apiKey": "…"` and `--token …`.
+
+No list of names decides. A value of random characters is masked under any name, and a name that speaks of a secret only
+lowers the bar, down to a password of plain words.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import IntEnum
+from functools import lru_cache
+
+from mnemolog.domain.masking.values import (
+    MASK,
+    is_hexadecimal,
+    is_location,
+    is_password_like,
+    is_placeholder,
+    is_random,
+)
+
+_JUDGED_CHARACTERS = 200
+"""Only the beginning of a value is judged, or a run of assignments would be read again from each of them."""
+_QUOTE = r"\\?[\"'`]"
+_ASSIGNMENT = (
+    r"(?a)(?:\\n|(?<![\w.-]))(?P<name>-{0,2}[A-Za-z_][\w.-]{0,80}+)(?:"
+    r"(?P<tight>=(?![\s>]|=[= ]))"
+    rf"|(?P<field>\"?\r?\n[ \t]{{1,40}}value: |>(?=[^\s<]{{1,200}}+</))"  # Kubernetes, XML
+    # A name may be followed by its own quote, bracket or emphasis, and by a type.
+    rf"|(?:{_QUOTE})?\]?\*{{0,2}}(?:: ?[A-Za-z]{{1,12}}(?= ?=))?[ \t]{{0,40}}+"
+    r"(?::=|=>|=(?!=)|:(?!:|//))(?:\*\*)?[ \t]{0,40}+"
+    r"|(?P<beside>(?:[\"'], ?(?=[\"'])|`? (?P<verb>is:? )?+(?!-))(?=[^\s\d]{0,40}+\d))"
+    rf")(?=\S)(?P<quote>{_QUOTE})?"
+)
+_NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"
+_PASSCODE_NAME = r"(?:pass(?:word|wd|phrase|code)|(?<![a-z])(?:pass|pwd?|pin|mnemonic))$"
+_CREDENTIAL_NAME = r"(?:secret|token|credentials?|(?:api|access|secret|private|account|auth|token) ?key)$"
+_HINT = r"secret|passw|token(?!s|i[sz])|credential|key\b|\b(?:pass|pwd|keys|auth|salt|pepper|seed|signature|cookies?)\b"
+_DESCRIPTION = (
+    r"\b(?:ids?|[ug]uid|sha|hash|digest|checksum|integrity|commit|head|rev|revision|ref|version|tag|branch|name|type"
+    r"|file|path|dir|url|uri|host|address|model|format|pattern|regex|prefix|header)$"
+)
+"""The last word of a name that is about something public, or about a secret without being it."""
+_CODE_SIGN = r"[(\[{<\\]|[A-Za-z_]\??(?:\.|::|->)[A-Za-z_]"
+_LONG_RUN = r"(?=[!-~]{16})\S{0,24}?[A-Za-z\d]{4}"
+_SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"
+_LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"
+
+
+class _Bar(IntEnum):
+    """What a value must look like to be masked. Each step takes more values."""
+
+    NOTHING = -1
+    LONG_RANDOM = 0
+    RANDOM = 1
+    PASSWORD_LIKE = 2
+    ANY_WORD = 3
+    ANY_TEXT = 4
+
+
+_LEAST_CHARACTERS = {_Bar.LONG_RANDOM: 24, _Bar.RANDOM: 16, _Bar.PASSWORD_LIKE: 8, _Bar.ANY_WORD: 6, _Bar.ANY_TEXT: 4}
+
+
+def mask_assignments(text: str) -> str:
+    """Return a text with `MASK` in place of the values that are secrets."""
+    if not re.search(r"[:=>\d]", text):
+        return text
+    pattern = re.compile(_ASSIGNMENT)
+    pieces = []
+    copied = position = 0
+    while assignment := pattern.search(text, position):
+        position = assignment.end()
+        if (end := _find_secret_end(assignment)) is not None:
+            pieces += [text[copied:position], MASK]
+            copied = position = end
+    return "".join([*pieces, text[copied:]])
+
+
+def _find_secret_end(assignment: re.Match[str]) -> int | None:
+    """Return where the value ends, if it is a secret."""
+    bar = _choose_bar(assignment)
+    if bar is _Bar.NOTHING:
+        return None
+    text, start = assignment.string, assignment.end()
+    if bar <= _Bar.RANDOM and not re.match(_LONG_RUN, _look_ahead(assignment)):  # Most assignments end here.
+        return None
+    extent = re.compile(_choose_extent(assignment, bar))
+    value = _read_value(extent, text, start, start + _JUDGED_CHARACTERS)
+    if not _is_secret(value, bar) or (not assignment["quote"] and _is_code(value, assignment)):
+        return None
+    return start + len(_read_value(extent, text, start, len(text)))
+
+
+def _read_value(extent: re.Pattern[str], text: str, start: int, end: int) -> str:
+    value = extent.match(text, start, end)
+    return value[0] if value else ""
+
+
+@lru_cache(maxsize=256)
+def _weigh_name(name: str) -> _Bar:
+    words = " ".join(re.findall(_NAME_WORD, name)).lower()
+    if re.search(_PASSCODE_NAME, words) and words not in {"pass", "pin", "pwd"}:  # Alone, these mean other things, too.
+        return _Bar.ANY_WORD
+    if re.search(_CREDENTIAL_NAME, words) or words == "pwd":
+        return _Bar.PASSWORD_LIKE
+    return _Bar(bool(re.search(_HINT, words)) - bool(re.search(_DESCRIPTION, words)))
+
+
+def _choose_bar(assignment: re.Match[str]) -> _Bar:
+    name = assignment["name"]
+    bar = _weigh_name(name)
+    if assignment["beside"]:  # Without a sign, the two may be any neighbours in a sentence or a list.
+        if bar <= _Bar.LONG_RANDOM or name.lower() == "pass":
+            return _Bar.NOTHING
+        is_stated = name.startswith("--") or (assignment["verb"] and bar is _Bar.ANY_WORD)
+        return min(bar, _Bar.PASSWORD_LIKE if is_stated else _Bar.RANDOM)
+    # A variable of the environment is in capitals, but so is a label such as `BEFORE:`.
+    if name.isupper() and (assignment["tight"] or "_" in name or bar > _Bar.LONG_RANDOM):
+        bar = _Bar(bar + 1)
+    if assignment["quote"] or assignment["field"] or _is_setting(assignment):
+        return bar
+    # A plain word after a colon may be a type, or begin a sentence.
+    return bar if bar is _Bar.ANY_TEXT and _is_yaml(assignment) else min(bar, _Bar.PASSWORD_LIKE)
+
+
+def _is_yaml(assignment: re.Match[str]) -> bool:
+    """Tell whether a value is plain words up to the end of its line. Several words count only in an indented line."""
+    is_indented = re.search(r"(?:\A|\n) {2,40}\Z", _look_behind(assignment))
+    return bool(re.match(rf"\w+(?: \w+){'*' if is_indented else '{0}'}\r?(?:\n|\Z)", _look_ahead(assignment)))
+
+
+def _is_setting(assignment: re.Match[str]) -> bool:
+    """Tell whether an assignment is one of a shell, of a file of settings or of a connection string, and so no code."""
+    if not assignment["tight"]:
+        return False
+    name, before = assignment["name"], _look_behind(assignment)
+    if name.isupper() or name.startswith("--") or before.endswith((";", "?", "&")):
+        return True
+    line = _look_ahead(assignment).partition("\n")[0].rstrip()
+    return bool(re.search(_LINE_START, before)) and not line.endswith((",", ")"))
+
+
+def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
+    """Return the pattern of the whole value."""
+    if quote := assignment["quote"]:
+        return rf"(?:(?!{re.escape(quote)})(?:\\.|[^\r\n]))*+"
+    if assignment["field"] == ">":
+        return "[^<]*+"
+    if bar is _Bar.ANY_TEXT and not assignment["tight"] and _is_yaml(assignment):
+        return r"[\w ]*+"
+    before = _look_behind(assignment)
+    if not _is_setting(assignment) or not re.search(_LINE_START, before):
+        ends = {"?": "&#", "&": "&#", ";": ";"}.get(before[-1:], "") if assignment["tight"] else ""
+        # Closing quotes and the punctuation of a sentence belong to the text around, and so does the next pair.
+        return rf"(?:(?![\"'`*.,;:?)\]}}]{{1,6}}+(?:\s|\Z)|[;,&][A-Za-z ]{{2,20}}=|[\"'],|\\n)[!-~](?<![{ends}`]))*+"
+    if bar >= _Bar.ANY_WORD and _takes_line(assignment):
+        return r"(?:\S|[ \t]{1,9}+(?![\s#]|\\\r?\n|\Z|[A-Z_]{2,80}=))*+"
+    return r"\S*+"
+
+
+def _takes_line(assignment: re.Match[str]) -> bool:
+    """Tell whether the words after a variable's first one belong to its value, and not to a command or a sentence."""
+    line, _, below = _look_ahead(assignment).partition("\n")
+    first_word, *words = line.split() or [""]
+    if not words or is_placeholder(first_word):
+        return False
+    if first_word.isalpha() and not (len(first_word) >= _LEAST_CHARACTERS[_Bar.RANDOM] and is_random(first_word)):
+        return True
+    above = _look_behind(assignment).rpartition("\n")[0].rpartition("\n")[2]
+    is_in_file = any(re.fullmatch(_SETTING_LINE, other.strip()) for other in (above, below.partition("\n")[0]))
+    return is_in_file or all(word[0].isalnum() and is_password_like(word) for word in words)
+
+
+def _look_behind(assignment: re.Match[str]) -> str:
+    start = assignment.start("name")
+    return assignment.string[max(start - _JUDGED_CHARACTERS, 0) : start]
+
+
+def _look_ahead(assignment: re.Match[str]) -> str:
+    return assignment.string[assignment.end() : assignment.end() + _JUDGED_CHARACTERS]
+
+
+def _is_secret(value: str, bar: _Bar) -> bool:
+    if len(value) < _LEAST_CHARACTERS[bar] or is_placeholder(value) or is_location(value):
+        return False
+    if MASK in value and " " not in value:  # A shape has taken a part of it.
+        return bar >= _Bar.PASSWORD_LIKE
+    if bar >= _Bar.ANY_WORD:
+        return not re.fullmatch(r"[A-Z][a-z]+(?: [a-z\d]+){2,}[.!]?", value) or bar is _Bar.ANY_TEXT  # a message
+    if " " in value:
+        return False
+    if bar is _Bar.PASSWORD_LIKE:
+        return is_password_like(value)
+    if bar is _Bar.RANDOM:
+        return is_random(value)
+    is_base64 = re.fullmatch(r"(?=.*[a-z])(?=.*[A-Z])[\w+/-]+=*", value)
+    return bool(is_base64) and is_random(value) and not is_hexadecimal(value)
+
+
+def _is_code(value: str, assignment: re.Match[str]) -> bool:
+    """Tell whether a value without quotes is an expression or a name of a program."""
+    if is_random(value):
+        return False
+    if _is_setting(assignment):
+        return bool(re.match(r"[a-z]+\.(?:env\.|[\w.]+[(\[])", value))
+    if re.search(_CODE_SIGN, value):
+        return True
+    # In YAML, a password such as `hunter22` has the form of a name.
+    is_password = _weigh_name(assignment["name"]) is _Bar.ANY_WORD and "pass" not in value.lower()
+    return bool(re.fullmatch(r"[&*!@$]*\w+", value)) and not is_password and not assignment["name"].startswith("--")

@@ -1,0 +1,68 @@
+"""Judge a value by its characters."""
+
+from __future__ import annotations
+
+import re
+
+MASK = "[masked]"
+_SAMPLE_CHARACTERS = 64
+_RANDOM_SHARE = 0.25
+"""Names have few odd pairs of neighbours. Of random characters, about half of all pairs are odd, or more."""
+_CONSONANT = "[b-df-hj-np-tv-xz]"
+_CLUSTERS = (
+    "b[bjlrs]|c[chklrst]|d[bdglrs]|f[flrt]|g[ghlnrs]|h[nrt]|k[ns]|l[dflpstv]|m[blmps]|n[cdfgklnpstv]|p[dhlprst]"
+    "|r[cdfgklmnprstv]|s[chklmpqstw]|t[chlmprstw]|w[hnrs]|x[cpt]"
+)
+"""The pairs of consonants that are common in English words."""
+_SIGN = r"[!#$%&*+;<=>?@^|~(){}\[\]\\]"
+_ODD_PAIR = (
+    r"(?=[A-Za-z]\d|\d[A-Za-z]"
+    r"|[a-z][A-Z](?![a-z]{2})|(?<![a-z])[a-z][A-Z]|[A-Z]{2}[a-z]"  # a change of case that begins no word
+    rf"|(?![a-z][A-Z])(?i:(?!{_CLUSTERS}){_CONSONANT}{{2}}))."
+)
+_HEXADECIMAL = r"(?i:(?:0x)?[0-9a-f]{8}[0-9a-f-]{8,})"
+_REFERENCE = (
+    r"\$(?:[A-Z_][A-Z0-9_]*|[a-z_]+|[a-z]+(?:[A-Z][a-z]+)+|env:\w+|\d)(?:[/:.-].*)?|\$\([a-z]+(?: .*|\))?|%\w+%|%[svq]"
+    r"|.*[$#]\{(?:[A-Z_]{2}[A-Z\d_]*|[a-z]{2}[\w.]*)(?:[}(].*|:?[-?=].*)?|.*\{\{(?: .*|[\w.]+(?:\}\}.*)?)?"
+    r"|[\w :-]*\{[\w.]*\}|\{!*[a-z][A-Za-z_.]*(?:[}(].*)?|<[\w .'/-]+>?|\[[\w -]+\]*"
+)
+_OMISSION = r"\.\.\.|…|\*\*\*|•••|(?i:x{4})|[_-](?:\*|xxx)$"
+_EXAMPLE_WORD = (
+    r"(?i)(?<![^\W_])(?:your\w*|example|sample|dummy|fake|placeholder|change(?:me|it)?|replace|insert|here|todo"
+    r"|redacted)(?![^\W_])"
+)
+_ITS_OWN_NAME = r"(?i)(?:[a-z]+[ _.-])*(?:(?:api)?key|secret|token|pass(?:word|wd)?|pwd)s?(?:[ _.-][a-z]+)*\.?"
+_SWITCH = r"(?i)true|false|yes|no|on|off|null|nil|none|undefined|empty|unset|required|optional|string|(?:en|dis)abled"
+_LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"
+
+
+def is_placeholder(value: str) -> bool:
+    """Tell whether a value stands for a secret: as a variable, an omission, or words such as `your-key-here`."""
+    if value == MASK or re.fullmatch(_REFERENCE, value) or re.search(_OMISSION, value):
+        return True
+    if re.fullmatch(_SWITCH, value) or re.fullmatch(_ITS_OWN_NAME, value):
+        return True
+    return bool(re.search(_EXAMPLE_WORD, value)) and not is_random(value)
+
+
+def is_location(value: str) -> bool:
+    """Tell whether a value is a URL, a route or a path. Base64 may begin with a slash, too."""
+    return bool(re.match(r"[a-z][\w+:.-]{0,30}://", value) or (re.fullmatch(_LOCATION, value) and not is_random(value)))
+
+
+def is_random(value: str) -> bool:
+    """Tell whether a value is made of random characters rather than of words."""
+    sample = value[:_SAMPLE_CHARACTERS]
+    letters_and_digits = sum(map(str.isalnum, sample))
+    return is_hexadecimal(sample) or len(re.findall(_ODD_PAIR, sample)) > letters_and_digits * _RANDOM_SHARE
+
+
+def is_hexadecimal(value: str) -> bool:
+    """Tell whether a value has the form of a digest or a UUID."""
+    return bool(re.fullmatch(_HEXADECIMAL, value)) and not value.replace("-", "").isdigit()
+
+
+def is_password_like(value: str) -> bool:
+    """Tell whether letters are mixed with digits or signs, other than in a name such as `sessions-v2`."""
+    is_slug = re.fullmatch(r"[a-z\d]+(?:[_.:/-][a-z\d]+)+|[A-Z\d]+(?:[_-][A-Z\d]+)+", value)
+    return is_random(value) or bool(not is_slug and re.search("[A-Za-z]", value) and re.search(rf"\d|{_SIGN}", value))
