@@ -9,16 +9,70 @@ from mnemolog.domain.masking import mask_secrets
 PROJECT_PREFIX = "project:"
 """How the names of the agents begin under which hooks store conversations."""
 _LONGEST_CHARACTERS = 100_000
-_TAGS = r"system-reminder|(?:local-)?command-[a-z]+|ide_[a-z_]+|bash-std[a-z]+|task-notification"
-_INJECTED = re.compile(
-    rf"(?:^|(?<=</bash-stdout>))\s{{0,40}}<({_TAGS})>.*?(?:</\1>|\Z)|^\[Request interrupted by user[^\]\n]*\]",
-    re.DOTALL | re.MULTILINE,
+_MOST_UNCLOSED = 20
+"""Looking for the end of a tag reads the rest of the text, so it may fail only so often."""
+_WRAPPER = re.compile(
+    r"(?:^|(?<=</bash-stdout>))[ \t]{0,40}<(system-reminder|command-(?:name|message|args|contents)|task-notification"
+    r"|(?:local-command-|ide_|bash-std)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
+    re.MULTILINE,
 )
+_EDITOR_REQUEST = re.compile(r"^## My request( for Codex)?:\r?$", re.MULTILINE)
+_OTHER_SENDER = re.compile(
+    r"<(?:task-notification|cross-session-message|teammate-message)[ >]"
+    r"|\[(?:SYSTEM NOTIFICATION|SCHEDULED TASK|[^\]\n]{0,60}NOT USER INPUT)"
+    r"|(?:Another Claude|A peer) session sent a message"
+    # Codex sends the prompts of its own commands and chores as the person's.
+    r"|Generate a file named AGENTS\.md that serves as a contributor guide"
+    r"|Review the (?:current )?code changes [^\n]{0,1000}(?i:provide) prioritized(?:, actionable)? findings\.\Z"
+    r"|## Memory Writing Agent|Analyze this rollout and produce JSON|Generate a concise, single-line task title"
+    r"|Side conversation boundary\.|# AGENTS\.md instructions"
+)
+_OPENING_TAG = re.compile(r"<([a-z][a-z_-]{0,60})((?: [^<>]{0,1000})?)>")
+_ENVELOPE_NAME = re.compile(r"[_-](?:message|notification|event|reminder|context|prompt|task|aborted|command|action)$")
+_SENDER_ATTRIBUTE = re.compile(r" (?:from|sender|source)\w{0,20}=")
+
+
+def extract_typed(prompt: str) -> str:
+    """Return what the person has typed of a prompt; "" if it comes from a program or from another agent."""
+    prompt = prompt.strip()
+    # An editor puts its tabs and its selection before the person's words, and the selection may have such a heading.
+    headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading[1] or _is_from_editor(prompt)]
+    typed = strip_injected(prompt[headings[-1].end() :] if headings else prompt)
+    return "" if _OTHER_SENDER.match(prompt) or _OTHER_SENDER.match(typed) or _is_envelope(typed) else typed
 
 
 def strip_injected(text: str) -> str:
-    """Return a text without what Claude Code has added, such as the editor's open file and its selection."""
-    return _INJECTED.sub("", text).strip()
+    """Return a text without what Claude Code has added, such as the editor's open file and its selection.
+
+    A tag that is never closed was typed, and stays.
+    """
+    pieces = []
+    unclosed_names = set()
+    start = position = 0
+    while wrapper := _WRAPPER.search(text, position):
+        position = wrapper.end()
+        if name := wrapper[1]:
+            if name in unclosed_names or (closing := text.find(f"</{name}>", position)) < 0:
+                unclosed_names.add(name)
+                if len(unclosed_names) > _MOST_UNCLOSED:
+                    break
+                continue
+            position = closing + len(f"</{name}>")
+        pieces.append(text[start : wrapper.start()].removesuffix("\n"))
+        start = position
+    return "".join([*pieces, text[start:]]).strip()
+
+
+def _is_from_editor(prompt: str) -> bool:
+    return prompt.startswith(("# Context from my IDE", "# Files mentioned by the user"))
+
+
+def _is_envelope(text: str) -> bool:
+    """Tell whether a text is one element that names its sender or its kind, as the agents keep adding new ones."""
+    tag = _OPENING_TAG.match(text)
+    if tag is None or not text.endswith(f"</{tag[1]}>"):
+        return False
+    return bool(_ENVELOPE_NAME.search(tag[1]) or _SENDER_ATTRIBUTE.search(tag[2]))
 
 
 def prepare_text(text: str) -> str:

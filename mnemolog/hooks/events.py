@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from mnemolog.domain.coding_agents import prepare_text, strip_injected
+from mnemolog.domain.coding_agents import extract_typed, prepare_text
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.notes import Notes
 from mnemolog.hooks.places import name_project
@@ -22,7 +22,6 @@ _PREVIOUS_MESSAGES = 4
 _GREETING = "Hello"
 """Small talk is not searched for, so its context has only what is given whatever the query."""
 _GIVEN_LIMIT = 100
-_NOTIFICATION = "<task-notification>"
 
 
 class Conversation:
@@ -56,9 +55,7 @@ class Conversation:
         return self._record_context(self._caller.call_patiently("recall.context", request | self._describe_context()))
 
     def _begin_turn(self) -> str:
-        raw_prompt = self._event.get("prompt") or ""
-        prompt = prepare_text(strip_injected(raw_prompt))
-        if not prompt or raw_prompt.lstrip().startswith(_NOTIFICATION):
+        if not (prompt := prepare_text(extract_typed(self._event.get("prompt") or ""))):
             return ""
         self._notes.question = None
         self._notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question

@@ -21,7 +21,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.cli.terminal import json_lines, tables
 from mnemolog.client.importer import import_items, read_exports
-from mnemolog.domain.coding_agents import prepare_text, strip_injected
+from mnemolog.domain.coding_agents import extract_typed, prepare_text
 from mnemolog.domain.ports.storage import embedded_part
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.extraction.citing import Citer
@@ -105,7 +105,7 @@ def test_the_comparison_tells_quadratic_work_from_linear():
 
 READERS = {
     "masking": prepare_text,
-    "injected": strip_injected,
+    "typed": extract_typed,
     "speech": partial(strip_machinery, by_assistant=True),
     "embedded part": embedded_part,
     "words": split_words,

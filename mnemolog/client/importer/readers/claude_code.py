@@ -21,7 +21,7 @@ from mnemolog.client.importer.fields import (
     parse_message,
 )
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
-from mnemolog.domain.coding_agents import strip_injected
+from mnemolog.domain.coding_agents import extract_typed, strip_injected
 
 _COMMAND = re.compile(
     r"(?:<command-message>[^<]*</command-message>\s*)?<command-name>([^<]*)</command-name>\s*"
@@ -77,9 +77,7 @@ def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[Exported
             continue
         asides = [("user", interjections[step_index])] if step_index in interjections else list(_find_asides(step))
         for role, text in asides:
-            yield parse_message(
-                {"role": role, "text": text, "timestamp": step.get("timestamp")}, source, strip_injected
-            )
+            yield _parse_speech({"role": role, "text": text}, step, source)
         if isinstance(message, ExportedMessage) or not asides:
             yield message
 
@@ -88,7 +86,12 @@ def _parse_step(step: Fields, source: Source) -> ExportedMessage | Skipped:
     message = as_dict(step.get("message"))
     if any(map(step.get, _INTERNAL)) or message.get("model") == "<synthetic>":
         return Skipped()
-    return parse_message({**message, "timestamp": step.get("timestamp")}, source, strip_injected)
+    return _parse_speech(message, step, source)
+
+
+def _parse_speech(message: Fields, step: Fields, source: Source) -> ExportedMessage | Skipped:
+    clean = extract_typed if message.get("role") == "user" else strip_injected
+    return parse_message({**message, "timestamp": step.get("timestamp")}, source, clean)
 
 
 def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
@@ -117,9 +120,14 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
     for index, step in enumerate(steps):
         text = extract_text(step.get("content") or as_dict(step.get("message")).get("content")).strip()
-        if step.get("operation") == "enqueue" and strip_injected(text):
+        if step.get("operation") == "enqueue" and extract_typed(text):
             queued[index] = text
             recent.append(index)
+        elif step.get("preventContinuation") and recent:  # A hook has blocked the prompt, and its notice may quote it.
+            blocked = [place for place in recent if queued[place] in text] or [recent[-1]]
+            for place in blocked:
+                recent.remove(place)
+                del queued[place]
         elif recent and (step.get("operation") == "popAll" or step.get("type") in ("user", "attachment", "system")):
             # The person has taken a text back to edit it, or it has become a step, perhaps joined with others.
             lines = "\n".join(["", text, *(aside.strip() for _, aside in _find_asides(step)), ""])

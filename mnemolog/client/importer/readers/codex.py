@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from mnemolog.client.importer.fields import Fields, Source, as_dict, build_transcript, extract_text, find_name
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
+from mnemolog.domain.coding_agents import extract_typed
 
 _EVENT_ROLES = {
     "user_message": "user",
@@ -20,7 +21,7 @@ _EVENT_ROLES = {
 }
 _ROLLBACK = "thread_rolled_back"
 _INJECTED = re.compile(r"\s*(?:<[a-z]+(?:[_ ][a-z]+)+[ >]|</?(?:image|skill)\b|# AGENTS\.md instructions)")
-_REQUEST = re.compile(r"^## My request(?: for Codex)?:$", re.MULTILINE)
+"""A part of a model's input that Codex has added. Only early transcripts are read from these parts."""
 
 
 def begins(record: Fields) -> bool:
@@ -66,8 +67,7 @@ def _extract_speech(payload: Fields, role: str) -> str:
     if role == "user" and payload.get("type") == "message":
         texts = [text for text in texts if not _INJECTED.match(text)]
     text = "\n".join(filter(None, texts))
-    # An editor puts its open files before the person's words.
-    return (_REQUEST.split(text, maxsplit=1)[-1] if role == "user" else text).strip()
+    return extract_typed(text) if role == "user" else text.strip()
 
 
 def _roll_back(messages: list[ExportedMessage], turns: object) -> None:
