@@ -33,6 +33,18 @@ groups:
           summary: "some partitions have no {{ $labels.role }}"
           runbook: docs/alerts.md#mnemologpartitionunowned
 
+      # A deployment that usually has one sequencer is not expected to have standbys.
+      - alert: MnemologNoStandby
+        expr: >-
+          max by (partition) (mnemolog_standby_ready) == 0
+          and on () (count(mnemolog_partitions{role="sequencer"}) > 1
+          or quantile_over_time(0.5, count(mnemolog_partitions{role="sequencer"})[1d:5m]) > 1)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "partition {{ $labels.partition }} has no standby, so a take-over would replay its facts"
+          runbook: docs/alerts.md#mnemolognostandby
+
       - alert: MnemologTopicChanged
         expr: max(mnemolog_topic_settings_changed) > 0
         labels: {severity: critical}

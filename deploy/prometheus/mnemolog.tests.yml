@@ -46,6 +46,52 @@ tests:
               runbook: docs/alerts.md#mnemologpartitionstands
 
   - interval: 1m
+    name: a partition whose standby stays behind is told, one with a ready standby is not
+    input_series:
+      - {series: 'mnemolog_partitions{instance="a", role="sequencer"}', values: "1x40"}
+      - {series: 'mnemolog_partitions{instance="b", role="sequencer"}', values: "1x40"}
+      - {series: 'mnemolog_standby_ready{instance="a", partition="0"}', values: "0x40"}
+      - {series: 'mnemolog_standby_ready{instance="b", partition="0"}', values: "1x40"}
+      - {series: 'mnemolog_standby_ready{instance="a", partition="1"}', values: "0x40"}
+      - {series: 'mnemolog_standby_ready{instance="b", partition="1"}', values: "0x40"}
+    alert_rule_test:
+      - {alertname: MnemologNoStandby, eval_time: 20m, exp_alerts: []}
+      - alertname: MnemologNoStandby
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, partition: "1"}
+            exp_annotations:
+              summary: partition 1 has no standby, so a take-over would replay its facts
+              runbook: docs/alerts.md#mnemolognostandby
+
+  - interval: 1m
+    name: a lost second sequencer is told
+    input_series:
+      - {series: 'mnemolog_partitions{instance="a", role="sequencer"}', values: "1x160"}
+      - {series: 'mnemolog_partitions{instance="b", role="sequencer"}', values: "0x120"}
+      - {series: 'mnemolog_standby_ready{instance="a", partition="0"}', values: "0x160"}
+      - {series: 'mnemolog_standby_ready{instance="b", partition="0"}', values: "1x120"}
+    alert_rule_test:
+      - {alertname: MnemologNoStandby, eval_time: 120m, exp_alerts: []}
+      - alertname: MnemologNoStandby
+        eval_time: 160m
+        exp_alerts:
+          - exp_labels: {severity: warning, partition: "0"}
+            exp_annotations:
+              summary: partition 0 has no standby, so a take-over would replay its facts
+              runbook: docs/alerts.md#mnemolognostandby
+
+  - interval: 1m
+    name: a single sequencer needs no standby, also after it was replaced
+    input_series:
+      - {series: 'mnemolog_partitions{instance="a", role="sequencer"}', values: "1x160"}
+      - {series: 'mnemolog_partitions{instance="b", role="sequencer"}', values: "_x50 0x10"}
+      - {series: 'mnemolog_standby_ready{instance="a", partition="0"}', values: "0x160"}
+    alert_rule_test:
+      - {alertname: MnemologNoStandby, eval_time: 40m, exp_alerts: []}
+      - {alertname: MnemologNoStandby, eval_time: 160m, exp_alerts: []}
+
+  - interval: 1m
     name: a share that nobody took over is told
     input_series:
       - {series: 'mnemolog_partitions{job="mnemolog-worker", instance="a", role="sequencer"}', values: "8x20"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import traceback
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 
@@ -102,9 +102,14 @@ class WorkerRole:
         """How many settings of its topics have departed from the declared ones since its start."""
         return len(self._topic_watch.changes)
 
+    @property
+    def standbys(self) -> Mapping[int, bool]:
+        """Whether it is a standby that has caught up, for each partition that should have one."""
+        return self._assignment.standbys
+
     def conditions(self) -> Sequence[PartitionHealth]:
-        """Return the state of each assigned partition."""
-        return sorted(self._conditions.values(), key=lambda condition: condition.partition)
+        """Return the state of each assigned partition. Those in reserve have no say in whether the process is ready."""
+        return [condition for p, condition in sorted(self._conditions.items()) if not self._assignment.is_reserve(p)]
 
     async def lag(self, condition: PartitionHealth) -> int:
         """Return how many offsets the work on a partition is behind its topic. Raises Unavailable."""

@@ -1,6 +1,6 @@
 """The role `sequencer`: decide the commands of a partition for as long as it is assigned to this process.
 
-1. As a standby, it replays the partition's facts while the owner goes on deciding.
+1. It may begin as a standby, which follows the partition's facts while the owner goes on deciding.
 2. If Kafka or the snapshot is unavailable, it waits, then starts again from the fence.
 3. After being fenced, it waits until the group has said who owns the partition.
 """
@@ -13,13 +13,15 @@ import secrets
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack, asynccontextmanager, closing
-from functools import cache, partial
+from contextlib import asynccontextmanager, closing
+from functools import partial
 
 from mnemolog.cluster.role import MonitoredWork, WorkerRole
+from mnemolog.cluster.standing_by import stand_by, wait_for_room
 from mnemolog.domain.codec import Encode, encode_command
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Fenced, Unavailable
+from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
@@ -31,19 +33,16 @@ from mnemolog.workers.retention.eraser import proposals
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from mnemolog.workers.sequencer.standby import Standby
 
 _log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
 _RETRY_SECONDS = 0.5
-_CAUGHT_UP_RECORDS = 5_000
-"""A standby is ready once a round of catching up has found at most so many records."""
-_STANDBY_PAUSE_SECONDS = 0.1
 _TIDY_SECONDS = 600.0
 _FENCED_SECONDS = 2 * HEARTBEAT_SECONDS
 """Seconds to wait after being fenced: by then a heartbeat has told of any rebalance.
 
 If another process owns the partition, this work is then cancelled. If not, nobody else would do it.
 """
-_SAVE_SECONDS = 5.0
 _ERASE_SECONDS = 0.05
 """Seconds between two rounds of an erasure, so that it does not disturb users."""
 _ERASE_AGAIN_SECONDS = 5.0
@@ -60,30 +59,17 @@ def create_role(settings: Settings, watch: Instrumentation) -> WorkerRole:
     return WorkerRole(settings, "sequencer", COMMANDS, partial(_open_work, watch, snapshots), handover=handover)
 
 
-async def _stand_by(sequencing: SequencerLoop, condition: PartitionHealth, assignment: Assignment) -> None:
-    """Follow the facts of a partition until the group makes this process its owner."""
-    partition = condition.partition
-    while assignment.is_standby(partition):
-        try:
-            condition.report_blocked("catches up, while another sequencer still decides")
-            if await sequencing.catch_up() <= _CAUGHT_UP_RECORDS:
-                assignment.report_caught_up(partition)
-                await asyncio.sleep(_STANDBY_PAUSE_SECONDS)
-        except Unavailable as error:
-            condition.report_blocked(str(error))
-            _log.warning("partition %d: %s", partition, error)
-            await asyncio.sleep(_RETRY_SECONDS)
-
-
 async def sequence(
     log: Log,
     create: Callable[[], SequencerLoop],
     condition: PartitionHealth,
     settled: Callable[[], Awaitable[None]],
     mark_seconds: float = _MARK_SECONDS,
+    *,
     encode: Encode = encode_command,
+    standby: Standby | None = None,
 ) -> None:
-    """Sequence a partition until cancelled. `encode` encodes the eraser's commands.
+    """Sequence a partition until cancelled. `encode` encodes the eraser's commands; `standby` has followed it.
 
     `create` returns a new sequencing. `settled` returns when no rebalance is under way, because a partition that is
     being moved to another process must not be taken back.
@@ -93,7 +79,7 @@ async def sequence(
         sequencing = create()
         try:
             condition.report_blocked("the partition is taken over, and its facts are replayed")
-            replayed_count = await sequencing.start()
+            replayed_count = await sequencing.start(standby.hand_over if standby else None)
             _log.info("partition %d: replayed %d facts after the snapshot", partition, replayed_count)
             await _decide(log, sequencing, condition, mark_seconds, encode)
         except Fenced:
@@ -119,7 +105,7 @@ async def _decide(
     encode: Encode,
     settle_seconds: float = _SETTLE_SECONDS,
 ) -> None:
-    saved_at = written_at = time.monotonic()
+    written_at = time.monotonic()
     settled = False
     decided = asyncio.Event()
     eraser = asyncio.create_task(_erase(log, sequencing, condition, encode, decided), name="mnemolog-eraser")
@@ -128,9 +114,6 @@ async def _decide(
             transaction = await sequencing.step()
             now = time.monotonic()
             condition.report_progress(sequencing.state.position.offset)
-            if now - saved_at > _SAVE_SECONDS:
-                sequencing.save()
-                saved_at = now
             if transaction is not None:
                 written_at = now
                 settled = False
@@ -182,18 +165,43 @@ async def _open_work(
     watch: Instrumentation, snapshots: SnapshotFolder, settings: Settings, log: Log, assignment: Assignment
 ) -> AsyncIterator[MonitoredWork]:
     """Provide the work of sequencing. Each partition has its own snapshot file; if that is unavailable, work waits."""
-    signatory = Signatory(settings)
+    signatory, rules = Signatory(settings), settings.rules()
+
+    async def work_with(database: sqlite3.Connection, condition: PartitionHealth) -> bool:
+        """Follow the partition, then sequence it. Return False if its snapshot has no room."""
+        partition = condition.partition
+        warn_unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", partition)
+        snapshot = partial(SqliteSnapshot, database, rules, warn_unsaved)
+        replayed = partial(watch.record_replay, condition)
+        is_standby = assignment.is_standby(partition)
+        standby = Standby(log, snapshot, partition, settings.partitions, replayed) if is_standby else None
+        create = partial(
+            SequencerLoop,
+            log,
+            snapshot,
+            rules,
+            partition,
+            settings.partitions,
+            committed=partial(watch.record_commit, condition),
+            replayed=replayed,
+            accept_loss=settings.accept_lost_commands,
+        )
+        try:
+            if standby and not await stand_by(standby, condition, assignment, snapshots):
+                return False
+            if assignment.is_owner(partition):  # Otherwise it is revoked, and taking it would fence its owner.
+                await sequence(log, create, condition, assignment.settled, encode=signatory.encode, standby=standby)
+            return True
+        finally:
+            if standby:
+                standby.save()
 
     async def work(condition: PartitionHealth) -> None:
-        with ExitStack() as stack:
-
-            @cache
-            def database() -> sqlite3.Connection:
-                return stack.enter_context(closing(snapshots.open(condition.partition)))
-
-            create = partial(_create_sequencing, settings, log, database, condition, watch)
-            await _stand_by(create(), condition, assignment)
-            await sequence(log, create, condition, assignment.settled, encode=signatory.encode)
+        while True:
+            with closing(await _open_snapshot(snapshots, rules, condition)) as database:
+                if await work_with(database, condition):
+                    return
+            await wait_for_room(condition.partition, assignment, snapshots)
 
     async def tidy() -> None:
         while True:
@@ -207,22 +215,13 @@ async def _open_work(
         tidying.cancel()
 
 
-def _create_sequencing(
-    settings: Settings,
-    log: Log,
-    database: Callable[[], sqlite3.Connection],
-    condition: PartitionHealth,
-    watch: Instrumentation,
-) -> SequencerLoop:
-    rules = settings.rules()
-    warn_unsaved = partial(_log.warning, "the state of partition %d will be saved later: %s", condition.partition)
-    return SequencerLoop(
-        log,
-        lambda: SqliteSnapshot(database(), rules, warn_unsaved),
-        rules,
-        condition.partition,
-        settings.partitions,
-        committed=partial(watch.record_commit, condition),
-        replayed=partial(watch.record_replay, condition),
-        accept_loss=settings.accept_lost_commands,
-    )
+async def _open_snapshot(snapshots: SnapshotFolder, rules: Rules, condition: PartitionHealth) -> sqlite3.Connection:
+    """Check and open a partition's snapshot; wait while that is impossible."""
+    condition.report_blocked("checks its snapshot")
+    while True:
+        try:
+            return await snapshots.open(condition.partition, rules)
+        except Unavailable as error:
+            condition.report_blocked(str(error))
+            _log.warning("partition %d: %s", condition.partition, error)
+            await asyncio.sleep(_RETRY_SECONDS)

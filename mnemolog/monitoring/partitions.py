@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -98,6 +98,11 @@ class MonitoredRole(Protocol):
         """How many settings of its topics have departed from the declared ones since its start."""
         ...
 
+    @property
+    def standbys(self) -> Mapping[int, bool]:
+        """Whether it is a standby that has caught up, for each partition that should have one."""
+        ...
+
     def conditions(self) -> Sequence[PartitionHealth]:
         """Return the state of each assigned partition."""
         ...
@@ -120,6 +125,7 @@ class LocalRole:
         self.name = name
         self._conditions = conditions
         self._end = end
+        self.standbys: Mapping[int, bool] = {}
 
     def conditions(self) -> Sequence[PartitionHealth]:
         """Return the state of each partition."""
@@ -141,6 +147,12 @@ class PartitionMetrics:
             "mnemolog_topic_settings_changed",
             "Settings of a role's topics that have departed from the declared ones since its start.",
             ["role"],
+            registry=registry,
+        )
+        self._standbys = Gauge(
+            "mnemolog_standby_ready",
+            "1 on a standby that could take over at once; 0 on one that is behind, and on the owner.",
+            ["partition"],
             registry=registry,
         )
         self._working = Gauge(
@@ -167,6 +179,8 @@ class PartitionMetrics:
             conditions = role.conditions()
             self._shares.labels(role.name).set(len(conditions))
             self._changed_settings.labels(role.name).set(role.changed_settings)
+            for partition, is_ready in role.standbys.items():
+                self._standbys.labels(str(partition)).set(is_ready)
             gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
             for condition, gap in zip(conditions, gaps, strict=True):
                 labels = (role.name, str(condition.partition))

@@ -9,9 +9,10 @@ import pytest
 from mnemolog.cluster.sequencing import create_role
 from mnemolog.domain.codec import encode_command
 from mnemolog.monitoring.instrumentation import Instrumentation
+from mnemolog.monitoring.partitions import page
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.sequencer.loop import SequencerLoop
+from mnemolog.workers.sequencer.standby import Standby
 from tests.support import sample_commands
 from tests.support.system.sequencers import envelope, everything
 
@@ -37,14 +38,14 @@ async def write_everywhere(log):
 
 
 def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_path, monkeypatch, caplog):
-    cluster, may_replay, catch_up = kafka.topics(2), asyncio.Event(), SequencerLoop.catch_up
+    cluster, may_replay, catch_up = kafka.topics(2), [asyncio.Event(), asyncio.Event()], Standby.catch_up
     caplog.set_level(logging.INFO, "mnemolog")
 
-    async def held_back(sequencing):
-        await may_replay.wait()
-        return await catch_up(sequencing)
+    async def held_back(standby):
+        await may_replay[standby._partition].wait()
+        return await catch_up(standby)
 
-    monkeypatch.setattr(SequencerLoop, "catch_up", held_back)
+    monkeypatch.setattr(Standby, "catch_up", held_back)
     shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix, "handover_seconds": 600}
     old, new = (create_role(Settings(data=tmp_path / name, **shared), Instrumentation()) for name in ("old", "new"))
 
@@ -56,7 +57,8 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
             tasks.create_task(new.run())
             await until(lambda: states(new) == ["catches up"])
             await write_everywhere(log)
-            may_replay.set()
+            moved = new.conditions()[0].partition
+            may_replay[moved].set()
             await until(lambda: states(old) == states(new) == ["works"])
 
             rebalances = caplog.text.count("works on partitions")
@@ -64,12 +66,13 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
             await write_everywhere(log)
             assert caplog.text.count("works on partitions") == rebalances
 
-            may_replay.clear()
+            await until(lambda: old.standbys[moved])
+            assert not any(new.standbys.values())
             stopping = tasks.create_task(old.stop())
             await until(lambda: states(new) == ["catches up", "works"])
             await write_everywhere(log)
             assert not stopping.done()
-            may_replay.set()
+            may_replay[1 - moved].set()
             await stopping
             await until(lambda: states(new) == ["works", "works"])
             await write_everywhere(log)
@@ -79,3 +82,34 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
     asyncio.run(run())
     assert caplog.text.count("replayed 0 facts") >= 4
     assert "stops before" not in caplog.text
+
+
+def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_path, caplog):
+    cluster, watch = kafka.topics(2), Instrumentation()
+    caplog.set_level(logging.INFO, "mnemolog")
+    shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix}
+    failing = create_role(Settings(data=tmp_path / "failing", **shared), Instrumentation())
+    heir = create_role(Settings(data=tmp_path / "heir", **shared), watch)
+
+    async def run():
+        log = KafkaLog(cluster)
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(failing.run())
+            tasks.create_task(heir.run())
+            await until(lambda: states(failing) == states(heir) == ["works"] and any(heir.standbys.values()))
+            await write_everywhere(log)
+            followed = failing.conditions()[0].partition
+            ready = f'mnemolog_standby_ready{{partition="{followed}"}} '.encode()
+            assert ready + b"1.0" in await page(watch.metrics, [heir])
+            end, replayed = await log.end(followed), ("mnemolog_replay_offset", {"partition": str(followed)})
+            await until(lambda: watch.metrics.registry.get_sample_value(*replayed) >= end)
+            caplog.clear()
+            running.cancel()
+            await until(lambda: states(heir) == ["works", "works"])
+            await write_everywhere(log)
+            assert f"partition {followed}: replayed 0 facts" in caplog.text
+            assert ready + b"0.0" in await page(watch.metrics, [heir])
+            await heir.stop()
+        await log.close()
+
+    asyncio.run(run())

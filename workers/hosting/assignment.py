@@ -5,8 +5,8 @@
 3. When a partition is revoked, its task is cancelled. The next owner fences it, so it does not matter how long that
    takes. Only the next task of the same partition waits.
 4. While stopping, no new task is started, even if a rebalance assigns partitions: it would fence the rightful owner.
-5. With a `Handover`, a task may begin as a standby. It must only read, until it has called `report_caught_up` and
-   `is_standby` has become False. And `stop` works on until the others have caught up.
+5. With a `Handover`, a task may begin as a standby. It must only read until `is_owner` is True, and report
+   whether it has caught up. And `stop` works on until the others have caught up.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from mnemolog.workers.hosting.balancing import Member, Share
@@ -56,6 +57,7 @@ class Assignment:
         self._stopping = asyncio.Event()
         self._settled = asyncio.Event()
         self._share = Share()
+        self._next_share = asyncio.Event()
         self._caught_up: frozenset[int] = frozenset()
         self._leaving = False
         self._leave_heard = asyncio.Event()
@@ -115,36 +117,74 @@ class Assignment:
                 _log.warning("%s stops before another has taken partitions %s", self._group, sorted(self._share.owned))
         self._stopping.set()
 
+    def is_owner(self, partition: int) -> bool:
+        """Return whether the group has given a partition to this process."""
+        return partition in self._share.owned
+
     def is_standby(self, partition: int) -> bool:
-        """Return whether another process still owns a partition that this one prepares for."""
-        return partition in self._share.standby
+        """Return whether another process owns a partition that this one follows."""
+        return partition in self._share.followed
+
+    def is_reserve(self, partition: int) -> bool:
+        """Return whether this process follows a partition only in case its owner fails."""
+        return partition in self._share.reserve
+
+    @property
+    def standbys(self) -> dict[int, bool]:
+        """Whether it is a standby that has caught up, for each of its partitions; empty for a role without state."""
+        partitions = self._share.owned | self._share.followed if self._handover else ()
+        return {partition: partition in self._caught_up for partition in partitions}
+
+    async def wait_for_share(self, seconds: float) -> None:
+        """Wait until the next rebalance has ended, or for so long."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._next_share.wait()
 
     def report_caught_up(self, partition: int) -> None:
-        """Note that a standby can take over. The group hears of it once all of this process can."""
-        if partition in self._share.standby - self._caught_up:
+        """Note that a standby can take over. A group that waits hears of it once all of this process can."""
+        if partition in self._share.followed - self._caught_up:
             self._caught_up |= {partition}
-            if self._caught_up == self._share.standby:
+            if partition in self._awaited <= self._caught_up:
                 self._membership.rejoin()
+
+    def report_behind(self, partition: int) -> None:
+        """Note that a standby cannot take over at once."""
+        self._caught_up -= {partition}
+
+    @property
+    def _awaited(self) -> frozenset[int]:
+        """The partitions for which the group waits until this process has caught up. Moves come before reserves."""
+        return self._share.standby or self._share.relieving
 
     def take_over(self, share: Share, reported: Member) -> None:
         """Start tasks for new partitions, cancel those of revoked ones, and leave the others alone."""
         self._settle(self.partitions - (self._share.owned - share.owned))  # a former owner begins anew as a standby
         self._share = share
-        self._caught_up &= share.standby
-        self._settle(share.owned | share.standby)
+        self._caught_up &= share.followed
+        self._settle(share.owned | share.followed)
         self._settled.set()
+        self._next_share.set()
+        self._next_share = asyncio.Event()
         standby = f", and catches up with {sorted(share.standby)}" if share.standby else ""
-        _log.info("%s works on partitions %s%s", self._group, sorted(share.owned), standby)
+        reserve = f", and is the standby of {sorted(share.reserve)}" if share.reserve else ""
+        _log.info("%s works on partitions %s%s%s", self._group, sorted(share.owned), standby, reserve)
         if reported.leaving:
             self._leave_heard.set()
             if not share.outgoing:
                 self._handed_over.set()
-        elif self._leaving or (share.standby and self._caught_up == share.standby):  # news came during the rebalance
+        elif self._leaving or (self._awaited and self._awaited <= self._caught_up):  # news came during the rebalance
             self._membership.rejoin()
 
     def _report(self, share: Share) -> Member:
         snapshots = self._handover.snapshots() if self._handover else None
-        return Member(share=share, caught_up=self._caught_up, snapshots=snapshots, leaving=self._leaving)
+        return Member(
+            share=share,
+            caught_up=self._caught_up,
+            snapshots=snapshots,
+            leaving=self._leaving,
+            keeps_reserves=bool(self._handover),
+        )
 
     async def ended(self) -> None:
         """Wait until the cancelled tasks have ended."""

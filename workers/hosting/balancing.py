@@ -4,6 +4,9 @@
 2. A partition moves only if its owner leaves, or has too many.
 3. It moves only to a member that has caught up with it. Until then that member is its standby, and the owner works on.
    A partition without an owner cannot wait.
+4. A partition with state also has a reserve: a standby that follows it all the time. If the owner fails or leaves, the
+   reserve gets the partition at once, and the shares are evened out afterwards.
+5. A reserve that has caught up is relieved only when its successor has.
 """
 
 from __future__ import annotations
@@ -15,12 +18,23 @@ from pydantic import BaseModel
 
 
 class Share(BaseModel, frozen=True):
-    """A member's part of a plan. `outgoing` are those of its `owned` partitions that wait for a standby."""
+    """A member's part of a plan. `outgoing` are those of its `owned` partitions that wait for a standby.
+
+    It follows those in `standby` to take them over soon, and those in `reserve` in case their owner fails. `relieving`
+    are those of its reserves that another member keeps, too, until this one has caught up.
+    """
 
     owned: frozenset[int] = frozenset()
     standby: frozenset[int] = frozenset()
     outgoing: frozenset[int] = frozenset()
     generation: int = 0
+    reserve: frozenset[int] = frozenset()
+    relieving: frozenset[int] = frozenset()
+
+    @property
+    def followed(self) -> frozenset[int]:
+        """The partitions that it only reads."""
+        return self.standby | self.reserve
 
 
 class Member(BaseModel, frozen=True):
@@ -30,6 +44,12 @@ class Member(BaseModel, frozen=True):
     caught_up: frozenset[int] = frozenset()
     snapshots: Mapping[int, int] | None = None
     leaving: bool = False
+    keeps_reserves: bool = False
+    """False for roles without state, and for members of release 0.2.0, which would ignore a reserve."""
+
+    def rank_readiness(self, partition: int) -> tuple[bool, int]:
+        """Return a key that is greater the less this member has to replay of a partition."""
+        return partition in self.caught_up, (self.snapshots or {}).get(partition, 0)
 
 
 def plan_shares(partitions: Collection[int], members: Mapping[str, Member]) -> dict[str, Share]:
@@ -38,6 +58,7 @@ def plan_shares(partitions: Collection[int], members: Mapping[str, Member]) -> d
     by_age = sorted(members, key=lambda name: (members[name].share.generation, name))
     owners = {p: name for name in by_age for p in members[name].share.owned if p in partitions}
     staying = {name: member for name, member in members.items() if not member.leaving}
+    owners |= _find_heirs(partitions, members, owners)
     targets = (
         _choose_targets(partitions, staying, owners) if staying else dict.fromkeys(partitions, by_age[-1]) | owners
     )
@@ -45,14 +66,99 @@ def plan_shares(partitions: Collection[int], members: Mapping[str, Member]) -> d
         if partition not in owners or members[name].snapshots is None or partition in members[name].caught_up:
             owners[partition] = name
     moving = [p for p in partitions if owners[p] != targets[p]]
+    keepers = {name: member for name, member in staying.items() if member.keeps_reserves}
+    reserves = _choose_reserves(keepers, owners, targets)
+    relieved = _find_relieved(keepers, owners, targets, reserves)
     return {
         name: Share(
             owned=frozenset(p for p in partitions if owners[p] == name),
             standby=frozenset(p for p in moving if targets[p] == name),
             outgoing=frozenset(p for p in moving if owners[p] == name),
             generation=members[by_age[-1]].share.generation + 1,
+            reserve=frozenset(p for p in partitions if name in {reserves.get(p), relieved.get(p)}),
+            relieving=frozenset(p for p in relieved if reserves[p] == name),
         )
         for name in members
+    }
+
+
+def _find_heirs(
+    partitions: Collection[int], members: Mapping[str, Member], owners: Mapping[int, str]
+) -> dict[int, str]:
+    """Return who gets a followed partition whose owner is gone or leaves, however many partitions that member has."""
+    heirs: dict[int, str] = {}
+    for partition in partitions:
+        if not any(partition in member.share.followed for member in members.values()):
+            continue
+        candidates = [
+            (member.rank_readiness(partition), partition in member.share.followed, name)
+            for name, member in members.items()
+            if not member.leaving
+        ]
+        if not candidates:
+            continue
+        heir = max(candidates)[-1]
+        if partition not in owners or (members[owners[partition]].leaving and partition in members[heir].caught_up):
+            heirs[partition] = heir
+    return heirs
+
+
+def _choose_reserves(
+    keepers: Mapping[str, Member], owners: Mapping[int, str], targets: Mapping[int, str]
+) -> dict[int, str]:
+    """Return who shall keep each partition in reserve. It stays where it is, unless that member has too many.
+
+    The partitions of one owner are spread, too, so that its failure burdens all others alike.
+    """
+    reserves: dict[int, str] = {}
+    owned_counts = Counter(targets.values())
+    counts, pairs = Counter[str](), Counter[tuple[str, str]]()
+
+    def check_room(partition: int, name: str) -> tuple[bool, bool]:
+        """Return whether a member has less than its part of this owner's partitions, and of all."""
+        owner = targets[partition]
+        return (
+            pairs[owner, name] < owned_counts[owner] / (len(keepers) - (owner in keepers)),
+            counts[name] < len(targets) / len(keepers),
+        )
+
+    def place(partition: int, name: str) -> None:
+        reserves[partition] = name
+        counts[name] += 1
+        pairs[targets[partition], name] += 1
+
+    present = [
+        (p not in member.share.relieving, p, name)
+        for name, member in keepers.items()
+        for p in member.share.reserve
+        if p in targets and name not in {owners[p], targets[p]}
+    ]
+    for _, partition, name in sorted(present):
+        # A partition that moves has a standby, so its reserve is not changed meanwhile.
+        if partition not in reserves and (all(check_room(partition, name)) or owners[partition] != targets[partition]):
+            place(partition, name)
+    for partition in sorted(p for p in targets if p not in reserves and owners[p] == targets[p]):
+        candidates = [
+            (check_room(partition, name), member.rank_readiness(partition), -counts[name], name)
+            for name, member in keepers.items()
+            if name != owners[partition]
+        ]
+        if candidates:
+            place(partition, max(candidates)[-1])
+    return reserves
+
+
+def _find_relieved(
+    keepers: Mapping[str, Member], owners: Mapping[int, str], targets: Mapping[int, str], reserves: Mapping[int, str]
+) -> dict[int, str]:
+    """Return who goes on following a partition until its new reserve has caught up: the old one, or its last owner."""
+    return {
+        p: name
+        for name, member in sorted(keepers.items())
+        for p in member.share.owned | (member.share.followed & member.caught_up)
+        if p in reserves
+        and name not in {owners[p], targets[p], reserves[p]}
+        and p not in keepers[reserves[p]].caught_up
     }
 
 

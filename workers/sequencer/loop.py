@@ -5,27 +5,25 @@ It knows the log only as a port, so it is the same for SQLite and for Kafka.
 1. `start` takes the partition, which shuts out its former owner, then loads the snapshot and replays newer facts.
 2. `step` reads a batch of commands, decides it, and commits the result as one transaction.
 3. After a failed transaction the state is dropped; the next `start` rebuilds it from the facts.
-4. `catch_up` replays while the former owner still works, so that `start` has little left to do.
-5. `step` and `catch_up` save the state when that is due. A save writes a page for nearly every row, so a snapshot in a
+4. A `Standby` replays while the former owner still works, so that `start` has little left to do.
+5. `step` saves the state when that is due. A save writes a page for nearly every row, so a snapshot in a
    file of its own is saved rarely: then many rows share a page.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.records import CommandRecord, Position, Transaction, page_of
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.sequencer.decide_batch import Sequencer
 from mnemolog.workers.sequencer.position import CommandIntake
-from mnemolog.workers.sequencer.replay import fold_to_end, read_inbox_positions, replay
+from mnemolog.workers.sequencer.replay import load_state, read_inbox_positions, replay
 from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
-_NEARBY_OFFSETS = 100
-"""Offsets to read on either side of a snapshot's end: enough to find a fact among markers."""
 _SAVE_AT = 100
 """Changes after which the state is saved to a file that it shares with the log. A user's command may wait for that."""
 _UNSAVED_LIMIT = 40_000
@@ -38,6 +36,8 @@ Committed = Callable[[Sequence[CommandRecord], Transaction, float], None]
 """Called with the decided commands, their transaction and the seconds that its commit took, for metrics."""
 Replayed = Callable[[int, int], None]
 """Called with the next fact offset and the end, to show the progress of a replay."""
+HandOver = Callable[[], Awaitable[State]]
+"""Returns the state of a standby, once the partition is taken."""
 
 
 class SequencerLoop:
@@ -70,7 +70,6 @@ class SequencerLoop:
         self._sequencer: Sequencer | None = None
         self._intake = CommandIntake()
         self._read_limit = BATCH
-        self._standby: State | None = None
 
     @property
     def state(self) -> State:
@@ -88,11 +87,10 @@ class SequencerLoop:
             raise RuntimeError(message)
         return self._sequencer
 
-    async def start(self) -> int:
-        """Fence the previous sequencer, load the snapshot and replay newer facts; return how many records that read."""
+    async def start(self, hand_over: HandOver | None = None) -> int:
+        """Fence the previous sequencer, and replay what a standby or the snapshot lacks; return the records read."""
         await self._log.take(self._partition)
-        state = await self._load_state()
-        self._standby = None
+        state = await (hand_over() if hand_over else load_state(self._log, self._partition, self._open))
         record_count = await replay(self._log, self._partition, state, self._replayed, accept_loss=self._accept_loss)
         inbox_positions = await read_inbox_positions(self._log, self._partition)
         self._sequencer = Sequencer(
@@ -105,45 +103,13 @@ class SequencerLoop:
         """Decide later batches under other rules, which must have the same window. Any thread may call this."""
         self._rules = rules
 
-    async def catch_up(self) -> int:
-        """Bring the state to the end of the facts without taking the partition; return the records read."""
-        state = self._standby = self._standby or await self._load_state()
-        record_count = await fold_to_end(self._log, self._partition, state, self._replayed)
-        self._save_if_due(state)
-        return record_count
-
-    async def _load_state(self) -> State:
-        state = self._standby or State(self._open())
-        if await self._log_has_state(state):
-            return state
-        # The snapshot is of another log, or the log has lost its end since: it cannot be used.
-        self._open().clear()
-        return State(self._open())
-
-    async def _log_has_state(self, state: State) -> bool:
-        """Return whether the log still has the facts that a state was made from, up to its last decided command.
-
-        The log may have grown since it lost them, if only by a marker. If the facts of that command were erased, null
-        records follow after the state's offset.
-        """
-        if state.offset > await self._log.end(self._partition):
-            return False
-        nearby_records = await self._log.facts(
-            self._partition, max(state.offset - _NEARBY_OFFSETS, 0), 2 * _NEARBY_OFFSETS
-        )
-        positions = [
-            record.completed for record in nearby_records if record.offset < state.offset and record.value is not None
-        ]
-        erased = any(record.value is None for record in nearby_records if record.offset >= state.offset)
-        return not positions or erased or max(positions) >= state.position
-
     async def step(self) -> Transaction | None:
         """Decide and commit the next batch; return its transaction, or None if there is nothing to decide now."""
         next_offset = self.state.position.offset
         records = await self._log.commands(self._partition, next_offset, self._read_limit)
         if not records:
             if self.state.has_own_file:
-                self._save_if_due(self.state)
+                save_if_due(self.state, self._partitions)
             return None
         # Asking the log for its first offset costs a round trip: do it only if the next record is not where expected.
         first = next_offset if records[0].offset <= next_offset else (await self._log.bounds(self._partition))[0]
@@ -195,23 +161,25 @@ class SequencerLoop:
             BATCH, 2 * (len(decided_commands) if len(decided_commands) < len(commands) else self._read_limit)
         )
         self._committed(decided_commands, transaction, time.monotonic() - commit_start)
-        self._save_if_due(state)
+        save_if_due(state, self._partitions)
         return transaction
 
-    def _save_if_due(self, state: State) -> None:
-        if not state.has_own_file:
-            is_due = state.unsaved > _SAVE_AT
-        elif state.unsaved > max(_UNSAVED_LIMIT // self._partitions, _SAVE_AT):
-            is_due = True
-        elif state.keeps_erased:
-            is_due = time.monotonic() - state.saved_at > _SAVE_ERASURE_SECONDS
-        else:
-            is_due = state.unsaved > 0 and time.monotonic() - state.saved_at > _SAVE_SECONDS
-        if is_due:
-            state.save()
-
     def save(self) -> None:
-        """Save new changes now, also those of `catch_up`. Call it before this loop is dropped."""
-        state = self._sequencer.state if self._sequencer else self._standby
-        if state and (state.unsaved or state.keeps_erased):
-            state.save()
+        """Save new changes now. Call it before this loop is dropped."""
+        if self._sequencer and (self.state.unsaved or self.state.keeps_erased):
+            self.state.save()
+
+
+def save_if_due(state: State, partitions: int) -> bool:
+    """Save the state of one of so many partitions if that is due; return False if it is, but has to wait."""
+    if not state.has_own_file:
+        is_due = state.unsaved > _SAVE_AT
+    elif state.unsaved > max(_UNSAVED_LIMIT // partitions, _SAVE_AT):
+        is_due = True
+    elif state.keeps_erased:
+        is_due = time.monotonic() - state.saved_at > _SAVE_ERASURE_SECONDS
+    else:
+        is_due = state.unsaved > 0 and time.monotonic() - state.saved_at > _SAVE_SECONDS
+    if is_due:
+        state.save()
+    return not (is_due and state.unsaved)

@@ -11,13 +11,41 @@ from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position, is_full_page
 from mnemolog.workers.sequencer.position import lost_commands
-from mnemolog.workers.sequencer.state import State
+from mnemolog.workers.sequencer.state import Snapshot, State
 
 _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _SAVE_EVERY = 5_000
+_NEARBY_OFFSETS = 100
+"""Offsets to read on either side of a snapshot's end: enough to find a fact among markers."""
 _TAIL_OFFSETS = 8
 """Offsets in which the last record is looked for first. Markers and aborted records may follow it."""
+
+
+async def load_state(log: Log, partition: int, open_snapshot: Callable[[], Snapshot]) -> State:
+    """Return the state in a snapshot, or an empty one if the log does not have the facts that it was made from."""
+    state = State(open_snapshot())
+    if await _log_has_state(log, partition, state):
+        return state
+    # The snapshot is of another log, or the log has lost its end since: it cannot be used.
+    open_snapshot().clear()
+    return State(open_snapshot())
+
+
+async def _log_has_state(log: Log, partition: int, state: State) -> bool:
+    """Return whether the log still has the facts that a state was made from, up to its last decided command.
+
+    The log may have grown since it lost them, if only by a marker. If the facts of that command were erased, null
+    records follow after the state's offset.
+    """
+    if state.offset > await log.end(partition):
+        return False
+    nearby_records = await log.facts(partition, max(state.offset - _NEARBY_OFFSETS, 0), 2 * _NEARBY_OFFSETS)
+    positions = [
+        record.completed for record in nearby_records if record.offset < state.offset and record.value is not None
+    ]
+    erased = any(record.value is None for record in nearby_records if record.offset >= state.offset)
+    return not positions or erased or max(positions) >= state.position
 
 
 async def replay(
@@ -36,13 +64,13 @@ async def replay(
 
     Both facts and the control record say up to where commands are decided; the furthest position counts.
     """
-    record_count = await fold_to_end(log, partition, state, on_page)
+    record_count = await _fold_to_end(log, partition, state, on_page)
     await _check_command_log(log, partition, state, accept_loss=accept_loss)
     return record_count
 
 
-async def fold_to_end(log: Log, partition: int, state: State, on_page: Callable[[int, int], None]) -> int:
-    """Fold the facts up to the present end; return their number. Another process may be writing more."""
+async def _fold_to_end(log: Log, partition: int, state: State, on_page: Callable[[int, int], None]) -> int:
+    """Fold the facts up to the present end; return their number."""
     end = await log.end(partition)
     record_count = 0
     on_page(state.offset, end)

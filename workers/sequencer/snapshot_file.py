@@ -1,22 +1,33 @@
 """The snapshots of a distributed sequencer: one file for each partition.
 
-A snapshot can always be rebuilt from the facts, so a damaged file is removed instead of repaired.
+A snapshot can always be rebuilt from the facts, so a damaged or outdated file is removed instead of repaired.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
+import shutil
 import sqlite3
+import threading
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import connect, translate_errors
+from mnemolog.workers.sequencer.snapshot_sqlite import is_outdated
 
 _log = logging.getLogger(__name__)
 _UNUSED_SECONDS = 6 * 3_600
+_SPARE_BYTES, _SPARE_FRACTION = 1 << 30, 0.05
+"""Disk space that is kept free for the partitions that a process owns: the smaller of the two."""
+_CHECK_STEPS = 1_000_000
+"""Steps of SQLite after which a check looks whether it is still needed."""
 
 
 class SnapshotFolder:
@@ -26,15 +37,53 @@ class SnapshotFolder:
         """`prefix` is that of the deployment's topics."""
         self._path = path
         self._prefix = prefix
+        self._given_up_bytes: dict[int, int] = {}
 
-    def open(self, partition: int) -> sqlite3.Connection:
-        """Open or create the file of a partition. Raises Unavailable."""
+    async def open(self, partition: int, rules: Rules) -> sqlite3.Connection:
+        """Open or create the file of a partition. Raises Unavailable.
+
+        Its check reads all of it, so that gets a thread of its own: the loop's few threads are needed to connect.
+        """
         try:
             self._path.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             message = f"the data folder {self._path} cannot be written: {error.strerror}; choose another with --data"
             raise Unavailable(message) from error
-        return open_snapshot(self._path / f"{self._prefix}{partition}.db")
+        self._given_up_bytes.pop(partition, None)
+        cancelled, thread = threading.Event(), ThreadPoolExecutor(1, "mnemolog-snapshot")
+        opening = asyncio.wrap_future(thread.submit(open_snapshot, self._locate(partition), rules, cancelled.is_set))
+        thread.shutdown(wait=False)
+        try:
+            return await asyncio.shield(opening)
+        except asyncio.CancelledError:
+            cancelled.set()
+            with suppress(Unavailable):
+                (await opening).close()  # The next task of this partition must have the file to itself.
+            raise
+
+    def make_room(self, partition: int, used: Collection[int]) -> bool:
+        """Return whether the disk can spare the space for a partition, if need be after deleting unused files."""
+        if not self._has_room(partition):
+            self.remove_unused(used, 0)
+        return self._has_room(partition)
+
+    def give_up(self, partition: int) -> None:
+        """Delete a closed file. There is room for it again only once more than its size is free."""
+        self._given_up_bytes[partition] = self.list_sizes().get(partition, 0)
+        try:
+            _remove(self._locate(partition))
+        except OSError as error:
+            _log.warning("the snapshot of partition %d cannot be deleted: %s", partition, error)
+
+    def _has_room(self, partition: int) -> bool:
+        try:
+            disk = shutil.disk_usage(self._path)
+        except OSError:
+            return True  # A save finds out what is wrong.
+        spare_bytes = min(_SPARE_BYTES, disk.total * _SPARE_FRACTION)
+        if partition in self._given_up_bytes:  # It must not be given up again as soon as it is rebuilt.
+            return disk.free >= 2 * spare_bytes + self._given_up_bytes[partition]
+        return disk.free >= spare_bytes
 
     def list_sizes(self) -> dict[int, int]:
         """Return the bytes of each partition's file; nothing if the folder cannot be read."""
@@ -43,26 +92,34 @@ class SnapshotFolder:
         except OSError:
             return {}
 
-    def remove_unused(self, used: Collection[int]) -> None:
-        """Delete files that have not been in use for hours: no erasure reaches the digests in them."""
+    def remove_unused(self, used: Collection[int], seconds: float = _UNUSED_SECONDS) -> None:
+        """Delete files that have not been in use for so long: no erasure reaches the digests in them."""
         try:
             for partition, file in self._list_files().items():
                 if partition in used:
                     file.touch()
-                elif time.time() - file.stat().st_mtime > _UNUSED_SECONDS:
+                elif time.time() - file.stat().st_mtime >= seconds:
                     _remove(file)
         except OSError as error:
             _log.warning("unused snapshots cannot be deleted: %s", error)
+
+    def _locate(self, partition: int) -> Path:
+        return self._path / f"{self._prefix}{partition}.db"
 
     def _list_files(self) -> dict[int, Path]:
         name = re.compile(re.escape(self._prefix) + r"([0-9]+)\.db")
         return {int(match[1]): file for file in self._path.glob("*.db") if (match := name.fullmatch(file.name))}
 
 
-def open_snapshot(file: Path) -> sqlite3.Connection:
-    """Open or create the snapshot file of a partition. A damaged one is deleted. Raises Unavailable."""
+def open_snapshot(
+    file: Path, rules: Rules | None = None, is_cancelled: Callable[[], bool] = bool
+) -> sqlite3.Connection:
+    """Open or create a snapshot file. One that is damaged, or not made under these rules, is deleted.
+
+    Raises Unavailable, also if `is_cancelled` becomes true during the check.
+    """
     with translate_errors(f"the snapshot {file}"):
-        damage = _find_damage(file)
+        damage = _find_damage(file, rules, is_cancelled)
         if damage:
             _log.warning("the snapshot %s is deleted, and all facts are replayed: %s", file, damage)
             _remove(file)
@@ -74,13 +131,16 @@ def _remove(file: Path) -> None:
         file.with_name(file.name + suffix).unlink(missing_ok=True)
 
 
-def _find_damage(file: Path) -> str:
+def _find_damage(file: Path, rules: Rules | None, is_cancelled: Callable[[], bool]) -> str:
     """Return what is wrong with a file, "" if it is intact or does not exist."""
     try:
         database = connect(file, durable=False)
     except Corrupt as error:
         return str(error)
     try:
+        if rules and is_outdated(database, rules):
+            return "it has another format, or was made under other rules"
+        database.set_progress_handler(is_cancelled, _CHECK_STEPS)
         (verdict,) = database.execute("PRAGMA quick_check(1)").fetchone()
     except sqlite3.OperationalError:
         raise

@@ -107,6 +107,19 @@ def fingerprint() -> bytes:
     return hashlib.sha256(repr((VERSION, _SCHEMA, [getattr(row, "_fields", ()) for row in rows])).encode()).digest()
 
 
+def _encode_provenance(rules: Rules) -> bytes:
+    """Return what a trusted snapshot was made by: this format and these rules, which set the window."""
+    return fingerprint() + bytes.fromhex(rules.hash)
+
+
+def is_outdated(database: sqlite3.Connection, rules: Rules) -> bool:
+    """Return whether a database has a snapshot of another format or other rules, which would be cleared."""
+    if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'state_meta'").fetchone():
+        return False
+    sql = "SELECT 1 FROM state_meta WHERE name = 'fingerprint' AND value != ?"
+    return bool(database.execute(sql, [_encode_provenance(rules)]).fetchone())
+
+
 def _raise_error(error: Unavailable) -> None:
     """Raise the error. With the log in the same file, a disk that does not store the state stores no facts either."""
     raise error
@@ -131,7 +144,7 @@ class SqliteSnapshot:
         self._pruned: dict[int, int] = {}
         with _translate_snapshot_errors():
             self._db.executescript(_SCHEMA)
-        if self._read_meta("fingerprint") != self._encode_provenance():
+        if self._read_meta("fingerprint") != _encode_provenance(rules):
             self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
@@ -173,11 +186,7 @@ class SqliteSnapshot:
             for statement in _SCHEMA.split(";"):
                 self._db.execute(statement)
             self._put_meta("key", secrets.token_bytes(32))
-            self._put_meta("fingerprint", self._encode_provenance())
-
-    def _encode_provenance(self) -> bytes:
-        """Return what a trusted snapshot was made by: this format and these rules, which set the window."""
-        return fingerprint() + bytes.fromhex(self._rules.hash)
+            self._put_meta("fingerprint", _encode_provenance(self._rules))
 
     def _write(self, changed: Delta) -> None:
         """Write each table in the order of its key, so that a page is written once, however small the cache is."""

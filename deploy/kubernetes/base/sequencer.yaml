@@ -1,4 +1,5 @@
-# Each pod keeps its snapshots on a volume, and replays only newer facts after a restart.
+# Each pod keeps its snapshots on a volume, and replays only newer facts after a restart. It is also the standby of
+# other pods' partitions: ../../README.md says how to size the volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

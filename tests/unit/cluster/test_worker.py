@@ -6,14 +6,17 @@ import asyncio
 import itertools
 import os
 import sqlite3
+import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from mnemolog.cluster import sequencing, worker
+from mnemolog.cluster import sequencing, standing_by, worker
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
@@ -23,13 +26,14 @@ from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from mnemolog.settings.settings import Settings
-from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
-from mnemolog.workers.sequencer import snapshot_file, snapshot_sqlite
+from mnemolog.workers.sequencer import loop, snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
-from tests.support import sample_commands
+from mnemolog.workers.sequencer.state import State
+from tests.support import sample_commands, waiting
 from tests.support.doubles.log import MemoryLog
 from tests.support.given import NOON
 
@@ -83,13 +87,22 @@ def commands(numbers: Iterable[int], command: Command | None = None) -> Sequence
     return [encode_command(Envelope(name, "acme", "client/x", slot, secret, said)) for name, slot, secret in slots]
 
 
+def assign(**share: set[int]) -> Assignment:
+    """Return a sequencer's assignment with this share."""
+    handover = Handover(dict, 1)
+    assignment = Assignment(Cluster("nowhere:1"), "memory.commands", "sequencer", lambda _: asyncio.sleep(0), handover)
+    assignment.take_over(Share(**share), Member())
+    return assignment
+
+
 @asynccontextmanager
-async def sequenced(data: Path, log: MemoryLog | None = None) -> AsyncIterator[tuple[MemoryLog, PartitionHealth]]:
+async def sequenced(
+    data: Path, log: MemoryLog | None = None, assignment: Assignment | None = None
+) -> AsyncIterator[tuple[MemoryLog, PartitionHealth]]:
     """Have a partition sequenced as a worker does it; the work must not end by itself."""
     times = itertools.count(NOON)
     log, condition = log or Waiting(lambda: next(times)), PartitionHealth(0)
-    assignment = Assignment(Cluster("nowhere:1"), "memory.commands", "sequencer", lambda _: asyncio.sleep(0))
-    assignment.take_over(Share(), Member())
+    assignment = assignment or assign(owned={0})
     snapshots = snapshot_file.SnapshotFolder(data / "snapshots", "")
     async with (
         sequencing._open_work(Instrumentation(), snapshots, Settings(data=data), log, assignment) as work,
@@ -121,7 +134,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
     monkeypatch.setattr("mnemolog.workers.sequencer.loop._UNSAVED_LIMIT", 100)
     files: list[sqlite3.Connection] = []
 
-    def full(file: Path) -> sqlite3.Connection:
+    def full(file: Path, *_: object) -> sqlite3.Connection:
         """Open a file that has room for its tables, and for nothing in them."""
         files.append(open_snapshot(file))
         SqliteSnapshot(files[0], Settings().rules())
@@ -188,9 +201,125 @@ def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypa
 def test_guarantee_7_snapshots_of_partitions_that_went_elsewhere_are_deleted(tmp_path):
     folder = snapshot_file.SnapshotFolder(tmp_path, "a.")
     for partition in range(3):
-        folder.open(partition).close()
+        asyncio.run(folder.open(partition, Settings().rules())).close()
     for name in ("a.0.db", "a.1.db"):
         os.utime(tmp_path / name, (0, 0))
     folder.remove_unused({0})
     folder.remove_unused(set())  # it was in use a moment ago
     assert {file.name for file in tmp_path.iterdir()} == {"a.0.db", "a.2.db"}
+
+
+def test_the_check_of_a_snapshot_leaves_the_loop_free_and_ends_when_it_is_cancelled(tmp_path, monkeypatch):
+    checking, ended = threading.Event(), threading.Event()
+
+    def check_for_ever(_file, _rules, is_cancelled):
+        checking.set()
+        waiting.until(is_cancelled, patience=20)
+        ended.set()
+        return ""
+
+    monkeypatch.setattr(snapshot_file, "_find_damage", check_for_ever)
+
+    async def story():
+        opening = asyncio.create_task(snapshot_file.SnapshotFolder(tmp_path, "").open(0, Settings().rules()))
+        await until(checking.is_set)
+        opening.cancel()
+        await asyncio.wait([opening])
+        assert opening.cancelled()
+        assert ended.is_set()
+
+    asyncio.run(story())
+
+
+def test_an_interrupted_check_deletes_nothing_and_an_outdated_snapshot_is_deleted_whole(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshot_file, "_CHECK_STEPS", 1)
+    file, rules = tmp_path / "0.db", Settings().rules()
+    with closing(open_snapshot(file, rules)) as database:
+        key = SqliteSnapshot(database, rules).start()[0]
+    with pytest.raises(Unavailable, match="interrupted"):
+        open_snapshot(file, rules, lambda: True)
+    with closing(open_snapshot(file, rules)) as database:
+        assert SqliteSnapshot(database, rules).start()[0] == key
+    with closing(open_snapshot(file, replace(rules, window_size=7))) as database:
+        assert not database.execute("SELECT * FROM sqlite_master").fetchall()
+
+
+# ---- standbys --------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def _quick_standby(monkeypatch):
+    for name in ("_PAUSE_SECONDS", "_ROOM_SECONDS"):
+        monkeypatch.setattr(standing_by, name, 0.01)
+    for name in ("_SAVE_SECONDS", "_SAVE_ERASURE_SECONDS"):
+        monkeypatch.setattr(loop, name, 0.01)
+
+
+def read_marks(data):
+    """Return the digests of callers' names in a snapshot."""
+    with closing(sqlite3.connect(data / "snapshots" / "0.db")) as database:
+        return [mark for (mark,) in database.execute("SELECT mark FROM state_keys")]
+
+
+def read_files(data):
+    return b"".join(file.read_bytes() for file in (data / "snapshots").iterdir() if not file.name.endswith("-shm"))
+
+
+@pytest.mark.usefixtures("_quick_standby")
+def test_guarantee_7_an_erasure_reaches_the_bytes_of_the_owners_and_the_standbys_snapshot(tmp_path):
+    folders = [tmp_path / "owner", tmp_path / "standby"]
+
+    async def story():
+        reserve = assign(reserve={0})
+        async with sequenced(folders[0]) as (log, condition), sequenced(folders[1], log.again(), reserve):
+            await log.append(0, commands([0], sample_commands.add_message()))
+            await until(lambda: condition.at == 1 and reserve.standbys == {0: True})
+            await until(lambda: all(map(read_marks, folders)))
+            marks = {folder: read_marks(folder)[0] for folder in folders}
+            assert all(mark in read_files(folder) for folder, mark in marks.items())
+            await log.append(0, commands([1], sample_commands.erase_owner()))
+            await until(lambda: not any(mark in read_files(folder) for folder, mark in marks.items()))
+
+    asyncio.run(story())
+
+
+@pytest.mark.usefixtures("_quick_standby")
+def test_a_reserve_without_disk_space_deletes_its_snapshot_and_returns_when_there_is_room(tmp_path, monkeypatch):
+    disk = SimpleNamespace(total=20 << 30, free=10 << 30)
+    monkeypatch.setattr(snapshot_file.shutil, "disk_usage", lambda _: disk)
+    folder = tmp_path / "standby" / "snapshots"
+
+    async def story():
+        reserve = assign(reserve={0})
+        async with sequenced(tmp_path) as (log, condition), sequenced(folder.parent, log.again(), reserve):
+            await until(lambda: reserve.standbys == {0: True})
+            (folder / "7.db").touch()
+            disk.free = 1 << 20
+            await until(lambda: not any(folder.iterdir()))
+            assert reserve.standbys == {0: False}
+            await log.append(0, commands(range(3)))
+            await until(partial(reached, condition, 3))
+            assert not any(folder.iterdir())
+            disk.free = 10 << 30
+            await until(lambda: reserve.standbys == {0: True})
+        with closing(open_snapshot(folder / "0.db")) as database:
+            assert State(SqliteSnapshot(database, Settings().rules())).position.offset == 3
+
+    asyncio.run(story())
+
+
+def test_a_standby_whose_partition_is_revoked_fences_nobody(tmp_path):
+    async def story():
+        reserve, snapshots = assign(reserve={0}), snapshot_file.SnapshotFolder(tmp_path / "standby", "")
+        async with (
+            sequenced(tmp_path) as (log, condition),
+            sequencing._open_work(Instrumentation(), snapshots, Settings(), log.again(), reserve) as work,
+        ):
+            following = asyncio.ensure_future(work(PartitionHealth(0)))
+            await until(lambda: reserve.standbys == {0: True})
+            reserve.take_over(Share(), Member())
+            await following
+            await log.append(0, commands(range(3)))
+            await until(partial(reached, condition, 3))
+
+    asyncio.run(story())

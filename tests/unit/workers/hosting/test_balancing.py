@@ -18,29 +18,92 @@ def rebalance(partitions, members, rng):
     had_owner = {p for member in members.values() for p in member.share.owned}
     for name, share in shares.items():
         assert (share.owned - members[name].share.owned) & had_owner <= members[name].caught_up
-        ready = frozenset(p for p in share.standby if p in members[name].caught_up or rng.random() < 0.7)
+        assert not share.owned & share.followed
+        assert not share.standby & share.reserve
+        ready = frozenset(p for p in share.followed if p in members[name].caught_up or rng.random() < 0.7)
         members[name] = members[name].model_copy(update={"share": share, "caught_up": ready})
 
 
 @pytest.mark.parametrize("count", [1, 4, 16])
 def test_partitions_move_only_to_who_has_caught_up_and_end_evenly_spread(count):
     for seed in range(40):
-        rng, members = random.Random(seed), {"stays": Member(snapshots={})}
+        rng, members = random.Random(seed), {"stays": Member(snapshots={}, keeps_reserves=True)}
         for _ in range(12):
             name = rng.choice("abcde")
             if name not in members:
-                members[name] = Member(snapshots={rng.randrange(count): 1})
+                members[name] = Member(snapshots={rng.randrange(count): 1}, keeps_reserves=True)
             elif rng.random() < 0.5:
                 del members[name]
             else:
                 members[name] = members[name].model_copy(update={"leaving": True})
             rebalance(range(count), members, rng)
-        for _ in range(12):
+        for _ in range(20):
             rebalance(range(count), members, rng)
         sizes = [len(member.share.owned) for member in members.values() if not member.leaving]
         assert sum(sizes) == count
         assert max(sizes) - min(sizes) <= 1
         assert not any(member.share.standby or member.share.outgoing for member in members.values())
+        reserves = sorted(p for member in members.values() for p in member.share.reserve)
+        assert reserves == (list(range(count)) if len(sizes) > 1 else [])
+
+
+def settle(count, members):
+    """Rebalance as long as a member would ask for it, each after catching up; return the plans."""
+    plans = []
+    while not plans or any(share.standby or share.relieving for share in plans[-1].values()):
+        plans.append(plan_shares(range(count), members))
+        assert len(plans) < 6
+        for name, share in plans[-1].items():
+            members[name] = members[name].model_copy(update={"share": share, "caught_up": share.followed})
+    return plans
+
+
+def form_group(count, size):
+    members = {}
+    for name in "abcdefg"[:size]:
+        members[name] = Member(snapshots={}, keeps_reserves=True)
+        settle(count, members)
+    return members
+
+
+GROUPS = [(count, size) for count in (1, 4, 7, 64) for size in (2, 3, 5)]
+
+
+@pytest.mark.parametrize(("count", "size"), GROUPS)
+@pytest.mark.parametrize("fate", ["fails", "leaves"])
+def test_the_reserves_get_the_partitions_of_a_member_at_once(count, size, fate):
+    group = form_group(count, size)
+    for gone in group:
+        members = {name: member for name, member in group.items() if name != gone}
+        if fate == "leaves":
+            members[gone] = group[gone].model_copy(update={"leaving": True})
+        for name, share in plan_shares(range(count), members).items():
+            assert share.owned <= (set() if name == gone else group[name].share.owned | group[name].caught_up)
+
+
+@pytest.mark.parametrize(("count", "size"), GROUPS)
+def test_no_partition_is_without_a_second_copy_while_a_member_joins(count, size):
+    members = form_group(count, size)
+    before = {name: member.share for name, member in members.items()} | {"new": Share()}
+    members["new"] = Member(snapshots={}, keeps_reserves=True)
+    for plan in settle(count, members):
+        kept = [
+            p
+            for name, share in plan.items()
+            for p in (share.owned | share.followed) & (before[name].owned | before[name].followed)
+        ]
+        assert min(map(kept.count, range(count))) >= 2
+        before = plan
+    assert max(len(share.reserve) for share in before.values()) <= count // len(members) + 2
+    assert {name: share.followed for name, share in settle(count, members)[0].items()} == {
+        name: share.followed for name, share in before.items()
+    }
+
+
+def test_a_member_of_an_earlier_release_gets_no_reserve_but_has_its_partitions_followed():
+    members = {"old": Member(snapshots={}), "new": Member(snapshots={}, keeps_reserves=True)}
+    shares = plan_shares(range(2), members)
+    assert (shares["old"].reserve, shares["new"].reserve) == (set(), shares["old"].owned)
 
 
 def test_a_member_that_returns_gets_the_partitions_of_its_snapshots_but_not_at_once():

@@ -17,6 +17,7 @@ from mnemolog.workers.log.sqlite import connect
 from mnemolog.workers.sequencer import loop, state
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
+from mnemolog.workers.sequencer.standby import Standby
 from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
@@ -39,6 +40,9 @@ class Partition:
 
     def create_loop(self, partitions=1):
         return SequencerLoop(self.log, self.open_snapshot, Rules(), 0, partitions)
+
+    def create_standby(self, partitions=1):
+        return Standby(self.log, self.open_snapshot, 0, partitions)
 
     async def decide(self, sequencing, *commands):
         for command in commands:
@@ -93,7 +97,7 @@ def test_all_partitions_share_the_limit_of_unsaved_changes(partition, monkeypatc
         owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
         await owner.start()
         await partition.decide(owner, *messages(150))
-        await partition.create_loop(partitions).catch_up()
+        await partition.create_standby(partitions).catch_up()
         assert partition.saved_offset == saved_offset
 
     asyncio.run(story())
@@ -117,10 +121,10 @@ def test_a_standby_takes_over_with_its_unsaved_state(partition):
         owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
         await owner.start()
         await partition.decide(owner, *messages(5))
-        standby = partition.create_loop()
+        standby, heir = partition.create_standby(), partition.create_loop()
         await standby.catch_up()
-        assert (await standby.start(), partition.saved_offset) == (0, 0)
-        transaction = await partition.decide(standby, *messages(1))
+        assert (await heir.start(standby.hand_over), partition.saved_offset) == (0, 0)
+        transaction = await partition.decide(heir, *messages(1))
         assert decode_fact(transaction.facts[0]).payload.number == 5
 
     asyncio.run(story())
@@ -134,6 +138,7 @@ def test_guarantee_7_an_erased_digest_leaves_the_files_within_five_seconds(parti
         owner = keeper = partition.create_loop()
         if role == "standby":
             owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+            keeper = partition.create_standby()
         work = keeper.step if role == "owner" else keeper.catch_up
         await owner.start()
         transaction = await partition.decide(owner, *messages(3))

@@ -1,0 +1,65 @@
+"""The role `sequencer` on a partition that another process owns: follow its facts, and be ready to take over.
+
+A reserve must not cost the partitions that this process owns their disk or memory. Without room for its snapshot, it
+deletes the file, which no erasure would reach any more, and waits.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.workers.hosting.assignment import Assignment
+from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
+from mnemolog.workers.sequencer.standby import Standby
+
+_log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
+_PAUSE_SECONDS = 1.0
+"""Seconds between two looks at the end of the facts. A take-over replays about so much."""
+_ROOM_SECONDS = 60.0
+"""Seconds between two looks for disk space."""
+_CATCHING_UP = "catches up, while another sequencer still decides"
+
+
+async def stand_by(
+    standby: Standby, condition: PartitionHealth, assignment: Assignment, snapshots: SnapshotFolder
+) -> bool:
+    """Follow a partition as long as the group says so; return False if its snapshot has no room."""
+    partition = condition.partition
+    condition.report_blocked(_CATCHING_UP)
+    try:
+        while assignment.is_standby(partition):
+            is_behind = await _catch_up(standby, condition, assignment)
+            has_room = snapshots.make_room(partition, assignment.partitions) and not standby.has_failed_to_save
+            if not has_room and assignment.is_reserve(partition):
+                return False
+            if not is_behind and assignment.is_standby(partition):
+                await assignment.wait_for_share(_PAUSE_SECONDS)
+    finally:
+        assignment.report_behind(partition)
+    return True
+
+
+async def _catch_up(standby: Standby, condition: PartitionHealth, assignment: Assignment) -> bool:
+    """Follow for one round, and report how that went; return whether more facts are waiting."""
+    try:
+        is_ready = await standby.catch_up()
+    except Unavailable as error:
+        assignment.report_behind(condition.partition)
+        condition.report_blocked(str(error))
+        _log.warning("partition %d: %s", condition.partition, error)
+        return False
+    condition.report_blocked(_CATCHING_UP)
+    (assignment.report_caught_up if is_ready else assignment.report_behind)(condition.partition)
+    return not is_ready
+
+
+async def wait_for_room(partition: int, assignment: Assignment, snapshots: SnapshotFolder) -> None:
+    """Delete a reserve's snapshot, which must be closed. Return when it would fit again, or is needed anyway."""
+    _log.error("partition %d: this sequencer has no disk space to be its standby, and deletes the snapshot", partition)
+    snapshots.give_up(partition)
+    while assignment.is_reserve(partition):
+        await assignment.wait_for_share(_ROOM_SECONDS)
+        if snapshots.make_room(partition, assignment.partitions):
+            return

@@ -1,0 +1,109 @@
+"""A standby: fold the facts of a partition that another process owns, so that a take-over has little to replay.
+
+1. It only reads the log, and gives its state to the sequencer that takes over in this process.
+2. Each read begins with the record that the previous one ended with. If that is gone, the log may have lost its end and
+   grown again, so the state is made anew.
+3. It saves as often as an owner, so an erasure reaches its snapshot as soon.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+
+from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.values.records import FactRecord, is_full_page
+from mnemolog.workers.sequencer.loop import Replayed, save_if_due
+from mnemolog.workers.sequencer.replay import fold, load_state
+from mnemolog.workers.sequencer.state import Snapshot, State
+
+_log = logging.getLogger(__name__)
+_PAGE_FACTS = 1_000
+_ROUND_PAGES = 20
+"""A round ends after so many pages. A standby that has not reached the end by then is behind."""
+
+
+class Standby:
+    """Follows one partition; used by one task."""
+
+    def __init__(
+        self,
+        log: Log,
+        snapshot: Callable[[], Snapshot],
+        partition: int,
+        partitions: int = 1,
+        on_page: Replayed = lambda *_: None,
+    ) -> None:
+        """`snapshot` opens the snapshot; `on_page` is called with the progress."""
+        self._log = log
+        self._open = snapshot
+        self._partition = partition
+        self._partitions = partitions
+        self._on_page = on_page
+        self._state: State | None = None
+        self._last_record: FactRecord | None = None
+        self._reached_end = -1
+        self.has_failed_to_save = False
+
+    async def catch_up(self) -> bool:
+        """Fold a round of facts; return whether that has reached the end of the log. Raises Unavailable."""
+        self._save_if_due()  # An erasure must reach the file even if the log is quiet or away.
+        end = await self._log.end(self._partition)
+        if end == self._reached_end:
+            return True
+        for _ in range(_ROUND_PAGES):
+            state, records = await self._read_page()
+            for record in records:
+                fold(state, record)
+                self._last_record = record
+            self._save_if_due()
+            if not records or state.offset >= end - 1:  # A transaction's marker may take the last offset.
+                self._reached_end = end if not records or state.offset >= end else -1
+                self._on_page(end, end)
+                return True
+            self._on_page(state.offset, end)
+        return False
+
+    def save(self) -> None:
+        """Save new changes now. Call it before this standby is dropped."""
+        if self._state and (self._state.unsaved or self._state.keeps_erased):
+            self._state.save()
+
+    def _save_if_due(self) -> None:
+        if self._state and not save_if_due(self._state, self._partitions):
+            self.has_failed_to_save = True
+
+    async def hand_over(self) -> State:
+        """Give up the state, for a sequencer that has taken the partition. Later calls load it from the snapshot."""
+        await self._log.end(self._partition)  # Reads reach an end that the log has returned.
+        await self._read_from_last_record(1)
+        state = await self._load_state()
+        self._state = self._last_record = None
+        self._reached_end = -1
+        return state
+
+    async def _read_page(self) -> tuple[State, Sequence[FactRecord]]:
+        """Return a state whose facts are still in the log, and the records that follow it."""
+        page = await self._read_from_last_record(_PAGE_FACTS)
+        state = await self._load_state()
+        if not page or (len(page) == 1 and is_full_page(page, _PAGE_FACTS)):  # A large record fills a page alone.
+            return state, await self._log.facts(self._partition, state.offset, _PAGE_FACTS)
+        return state, page[1:]
+
+    async def _read_from_last_record(self, limit: int) -> Sequence[FactRecord]:
+        """Return a page that begins with the last folded record, or nothing. If that is gone, clear the snapshot."""
+        if self._last_record is None:
+            return ()
+        page = await self._log.facts(self._partition, self._last_record.offset, limit)
+        if page and page[0] == self._last_record:
+            return page
+        _log.warning("partition %d: a followed record is gone, so all facts are replayed", self._partition)
+        self._open().clear()
+        self._state = self._last_record = None
+        return ()
+
+    async def _load_state(self) -> State:
+        """Return the state. Until it has folded a record, it is the snapshot's, and is checked against the log."""
+        if self._state is None or self._last_record is None:
+            self._state = await load_state(self._log, self._partition, self._open)
+        return self._state
