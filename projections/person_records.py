@@ -23,6 +23,8 @@ OWNED = ("memories", "retired", "messages")
 _PAGE_ROWS = 1_000
 Wanted = Callable[[int, Row], bool]
 """Tells from its slot and its row whether a record counts."""
+Bookmarks = dict[tuple[int, str], tuple[tuple[int, str] | None, int]]
+"""For each partition and index, the place of the last row that was read, and how many rows were read."""
 
 
 class EventRef(NamedTuple):
@@ -247,12 +249,43 @@ class RecordFinder:
         (row,) = await self._store.rows(partition_of(slot_in(identifier), len(self._partitions)), [key])
         return row
 
-    async def _scan(self, index: str, slot: int | None = None) -> AsyncIterator[tuple[str, Row]]:
-        for partition in self._partitions if slot is None else [partition_of(slot, len(self._partitions))]:
-            after = None
-            while page := await self._store.page(partition, index, limit=_PAGE_ROWS, after=after):
-                for _, key, row in page:
-                    yield key, row
-                if len(page) < _PAGE_ROWS:
+    async def find_space(self, tenant: str, kind: str, identifier: str) -> str | None:
+        """Return the space of a session, or a space itself; None if it or that space is being erased, or is gone."""
+        trace = await self._read_trace(tenant, kind, identifier)
+        return trace["space"] if trace and await self._read_trace(tenant, "space", trace["space"]) else None
+
+    async def scan_new(self, index: str, bookmarks: Bookmarks, slot: int | None = None) -> AsyncIterator[Row]:
+        """Yield the rows that have entered an index since its bookmarks, and move these.
+
+        If the index has more rows than were read, some have entered before a bookmark, and all are yielded again.
+        """
+        for partition in self._list_partitions(slot):
+            after, read_count = bookmarks.get((partition, index), (None, 0))
+            size = await self._store.count(partition, index)
+            while size:
+                is_whole = after is None
+                async for score, key, row in self._scan_partition(partition, index, after):
+                    after, read_count = (score, key), read_count + 1
+                    yield row
+                if is_whole or read_count >= size:
                     break
-                after = page[-1][:2]
+                after, read_count = None, 0
+            bookmarks[partition, index] = after, read_count
+
+    async def _scan(self, index: str, slot: int | None = None) -> AsyncIterator[tuple[str, Row]]:
+        for partition in self._list_partitions(slot):
+            async for _, key, row in self._scan_partition(partition, index):
+                yield key, row
+
+    async def _scan_partition(
+        self, partition: int, index: str, after: tuple[int, str] | None = None
+    ) -> AsyncIterator[tuple[int, str, Row]]:
+        while page := await self._store.page(partition, index, limit=_PAGE_ROWS, after=after):
+            for entry in page:
+                yield entry
+            if len(page) < _PAGE_ROWS:
+                break
+            after = page[-1][:2]
+
+    def _list_partitions(self, slot: int | None) -> Sequence[int]:
+        return self._partitions if slot is None else [partition_of(slot, len(self._partitions))]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from pydantic import ValidationError
@@ -18,7 +19,7 @@ from mnemolog.domain.aggregates import importing
 from mnemolog.domain.aggregates.importing import Added, ImportStep, MemoryChange, MessageChange, Read, Said, Withdrawal
 from mnemolog.domain.aggregates.memory import Owner
 from mnemolog.domain.aggregates.message import Given
-from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
+from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT, get_first_message
 from mnemolog.domain.aggregates.undo import name_reversal
 from mnemolog.domain.export_format import ExportedMemory, ExportedMessage, Reading, format_history
 from mnemolog.domain.export_parts import Record, slice_history
@@ -26,13 +27,12 @@ from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
 from mnemolog.domain.values.schema import Json, dump_given, nonempty
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.context import Context
+from mnemolog.service.imports.directory import Directory, name_key
 from mnemolog.service.imports.ids import IdMaker, OwnerIds, get_fingerprint
 from mnemolog.service.imports.models import ImportPlan, Write
 from mnemolog.service.models import parse_metadata
 from mnemolog.service.ports import Ports
 
-_PAGE_ROWS = 500
-_MAX_PASSES = 20
 _SUCCESSOR_FIELDS = ("by", "instead_of")
 _Identity = tuple[str, int]
 """An agent and a fingerprint."""
@@ -43,6 +43,7 @@ class _StoredMessage(NamedTuple):
 
     id: str
     number: int = 0
+    created: int = 0
     withdrawn: bool = False
     undo: str | None = None
     pieces: Sequence[str] = ()
@@ -52,7 +53,8 @@ class _StoredMessage(NamedTuple):
 class RecordPlanner:
     """Plans for one person. The records are in the order of their storing."""
 
-    def __init__(self, ports: Ports, ctx: Context, user: str, plan: ImportPlan) -> None:
+    def __init__(self, ports: Ports, ctx: Context, user: str, plan: ImportPlan, directory: Directory) -> None:
+        self._directory = directory
         self._ports = ports
         self._ctx = ctx
         self._user = user
@@ -65,7 +67,6 @@ class RecordPlanner:
         self._reserved: dict[_Identity, str] = {}
         self._key_holders: dict[tuple[str, str], str] = {}
         self._messages: dict[_Identity, _StoredMessage] = {}
-        self._numbers: dict[tuple[str, str], set[int]] = defaultdict(set)
         self._sources: dict[str, list[str]] = defaultdict(list)
         self._foreign_ids: set[str] = set()
 
@@ -73,10 +74,10 @@ class RecordPlanner:
         """Add the writes to the plan."""
         memories = [row for row in records if isinstance(row, ExportedMemory)]
         messages = [row for row in records if isinstance(row, ExportedMessage)]
-        await self._read_stored()
+        await self._read_stored(records)
         await self._read_histories(memories)
         await self._find_foreign_ids(messages)
-        erased = set(self._find_erased(messages))
+        erased = await self._find_erased(messages)
         for row in records:
             await asyncio.sleep(0)  # Other callers must not wait for a whole part.
             try:
@@ -95,26 +96,18 @@ class RecordPlanner:
             self._owners[agent] = OwnerIds(self._ctx.tenant, agent, self._user)
         return self._owners[agent]
 
-    async def _read_stored(self) -> None:
-        """One command stores memories and messages. Both are read on until none of its facts can be missing."""
-        queries = self._ports.queries
-        tenant = self._ctx.tenant
-        row_filter = Filter(invoker=self._user, retired=None)
-        last_memory: PageEnd | None = None
-        last_message: PageEnd | None = None
-        for pass_number in range(_MAX_PASSES):
-            previous_last_memory = last_memory
-            while memories := await queries.memories(tenant, row_filter, 0, _PAGE_ROWS, last_memory):
-                for memory in memories:
-                    self._note_memory(memory)
-                last_memory = PageEnd(memories[-1]["created"], memories[-1]["id"])
-            if pass_number and last_memory == previous_last_memory:
-                return
-            while messages := await queries.messages(tenant, row_filter, 0, _PAGE_ROWS, last_message):
-                for message in messages:
-                    self._note_message(message)
-                last_message = PageEnd(messages[-1]["created"], messages[-1]["id"])
-                await asyncio.sleep(0)
+    async def _read_stored(self, records: Sequence[Record]) -> None:
+        """Read the rows that the records are, or refer to."""
+        await self._directory.read_records()
+        provenance, tenant = self._ports.provenance, self._ctx.tenant
+        names = {name for row in records for name in _list_references(row)}
+        in_stored_order = itemgetter("created", "id")
+        memories = await provenance.read_memories(tenant, self._directory.memories.find(names))
+        for memory in sorted(memories, key=in_stored_order):
+            self._note_memory(memory)
+        messages = await provenance.read_messages(tenant, self._directory.messages.find(names))
+        for message in sorted(messages, key=in_stored_order):
+            self._note_message(message)
 
     def _note_memory(self, row: MemoryRow) -> None:
         ids = self._get_ids(row["agent"])
@@ -129,10 +122,15 @@ class RecordPlanner:
         ids = self._get_ids(row["agent"])
         pieces = list_pieces(row)
         stored = _StoredMessage(
-            ids.add_id(row["id"]), row["number"], bool(row.get("withdrawn")), row.get("undo"), pieces, "piece" in row
+            ids.add_id(row["id"]),
+            row["number"],
+            row["created"],
+            bool(row.get("withdrawn")),
+            row.get("undo"),
+            pieces,
+            "piece" in row,
         )
         self._messages[row["agent"], get_fingerprint(row["id"])] = stored
-        self._numbers[row["agent"], row["group"]].add(row["number"])
         ids.add_pieces(pieces)
         for piece in () if stored.withdrawn else pieces:
             self._sources[piece].append(row["id"])
@@ -165,20 +163,24 @@ class RecordPlanner:
         owners = (self._get_ids(agent), *self._owners.values())
         return next(filter(None, (ids.find_id(exported) for ids in owners)), None)
 
-    def _find_erased(self, messages: Sequence[ExportedMessage]) -> Iterator[str]:
-        """Yield the ids of the missing messages before a stored one, or in a gap after one."""
+    async def _find_erased(self, messages: Sequence[ExportedMessage]) -> set[str]:
+        """Return the ids of the missing messages before a stored one, or in a gap after one."""
         missing: dict[tuple[str, str], list[str]] = defaultdict(list)
-        last_numbers: dict[tuple[str, str], int] = {}
+        last_stored: dict[tuple[str, str], _StoredMessage] = {}
+        erased: set[str] = set()
         for row in messages:
             conversation = row.agent, row.group
             if stored := self._messages.get(_identify(row)):
-                yield from missing.pop(conversation, ())
-                last_numbers[conversation] = stored.number
+                erased.update(missing.pop(conversation, ()))
+                last_stored[conversation] = stored
             else:
                 missing[conversation].append(row.id)
-        for conversation, last in last_numbers.items():
-            following = min((number for number in self._numbers[conversation] if number > last), default=last + 1)
-            yield from missing[conversation][: following - last - 1]
+        for (agent, group), ids in missing.items():
+            if last := last_stored.get((agent, group)):
+                row_filter, place = Filter(agent, self._user, group), PageEnd(last.created, last.id)
+                for following in await self._ports.queries.messages(self._ctx.tenant, row_filter, 0, 1, place):
+                    erased.update(ids[: max(following["number"] - last.number - 1, 0)])
+        return erased
 
     # ---- messages ----------------------------------------------------------------------------------------------------
 
@@ -202,6 +204,8 @@ class RecordPlanner:
             is_read=message.is_read or bool(row.read),
             withdrawn=message.withdrawn or row.withdrawn,
         )
+        if stored:  # The directory has read this row before it got these pieces.
+            self._directory.messages.file(stored.id, map(get_first_message, pieces))
         for piece in pieces:
             self._sources[piece] += [] if row.withdrawn else [message.id]
         for piece in message.pieces if row.withdrawn else ():
@@ -314,6 +318,21 @@ class RecordPlanner:
 
 def _identify(row: Record) -> _Identity:
     return row.agent, get_fingerprint(row.id)
+
+
+def _list_references(row: Record) -> Iterator[str]:
+    """Yield the names under which a directory has what is needed to plan a record."""
+    yield row.id
+    if isinstance(row, ExportedMessage):
+        yield from (given.id for given in row.given or ())
+        yield from filter(None, [row.question])
+        yield from map(get_first_message, _list_pieces(row.read))
+        return
+    yield from filter(None, (getattr(change, name, None) for change in row.history for name in _SUCCESSOR_FIELDS))
+    if row.key is not None:
+        yield name_key(row.agent, row.key)
+    if origin := row.learned:
+        yield from filter(None, [origin.lineage, origin.repeats, get_first_message(origin.piece), *origin.cites])
 
 
 def _label(row: Record) -> str:

@@ -19,6 +19,7 @@ from mnemolog.domain.ports.queries import EventFilter
 from mnemolog.domain.values.ids import slot_in, slot_of
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.context import Context
+from mnemolog.service.imports.directory import Directory
 from mnemolog.service.imports.ids import IdMaker, get_fingerprint
 from mnemolog.service.imports.models import ImportPlan, Kind, Write
 from mnemolog.service.ports import Ports
@@ -45,17 +46,25 @@ class SpacePlanner:
         self._targets: dict[str, InSpace | None] = {}
         self._new_sessions: dict[str, tuple[InSpace, str]] = {}
 
-    async def plan(self) -> None:
+    async def plan(self, directory: Directory) -> None:
         """Add the writes to the plan."""
-        stored = await self._ports.people.finder.find_person(self._ctx.tenant, self._user)
-        self._stored_spaces = {get_fingerprint(space): space for space in stored.spaces}
-        self._stored_sessions = {
-            get_fingerprint(session_id): (space, session_id) for session_id, space in stored.sessions.items()
-        }
+        await self._read_stored(directory)
         for space in self._export.spaces:
             await self._plan_space(space, self._user)
         for session in self._export.sessions:
             await self._plan_session(session)
+
+    async def _read_stored(self, directory: Directory) -> None:
+        """Find those of the export's spaces and sessions that are here, also if they are deleted but not yet erased."""
+        export, tenant, finder = self._export, self._ctx.tenant, self._ports.people.finder
+        await directory.read_spaces()
+        exported_spaces = [*(row.id for row in export.spaces), *(row.space for row in export.sessions if row.space)]
+        for identifier in sorted(directory.spaces.find(exported_spaces)):
+            if await finder.find_space(tenant, "space", identifier):
+                self._stored_spaces[get_fingerprint(identifier)] = identifier
+        for identifier in sorted(directory.sessions.find(row.id for row in export.sessions)):
+            if space := await finder.find_space(tenant, "session", identifier):
+                self._stored_sessions[get_fingerprint(identifier)] = space, identifier
 
     async def _plan_space(self, row: ExportedSpace, user: str) -> None:
         tenant = self._ctx.tenant

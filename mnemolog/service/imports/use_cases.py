@@ -21,6 +21,7 @@ from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.rules import BATCH_LIMIT
 from mnemolog.service.context import Context
 from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.imports.directory import Directories, Directory
 from mnemolog.service.imports.ids import get_fingerprint
 from mnemolog.service.imports.models import Imported, ImportPlan, ImportRequest, Kind, Write
 from mnemolog.service.imports.records import RecordPlanner
@@ -40,19 +41,25 @@ _CHANGED_HERE = frozenset({Reason.VERSION_MISMATCH, Reason.KEY_TAKEN, Reason.NOT
 class Imports(UseCases):
     """The use case that reads what `people.export` returns."""
 
+    def __init__(self, ports: Ports) -> None:
+        super().__init__(ports)
+        self._directories = Directories()
+
     @use_case()
     async def apply(self, ctx: Context, request: ImportRequest) -> Imported:
         """Store what is new in an export. Its legal hold is placed only for a caller who may place holds."""
         user = ctx.principal.require_user(request.user)
         sender = _Sender(self.ports, ctx)
-        for _ in range(_MAX_ROUNDS):
-            plan = await self._plan(ctx, user, request)
-            if request.dry_run:
-                sender.count(plan.writes)
-            if request.dry_run or await sender.send(plan):
-                break
-        else:
-            raise ServiceError(Reason.VERSION_MISMATCH, "others keep importing this export; repeat the call to go on")
+        with self._directories.use(self.ports.people.finder, ctx.tenant, user) as directory:
+            for _ in range(_MAX_ROUNDS):
+                plan = await self._plan(ctx, user, request, directory)
+                if request.dry_run:
+                    sender.count(plan.writes)
+                if request.dry_run or await sender.send(plan):
+                    break
+            else:
+                detail = "others keep importing this export; repeat the call to go on"
+                raise ServiceError(Reason.VERSION_MISMATCH, detail)
         if (hold := request.export.hold) is not None:
             if "admin" not in ctx.principal.rights:
                 plan.problems.append(_NO_HOLD)
@@ -63,7 +70,7 @@ class Imports(UseCases):
             problems.insert(0, f"{unlisted:,} further things could not be stored")
         return Imported(**sender.added, kept=plan.kept, problems=problems, taken_back=sorted(plan.taken_back))
 
-    async def _plan(self, ctx: Context, user: str, request: ImportRequest) -> ImportPlan:
+    async def _plan(self, ctx: Context, user: str, request: ImportRequest, directory: Directory) -> ImportPlan:
         try:
             export = read_export(request.export)
         except Malformed as error:
@@ -72,9 +79,9 @@ class Imports(UseCases):
         if records := [*order_records(export)]:
             if request.agent is not None:
                 records = [row.model_copy(update={"agent": request.agent}) for row in records]
-            await RecordPlanner(self.ports, ctx, user, plan).plan(records)
+            await RecordPlanner(self.ports, ctx, user, plan, directory).plan(records)
         if export.spaces or export.sessions:
-            await SpacePlanner(self.ports, ctx, user, export, plan).plan()
+            await SpacePlanner(self.ports, ctx, user, export, plan).plan(directory)
         return plan
 
 

@@ -1,0 +1,68 @@
+"""The rows that an import reads grow with its export, and not with the square of it."""
+
+import asyncio
+from uuid import UUID
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client.person_import import Imported
+from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.records import START
+from mnemolog.domain.values.view_ops import Put, Rank
+from mnemolog.projections.person_records import RecordFinder
+from mnemolog.projections.stores import sqlite
+from tests.support.doubles.store import MemoryStore
+
+pytestmark = pytest.mark.unit
+
+
+def make_export(size):
+    """Return a person with one long chat, whose answers were given an old memory, and with keys and sessions."""
+    common = {"agent": "assistant", "content": "tea", "created": "2020-01-01"}
+    answer = common | {"group": "chat", "role": "ASSISTANT", "given": [{"id": str(UUID(int=0)), "version": 1}]}
+    session = {"space": "space", "participants": ["ann"]}
+    event = {
+        "sequence": 0,
+        "body": {"content": "tea " * 30},
+        "type": "message",
+        "emitter": {"type": "user", "id": "ann"},
+    }
+    return {
+        "user": "ann",
+        "memories": [common | {"id": str(UUID(int=number)), "key": str(number)} for number in range(size)],
+        "messages": [answer | {"id": f"message {number}"} for number in range(size)],
+        "spaces": [{"id": "space"}],
+        "sessions": [session | {"id": f"session {number}", "events": [event]} for number in range(size // 4)],
+    }
+
+
+def test_five_times_the_export_reads_five_times_the_rows(monkeypatch):
+    keys_read = []
+    parse_row = sqlite.parse_checked_row
+    monkeypatch.setattr(sqlite, "parse_checked_row", lambda key, *row: keys_read.append(key) or parse_row(key, *row))
+    monkeypatch.setattr("mnemolog.domain.export_parts.PART_BYTES", 2_000)
+    monkeypatch.setattr("mnemolog.service.imports.directory._KEPT_SECONDS", 600)
+    row_counts = []
+    for size in (60, 300):
+        with Memory(":memory:", model="hashing") as memory:
+            export = make_export(size)
+            keys_read.clear()
+            assert memory.import_person(export) == Imported(size, size, 1, size // 4, size // 4)
+            assert memory.import_person(export) == Imported()
+            row_counts.append(len(keys_read))
+    assert row_counts[1] < 6 * row_counts[0]
+
+
+def test_a_row_that_enters_an_index_before_the_bookmark_is_not_missed():
+    store, bookmarks = MemoryStore(), {}
+
+    async def add_and_scan(offset, score):
+        ops = [Put(str(score), {"score": score}), Rank(str(score), "family", "index", score)]
+        await store.apply(0, offset - 1, ops, Checkpoint(offset, START))
+        return [row["score"] async for row in RecordFinder(store).scan_new("index", bookmarks)]
+
+    assert asyncio.run(add_and_scan(1, 10)) == [10]
+    assert asyncio.run(add_and_scan(2, 20)) == [20]
+    assert asyncio.run(add_and_scan(3, 15)) == [10, 15, 20]
+    assert asyncio.run(add_and_scan(4, 30)) == [30]
