@@ -3,7 +3,7 @@ site_name: mnemolog
 site_description: An event-sourced memory service for AI agents
 docs_dir: build/pages
 site_dir: build/site
-use_directory_urls: false # works from a folder, without a server
+use_directory_urls: false # works from a folder; only the search needs a server
 strict: true
 validation:
   links: {anchors: warn, absolute_links: warn, not_found: warn, unrecognized_links: warn}
@@ -11,7 +11,7 @@ validation:
 theme:
   name: material
   font: false # nothing is fetched from elsewhere
-  features: [content.code.copy, toc.follow]
+  features: [content.code.copy, navigation.footer, toc.follow]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}

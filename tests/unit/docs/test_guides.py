@@ -41,10 +41,11 @@ RUN_ELSEWHERE = {
 }
 """The pages with a test of their own, mostly because they need a server or a language model."""
 NOT_RUN = re.compile(
-    r"^(pip|make|export|kafka-consumer-groups\.sh) |kcadm\.sh|^MNEMOLOG_OIDC"  # other programs, and settings
-    r"|mnemolog (serve|console|models get)"  # test_readme.py
-    r"|--runtime kafka|mnemolog repair"  # need Kafka, or a damaged folder
-    r"|\"http://127.0.0.1:8080|^memory = AsyncMemory",  # sdk/test_page.py, test_page.py
+    r"^(pip|make|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
+    r"|mnemolog models get"  # test_readme.py
+    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair)"  # system/test_guides_in_a_shell.py
+    r"|--runtime kafka"  # system/test_kafka_pages.py
+    r"|\"http://127.0.0.1:8080|^memory = AsyncMemory",  # sdk/test_page.py, test_client.py
     re.MULTILINE,
 )
 """The blocks that cannot run on a folder alone. `test_documents.py` checks that their commands parse."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
 
 from mnemolog.cli.main import parser
 from mnemolog.settings.settings import MEANINGS
-from tools import processing, settings_reference
+from tools import processing, readme_figures, settings_reference
 from tools.documents import main
 
 pytestmark = pytest.mark.unit
@@ -28,6 +29,8 @@ def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs" / "flow.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
     (tmp_path / "SECURITY.md").write_text("")
+    for page in ("README.md", "docs/recall.md", "docs/speed.md"):
+        shutil.copyfile(ROOT / page, tmp_path / page)
     assert main(tmp_path, check=True, say=len) == 1
     assert main(tmp_path, check=False, say=len) == 0
     assert main(tmp_path, check=True, say=len) == 0
@@ -55,6 +58,14 @@ def test_commands_that_pages_tell_to_type_are_commands() -> None:
     commands = parser()
     for line in typed:
         commands.parse_args(shlex.split(line, comments=True))
+
+
+def test_a_figure_is_read_by_its_row_and_column(tmp_path: Path) -> None:
+    page = tmp_path / "speed.md"
+    page.write_text("| | 10 |\n|--|--|\n| A turn | 5 |\n\n| | 20 | 10 |\n|--|--|--|\n| A start, ms | 7 | 1,300 (9) |\n")
+    assert readme_figures.read_figure(page, "A start", "10") == 1_300
+    with pytest.raises(ValueError, match="no row A turn with a column 20"):
+        readme_figures.read_figure(page, "A turn", "20")
 
 
 def test_each_setting_is_in_one_table() -> None:

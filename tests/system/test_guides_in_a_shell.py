@@ -1,0 +1,182 @@
+"""The guides' blocks that need a shell, a running server or a scripted model, as typed but for their addresses."""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from contextlib import contextmanager
+from pathlib import Path
+
+import httpx2
+import pytest
+from mcp import StdioServerParameters
+from mcp.client.client import Client
+from mcp.client.stdio import stdio_client
+from mcp.client.streamable_http import streamable_http_client
+
+from deploy.stack.kafka import free_port
+from mnemolog import Memory
+from tests.support import models
+from tests.support.examples import fill_in, matches, read_programs, run_program
+from tests.support.web import served
+
+pytestmark = pytest.mark.system
+OLLAMA = "http://127.0.0.1:11434/v1"
+SERVER = "http://127.0.0.1:8080"
+
+
+@pytest.fixture(autouse=True)
+def in_a_readers_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
+    with Memory("./memory") as memory:
+        memory.add("Ann likes tea.", user="ann")
+
+
+def run_shell(script):
+    return subprocess.check_output(["/bin/sh", "-ec", script], text=True)
+
+
+@contextmanager
+def start_command(command):
+    """Run a command that stays, and yield the lines of its output."""
+    arguments = ["/bin/sh", "-c", f"exec env {command}"]
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            yield process.stdout
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+def wait_for_line(lines, text):
+    return next(line for line in lines if text in line)
+
+
+async def list_over_mcp(transport):
+    async with Client(transport) as tools:
+        return [entry["text"] for entry in (await tools.call_tool("list_memories", {})).structured_content["memories"]]
+
+
+async def list_over_http(url, headers):
+    async with httpx2.AsyncClient(headers=headers, timeout=60) as http:
+        return await list_over_mcp(streamable_http_client(url, http_client=http))
+
+
+def test_an_mcp_client_starts_the_configured_program(tmp_path):
+    configuration = fill_in(read_programs("mcp.md", "json")[0], {"/home/ann": str(tmp_path)})
+    program = StdioServerParameters(**json.loads(configuration)["mcpServers"]["memory"], env=dict(os.environ))
+    with Memory("./memory") as memory:
+        memory.add("The default person rows.", user="local")
+    assert asyncio.run(list_over_mcp(stdio_client(program))) == ["The default person rows."]
+
+
+def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
+    serve = read_programs("http.md", "console")[0].removeprefix("$ ").splitlines()[0]
+    assert read_programs("sdks.md", "sh")[0] == f"{serve}\n"
+    with start_command(serve) as lines:
+        url, token = re.findall(r"=(\S+)", wait_for_line(lines, "MNEMOLOG_TOKEN="))
+
+        (client,) = [program for program in read_programs("client.md") if SERVER in program]
+        with run_program(fill_in(client, {SERVER: url, "…": token}), Memory=Memory)["memory"] as memory:
+            assert memory.count(user="ann") == 1
+
+        link = re.search(r"http\S+", run_shell(*read_programs("console.md", "sh")))[0]
+        assert link.startswith(url)
+        assert httpx2.get(link, follow_redirects=True, timeout=60).status_code == 200
+
+        own_token = re.search(r"MNEMOLOG_TOKEN=(\S+)", run_shell(*read_programs("mcp.md", "sh")))[1]
+        configuration = fill_in(read_programs("mcp.md", "json")[1], {SERVER: url, "TOKEN": own_token})
+        entry = json.loads(configuration)["mcpServers"]["memory"]
+        assert asyncio.run(list_over_http(entry["url"], entry["headers"])) == ["Ann likes tea."]
+        codex = tomllib.loads(fill_in(*read_programs("mcp.md", "toml"), {SERVER: url}))
+        assert codex["mcp_servers"]["memory"]["url"] == entry["url"]
+
+
+def test_a_variable_sets_the_port():
+    port = str(free_port())
+    with start_command(fill_in(*read_programs("configuration.md", "sh"), {"8081": port})) as lines:
+        assert f":{port} " in wait_for_line(lines, "mnemolog serves")
+
+
+def test_the_settings_for_an_identity_provider_are_valid():
+    settings = "".join(block for block in read_programs("identity.md", "sh") if block.startswith("MNEMOLOG_"))
+    shown = run_shell(f"set -a\n{settings}mnemolog config check\nmnemolog config show")
+    assert "realm_access.roles" in shown
+
+
+def test_the_variables_name_a_language_model():
+    with Memory("./memory") as memory:
+        memory.conversation("monday", user="ann").add("user", "I have a cat.")
+    with models.serving() as model:
+        settings = fill_in(*read_programs("learning.md", "sh"), {OLLAMA: model.reset().url, "=…": "=made-up"})
+        run_shell(f"{settings}mnemolog learn --data ./memory")
+    headers, body = model.asked[0]
+    assert (headers["authorization"], body["model"]) == ("Bearer made-up", "llama3.2")
+
+
+def test_the_variables_name_an_embeddings_endpoint():
+    requests = []
+
+    def embed(request):
+        requests.append(json.loads(request.said()))
+        vectors = [{"index": index, "embedding": [0.6, 0.8]} for index in range(len(requests[-1]["input"]))]
+        request.reply(json.dumps({"data": vectors}).encode())
+
+    (script,) = [block for block in read_programs("models.md", "sh") if OLLAMA in block]
+    with served(embed) as url:
+        run_shell(fill_in(script, {OLLAMA: f"{url}/v1", "=…": "=made-up"}))
+    assert requests[0]["model"] == "all-minilm"
+
+
+def test_the_tutorials_chat_runs_twice():
+    pytest.importorskip("openai")
+    Path("chat.py").write_text(read_programs("tutorial.md")[0])
+    with models.serving() as model:
+        model.says = lambda request: models.said(request, "Mia.")
+        script = fill_in(*read_programs("tutorial.md", "sh"), {"http://localhost:11434/v1": model.url})
+        assert run_shell(script) == "Mia.\nMia.\n"
+    assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True]
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
+def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
+    pytest.importorskip("openai")
+    pytest.importorskip("fastapi")
+    Path("app.py").write_text(*read_programs("web-application.md"))
+    page = (Path(__file__).parents[2] / "docs" / "web-application.md").read_text("utf-8")
+    port = str(free_port())
+    with models.serving() as model:
+        model.says = lambda request: request.reply(b'data: {"choices": [{"delta": {"content": "Noted."}}]}\n\n')
+        variables = {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any", "UVICORN_PORT": port}
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        with start_command(re.search(r"`(uvicorn app:app[^`]*)`", page)[1]) as lines:
+            for _ in range(2):
+                wait_for_line(lines, "Application startup complete")
+            script = fill_in(*read_programs("web-application.md", "sh"), {":8000": f":{port}"})
+            assert run_shell(script) == "Noted." * 3
+    assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True, False]
+
+
+def test_a_damaged_page_is_repaired_without_loss():
+    with Memory("./memory") as memory:
+        memory.add_many([{"text": f"Note {number}."} for number in range(199)], user="ann")
+    database, page_bytes = Path("memory/mnemolog.db"), 4_096
+    content = bytearray(database.read_bytes())
+    pages = (slice(start, start + page_bytes) for start in range(0, len(content), page_bytes))
+    damaged = next(page for page in pages if b"Note 100." in content[page] and b'"salt"' in content[page])
+    content[damaged] = bytes(page_bytes)
+    database.write_bytes(content)
+
+    command, shown = read_programs("repair.md", "console")[0].removeprefix("$ ").split("\n", 1)
+    printed = run_shell(command)
+    assert matches(re.sub(r"\d+", "…", shown), printed), printed
+    with Memory("repaired") as memory:
+        assert memory.count(user="ann") == 200

@@ -1,0 +1,36 @@
+"""Write the README's figures from the tables of the manual, so that each figure has one source."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+_TEXT = """\
+- On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a \
+question needs.
+  LanceDB's hybrid search finds {peer_recall:.0f} % with the same model ([recall](docs/recall.md#figures)).
+- On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms \
+among 10,000 memories.
+  With the same embedder, chromadb searches faster, and needs less memory and disk ([speed](docs/speed.md))."""
+
+
+def render_list(docs: Path) -> str:
+    """Return the list of headline figures."""
+    recall, speed = docs / "recall.md", docs / "speed.md"
+    return _TEXT.format(
+        recall=100 * read_figure(recall, "LoCoMo", "mnemolog"),
+        peer_recall=100 * read_figure(recall, "LoCoMo", "LanceDB's hybrid search"),
+        turn_ms=read_figure(speed, "**A turn**", "10,000"),
+        search_ms=read_figure(speed, "**A search**", "10,000"),
+    )
+
+
+def read_figure(page: Path, row: str, column: str) -> float:
+    """Return the first number in a table's cell. Raises ValueError if the page has no such cell."""
+    for table in re.findall(r"(?:^\|.*\n)+", page.read_text("utf-8"), re.MULTILINE):
+        head, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in table.splitlines())
+        for cells in rows:
+            if cells[0].startswith(row) and column in head:
+                return float(cells[head.index(column)].split()[0].replace(",", ""))
+    message = f"{page.name} has no row {row} with a column {column}; tools/readme_figures.py needs it for the README"
+    raise ValueError(message)
