@@ -13,7 +13,7 @@ from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, Settings, with
 _MASK = "(set, not shown)"
 
 _HEAD = """\
-# Configuration
+# Settings
 
 Every setting has a default, so mnemolog runs without any. To change one, set its variable:
 
