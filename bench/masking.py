@@ -63,7 +63,7 @@ def make_values(name: str, chance: random.Random) -> dict[str, str]:
 def measure_misses(names: list[str], mask: Mask) -> Iterator[tuple[str, int, list[str]]]:
     """Yield for each kind of value how many were tried, and what is left of those that were missed."""
     chance = random.Random(1)
-    trials = defaultdict(list)
+    trials: defaultdict[str, list[tuple[str, str]]] = defaultdict(list)
     for name in names:
         for kind, value in make_values(name, chance).items():
             label = f"a secret's name, {kind}" if _SECRET_NAME.search(name) else "any other name, random"

@@ -7,7 +7,7 @@ import argparse
 from mnemolog.hooks.command import add_hook_options, run_hook
 from mnemolog.settings.settings import Settings
 
-_OPTIONS = ("data", "to", "tenant", "user", "agent", "timeout")
+_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "timeout")
 
 
 def add_hook(parser: argparse.ArgumentParser) -> None:
@@ -23,7 +23,7 @@ def run(_: Settings, options: argparse.Namespace) -> int:
 
 def list_arguments(options: argparse.Namespace) -> list[str]:
     """Return the arguments that give a hook these options."""
-    values = {name: str(getattr(options, name)) for name in _OPTIONS if getattr(options, name)}
+    values = {name.replace("_", "-"): str(getattr(options, name)) for name in _OPTIONS if getattr(options, name)}
     # argparse would take a separate value that begins with a dash for an option.
     pairs = ([f"--{name}={value}"] if value[0] == "-" else [f"--{name}", value] for name, value in values.items())
     return [word for pair in pairs for word in pair]

@@ -10,11 +10,13 @@ from pathlib import Path
 
 from mnemolog.cli.hook import list_arguments
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options
 from mnemolog.hooks.events import EVENTS
 from mnemolog.hooks.installation import CODING_AGENTS, format_command, has_hooks, install_hooks, uninstall_hooks
-from mnemolog.hooks.places import find_project_root, locate_folder, locate_memory, name_project
+from mnemolog.hooks.places import locate_folder, locate_memory, read_token
+from mnemolog.hooks.shells import POWERSHELL, SHELLS
+from mnemolog.settings.projects import find_project, find_switched_off, name_project, switch_off, switch_on
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 
@@ -28,6 +30,11 @@ def add_hooks(parser: argparse.ArgumentParser) -> None:
         command.add_argument("--project", action="store_true", help="this project's settings instead of your user's")
         command.set_defaults(run=run)
     add_hook_options(install)
+    install.add_argument(
+        "--shell", choices=SHELLS, help="the shell that runs the hooks (default: the agent's usual one)"
+    )
+    add_subcommand(verbs, "off", "store and recall nothing in this project").set_defaults(run=_switch_off)
+    add_subcommand(verbs, "on", "switch this project's memory on again").set_defaults(run=_switch_on)
     add_subcommand(verbs, "agent", "print the agent of this project, for --agent").set_defaults(run=_print_agent)
     add_subcommand(verbs, "folder", "print the hooks' default folder, for --data").set_defaults(run=_print_folder)
 
@@ -39,38 +46,89 @@ def _install(_: Settings, options: argparse.Namespace) -> int:
         options.data = memory
     else:
         options.to = _check_url(memory)
-    command = format_command(list_arguments(options))
-    with _open_settings(options) as path:
-        has_changed = install_hooks(path, command, options.timeout or TIMEOUT_SECONDS)
+    if read_token(options.token_file, memory):
+        options.token_file = Path(options.token_file).expanduser().absolute()
+    agent = CODING_AGENTS[options.program]
+    shell = options.shell or agent.choose_shell()
+    command = format_command(list_arguments(options), shell)
+    path, *former_paths = _list_settings(options)
+    with _explain_file_error(path):
+        named_shell = shell if agent.names_shell and shell == POWERSHELL else None
+        has_changed = install_hooks(path, command, options.timeout or TIMEOUT_SECONDS, named_shell)
     lines = [
         f"{path} {'now has' if has_changed else 'already has'} this hook for {', '.join(EVENTS)}:",
         f"  {command}",
+        *(f"The earlier hooks in {former} are removed." for former in _remove_former_hooks(path, former_paths)),
+        *([f"The hooks run in all of {path.parents[1]}."] if options.project else []),
         f"Prompts and answers are stored in {memory}.",
-        CODING_AGENTS[options.program].next_step,
+        agent.next_step,
     ]
     sys.stdout.writelines(f"{line}\n" for line in lines)
     _warn_of_second_hook(options, path)
+    if folder := find_switched_off(Path.cwd()):
+        sys.stderr.write(f"mnemolog: the hooks are off in {folder}; `mnemolog hooks on` there switches them on\n")
     return 0
+
+
+def _list_settings(options: argparse.Namespace) -> list[Path]:
+    """Return the file for the hooks, and then those that may have them from an earlier release."""
+    agent = CODING_AGENTS[options.program]
+    if not options.project:
+        return [agent.locate_user_settings()]
+    paths = agent.list_project_settings(Path.cwd())
+    if paths[0].parents[1] == Path.home().resolve() or paths[0].parent == agent.locate_user_settings().parent:
+        message = f"{paths[0].parent} has your user's settings: go into a project's folder, or leave out --project"
+        raise MnemologError(message)
+    return paths
+
+
+def _remove_former_hooks(path: Path, former_paths: list[Path]) -> Iterator[Path]:
+    """Remove our hooks from the other files, and yield those that had any."""
+    for former_path in former_paths:
+        if former_path.resolve() != path.resolve() and has_hooks(former_path):
+            with _explain_file_error(former_path):
+                uninstall_hooks(former_path)
+            yield former_path
 
 
 def _warn_of_second_hook(options: argparse.Namespace, path: Path) -> None:
     """Say if the user's and the project's settings both have hooks, because the agent runs those of both."""
-    other_path = CODING_AGENTS[options.program].locate_settings(
-        None if options.project else find_project_root(Path.cwd())
-    )
-    if other_path.resolve() != path.resolve() and has_hooks(other_path):
-        command = f"mnemolog hooks uninstall {options.program}{'' if options.project else ' --project'}"
-        sys.stderr.write(
-            f"mnemolog: {other_path} has hooks, too, so the agent may get each context twice;"
-            f" `{command}` removes them\n"
-        )
+    agent = CODING_AGENTS[options.program]
+    for other_path in [agent.locate_user_settings()] if options.project else agent.list_project_settings(Path.cwd()):
+        if other_path.resolve() != path.resolve() and has_hooks(other_path):
+            command = f"mnemolog hooks uninstall {options.program}{'' if options.project else ' --project'}"
+            sys.stderr.write(
+                f"mnemolog: {other_path} has hooks, too, so the agent may get each context twice;"
+                f" `{command}` removes them\n"
+            )
 
 
 def _uninstall(_: Settings, options: argparse.Namespace) -> int:
-    with _open_settings(options) as path:
-        has_changed = uninstall_hooks(path)
-    outcome = "no longer has mnemolog's hooks. The memory stays." if has_changed else "has no hooks of mnemolog."
-    sys.stdout.write(f"{path} {outcome}\n")
+    path, *former_paths = _list_settings(options)
+    with _explain_file_error(path):
+        changed_paths = [path] if uninstall_hooks(path) else []
+    changed_paths += _remove_former_hooks(path, former_paths)
+    lines = [f"{changed_path} no longer has mnemolog's hooks. The memory stays." for changed_path in changed_paths]
+    sys.stdout.writelines(f"{line}\n" for line in lines or [f"{path} has no hooks of mnemolog."])
+    return 0
+
+
+def _switch_off(*_: object) -> int:
+    project = find_project(Path.cwd())
+    with _explain_file_error("the switch"):
+        switch_off(project)
+    sys.stdout.write(f"The hooks are off in {project}. Its memory stays.\n")
+    return 0
+
+
+def _switch_on(*_: object) -> int:
+    project = find_project(Path.cwd())
+    with _explain_file_error("the switch"):
+        switch_on(project)
+    if folder := find_switched_off(Path.cwd()):
+        message = f"the hooks are off in all of {folder}: run this command there"
+        raise MnemologError(message)
+    sys.stdout.write(f"The hooks are on in {project}, if they are installed.\n")
     return 0
 
 
@@ -95,11 +153,10 @@ def _check_url(url: str) -> str:
 
 
 @contextmanager
-def _open_settings(options: argparse.Namespace) -> Iterator[Path]:
-    """Provide the path of the agent's settings. Raises Unavailable for an error with that file."""
-    path = CODING_AGENTS[options.program].locate_settings(find_project_root(Path.cwd()) if options.project else None)
+def _explain_file_error(path: Path | str) -> Iterator[None]:
+    """Raise Unavailable for an error with a file."""
     try:
-        yield path
+        yield
     except OSError as error:
         message = f"{path} is left as it is, because it cannot be read or written: {error.strerror}"
         raise Unavailable(message) from error

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import time
 from contextlib import suppress
@@ -11,13 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.folder.sharing.guest import ANY_MODEL, Guest
-from mnemolog.folder.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, Call, HolderGone, Reply
+from mnemolog.folder.sharing.guest import Guest
+from mnemolog.folder.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, RECORD_READS, Call, HolderGone, Reply
+from mnemolog.hooks.own_settings import OwnSettings, apply_own_settings, choose_default_settings
 
 if TYPE_CHECKING:
     from mnemolog.client.transport import Transport
 
-_LINGER_SECONDS = 300
 _OK, _FIRST_FAILING_STATUS = 200, 300
 _BUSY_STATUSES = frozenset({429, 502, 503})
 _PAUSE_SECONDS = 0.2
@@ -40,12 +39,18 @@ class Refused(MnemologError):
 class Caller:
     """The way to a memory for one hook."""
 
-    def __init__(self, memory: Path | str, tenant: str | None, deadline: float) -> None:
-        """`deadline` is the monotonic time at which the hook gives up."""
+    def __init__(self, memory: Path | str, tenant: str | None, deadline: float, token: str | None = None) -> None:
+        """`deadline` is the monotonic time at which the hook gives up. Raises MnemologError for a wrong setting."""
         self._memory = memory
         self._tenant = tenant
         self._deadline = deadline
-        self._guest = Guest(memory, ANY_MODEL) if isinstance(memory, Path) else None
+        self._token = token
+        self._settings = OwnSettings()
+        self._guest: Guest | None = None
+        if isinstance(memory, Path):
+            self._settings = apply_own_settings(memory)
+            self._guest = Guest(memory, self._settings.model, endpoint=self._settings.endpoint)
+        self._is_open = False
         self._transport: Transport | None = None
 
     def call(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
@@ -74,21 +79,29 @@ class Caller:
         return ""
 
     def close(self) -> None:
-        """Close the folder, if this process has had to hold it."""
+        """Have the reads recorded and the learning go on. Close the folder, if this process has had to hold it."""
         if self._transport is not None:
             self._transport.close()
+        elif self._guest is not None and self._is_open and self._settings.records_reads:
+            with suppress(HolderGone):
+                self._guest.call(Call(RECORD_READS))
+        if self._settings.learning_seconds and isinstance(self._memory, Path):
+            from mnemolog.hooks.learner import keep_learning
+
+            with suppress(OSError):  # The next hook tries again, and what is unread waits.
+                keep_learning(self._memory, self._settings.program, self._settings.learning_seconds)
 
     def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply | None:
         """Return the reply of the folder's holder, or None if there is none."""
         if self._guest is None or self._transport is not None or not _PLAIN_TENANT.fullmatch(self._tenant or ""):
             return None
         with suppress(HolderGone):
-            if self._tenant is None:
-                if (open_reply := self._guest.call(Call(OPEN))).status != _OK:
+            if not self._is_open:
+                if (open_reply := self._guest.call(Call(OPEN, self._tenant or ""))).status != _OK:
                     return None
-                self._tenant = open_reply.body.decode()
+                self._tenant, self._is_open = open_reply.body.decode(), True
             body = json.dumps(arguments, ensure_ascii=False).encode()
-            return self._guest.call(Call(operation, self._tenant, key, body))
+            return self._guest.call(Call(operation, self._tenant or "", key, body, program=self._settings.program))
         return None
 
     def _ask_client(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply:
@@ -105,7 +118,7 @@ class Caller:
             if "://" not in self._memory:
                 message = "--to needs the URL of a server, which begins with http:// or https://"
                 raise MnemologError(message)
-            return open_transport(self._memory, None)
-        settings = {} if os.environ.get("MNEMOLOG_LINGER") else {"linger": _LINGER_SECONDS}
+            return open_transport(self._memory, self._token)
+        settings = choose_default_settings()
         patience = self._deadline - time.monotonic()
         return FolderTransport(self._memory, FolderOptions(self._tenant, patience=patience, settings=settings))

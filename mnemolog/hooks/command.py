@@ -19,9 +19,10 @@ from typing import Any, NoReturn
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.events import EVENTS, PROMPT, Conversation
+from mnemolog.hooks.events import EVENTS, PROMPT, START, Conversation
 from mnemolog.hooks.notes import Notes
-from mnemolog.hooks.places import locate_memory
+from mnemolog.hooks.places import locate_memory, read_token
+from mnemolog.hooks.switches import is_switched_off, is_unkept
 
 TIMEOUT_SECONDS = 10
 _REQUIRED_FIELDS = ("hook_event_name", "session_id")
@@ -33,7 +34,8 @@ def add_hook_options(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hook`, which `mnemolog hooks install` passes on."""
     location = parser.add_mutually_exclusive_group()
     location.add_argument("--data", metavar="DIR", help="the data folder (default: one in your user's data folder)")
-    location.add_argument("--to", metavar="URL", help="a server; its token is read from MNEMOLOG_TOKEN")
+    location.add_argument("--to", metavar="URL", help="a server; its token is in --token-file or MNEMOLOG_TOKEN")
+    parser.add_argument("--token-file", metavar="FILE", help="a file with the server's token; each hook reads it anew")
     parser.add_argument("--tenant", help="the tenant in the data folder; only needed if it has several")
     parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
@@ -97,10 +99,14 @@ class _Hook(threading.Thread):
             return
         memory = locate_memory(options.data, options.to)
         self._notes = Notes(memory, event["session_id"])
+        if is_switched_off(event) or (name != START and is_unkept(event)):  # A start stores nothing.
+            self.output = {}
+            return
         if self._option_error:
             raise self._option_error
         user = options.user or ("local" if isinstance(memory, Path) else None)
-        caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds)
+        token = read_token(options.token_file, memory)
+        caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds, token)
         try:
             text = Conversation(event, caller, self._notes, user, options.agent).handle_event()
             self.output = {"hookSpecificOutput": {"hookEventName": name, "additionalContext": text}} if text else {}

@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,53 +15,87 @@ from typing import Any, NamedTuple
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import WINDOWS, fsync_path
 from mnemolog.hooks.events import EVENTS
+from mnemolog.hooks.shells import POWERSHELL, SH, is_own_command, join_words
+from mnemolog.settings.projects import find_project, find_work_tree
 
-_HOOK_COMMAND = re.compile(
-    r"""(?:'[^']*?|"[^"]*?|\S*?)(?:(?<![\w.-])mnemolog(?:\.exe)?['"]?|['"]? (?:-P )?-m mnemolog\.runtime\.cli) +hook"""
-    r"""(?: +(?:'[^']*+'|"[^"]*+"|[^\s'"&|;])++)*+ *"""
-)
-"""A command that only runs our hook. One in which the person does more belongs to the person."""
 _INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
 
 
 class CodingAgent(NamedTuple):
-    """Where a program has its hooks: in `file` of `folder`, at home or in a project, or of the folder in `variable`."""
+    """Where a program has its hooks: in `file` of `folder` at home, or of the folder that `variable` names.
+
+    It reads the `project_file` of a repository's main work tree wherever it starts: in any subfolder and work tree.
+    With `names_shell`, an entry can say which shell runs it.
+    """
 
     folder: str
     file: str
+    project_file: str
     variable: str
+    names_shell: bool
     next_step: str
 
-    def locate_settings(self, project: Path | None) -> Path:
-        """Return the file for a project, or else for all projects of the user."""
-        if project is not None:
-            return project / self.folder / self.file
+    def locate_user_settings(self) -> Path:
+        """Return the file for all projects of the user."""
         return Path(os.environ.get(self.variable) or Path.home() / self.folder).absolute() / self.file
+
+    def list_project_settings(self, folder: Path) -> list[Path]:
+        """Return the file for a folder's project, and then those in which release 0.2.0 may have put hooks."""
+        work_tree, project = find_work_tree(folder), find_project(folder)
+        root = project if (project / ".git").exists() else work_tree  # A bare repository has no main work tree.
+        paths = [root / self.folder / self.project_file, *(top / self.folder / self.file for top in (root, work_tree))]
+        return list(dict.fromkeys(paths))
+
+    def choose_shell(self) -> str:
+        """Return the shell in which the program runs hooks. On Windows, Claude Code takes Git's, if there is one."""
+        return POWERSHELL if WINDOWS and not (self.names_shell and shutil.which("git")) else SH
 
 
 CODING_AGENTS = {
-    "claude-code": CodingAgent(".claude", "settings.json", "CLAUDE_CONFIG_DIR", "Start Claude Code again."),
-    "codex": CodingAgent(".codex", "hooks.json", "CODEX_HOME", "Start Codex, and approve the hooks with /hooks."),
+    "claude-code": CodingAgent(
+        ".claude",
+        "settings.json",
+        "settings.local.json",
+        "CLAUDE_CONFIG_DIR",
+        names_shell=True,
+        next_step="Start Claude Code again.",
+    ),
+    "codex": CodingAgent(
+        ".codex",
+        "hooks.json",
+        "hooks.json",
+        "CODEX_HOME",
+        names_shell=False,
+        next_step="Start Codex, and approve the hooks with /hooks.",
+    ),
 }
 
 
-def format_command(arguments: Sequence[str]) -> str:
-    """Return the shell's command for a hook, with the full path of this program: an agent has another PATH."""
+def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
+    """Return a hook's command, with the full path of this program: an agent has another PATH. Raises MnemologError."""
     program = Path(sys.argv[0]).absolute()
     is_script = program.stem == "mnemolog" and shutil.which(program)
-    words = [str(program)] if is_script else [sys.executable, "-P", "-m", "mnemolog.runtime.cli"]
-    words += ["hook", *arguments]
-    return subprocess.list2cmdline(word.replace("\\", "/") for word in words) if WINDOWS else shlex.join(words)
+    words = [program.as_posix()] if is_script else [Path(sys.executable).as_posix(), "-P", "-m", "mnemolog.runtime.cli"]
+    command = join_words([*words, "hook", *arguments], shell or (POWERSHELL if WINDOWS else SH))
+    if re.search("[\ud800-\udfff]", command):
+        message = f"an agent's settings cannot hold a path that is not UTF-8: {command!a}"
+        raise MnemologError(message)
+    return command
 
 
-def install_hooks(path: Path, command: str, timeout_seconds: int) -> bool:
-    """Give each event one hook of ours, and return whether the file has changed. Raises MnemologError, OSError."""
+def install_hooks(path: Path, command: str, timeout_seconds: int, shell: str | None = None) -> bool:
+    """Give each event one hook of ours, and return whether the file has changed. Raises MnemologError, OSError.
+
+    The entries name the `shell`, if one is given.
+    """
     text, settings = _read_settings(path)
-    hook = {"type": "command", "command": command, "timeout": timeout_seconds}
+    hook = {"type": "command", "command": command, "timeout": timeout_seconds} | ({"shell": shell} if shell else {})
     for event in EVENTS:
         groups = settings.setdefault("hooks", {}).setdefault(event, [])
         # An earlier one keeps its place, by which Codex knows the hooks that the person has approved.
         if installed := _find_own_hooks(groups):
+            if shell is None:
+                installed[0].pop("shell", None)
             installed[0].update(hook)
             _remove_hooks(groups, installed[1:])
         else:
@@ -94,9 +126,7 @@ def has_hooks(path: Path) -> bool:
 
 
 def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:
-    return [
-        hook for group in groups for hook in group.get("hooks", []) if _HOOK_COMMAND.fullmatch(str(hook.get("command")))
-    ]
+    return [hook for group in groups for hook in group.get("hooks", []) if is_own_command(str(hook.get("command")))]
 
 
 def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:

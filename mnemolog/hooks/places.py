@@ -1,14 +1,15 @@
-"""Where hooks keep their memory, and under which name."""
+"""Where hooks keep their memory, under which name, and with which token."""
 
 from __future__ import annotations
 
-import hashlib
 import os
+import re
 from pathlib import Path
 
-from mnemolog.domain.coding_agents import PROJECT_PREFIX
+from mnemolog.domain.values.errors import Malformed, MnemologError
+from mnemolog.settings.projects import name_project
 
-_NAME_CHARACTERS = 60
+__all__ = ["locate_folder", "locate_memory", "name_project", "read_token"]
 
 
 def locate_memory(data: str | None, url: str | None) -> Path | str:
@@ -27,24 +28,21 @@ def locate_folder() -> Path:
     return (user_data_path("mnemolog", appauthor=False) / "memory").resolve()
 
 
-def find_project_root(folder: Path) -> Path:
-    """Return the top of the Git work tree in which a folder is, or else the folder."""
-    folder = folder.resolve()
-    return next((parent for parent in (folder, *folder.parents) if (parent / ".git").exists()), folder)
+def read_token(file: str | None, memory: Path | str) -> str | None:
+    """Return the token in a file, if one is named. Raises MnemologError, which never quotes the file."""
+    if not file:
+        return None
+    if isinstance(memory, Path):
+        message = "--token-file is for a server: name it with --to"
+        raise MnemologError(message)
+    from mnemolog.domain.text_files import text_of
 
-
-def name_project(folder: Path) -> str:
-    """Return the agent of a project: its name, and a digest of its path, which all its work trees share."""
-    project = _find_repository(find_project_root(folder))
-    name = "".join(filter(str.isprintable, project.name.removesuffix(".git")))[:_NAME_CHARACTERS]
-    return f"{PROJECT_PREFIX}{name}-{hashlib.sha256(os.fsencode(project)).hexdigest()[:8]}"
-
-
-def _find_repository(root: Path) -> Path:
-    """Return the main work tree or the bare repository of a linked work tree, or else `root`."""
     try:
-        git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
-        common_folder = (git_folder / os.fsdecode((git_folder / "commondir").read_bytes()).strip()).resolve()
-    except (OSError, ValueError):
-        return root
-    return common_folder.parent if common_folder.name == ".git" else common_folder
+        token = text_of(Path(file).expanduser().read_bytes()).strip()
+    except (OSError, Malformed) as error:
+        message = f"the token's file {file} cannot be read: {error.strerror if isinstance(error, OSError) else error}"
+        raise MnemologError(message) from None
+    if not re.fullmatch(r"[\w.~+/-]+=*", token, re.ASCII):
+        message = f"{file} must have a token and nothing else"
+        raise MnemologError(message)
+    return token

@@ -20,8 +20,8 @@ from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
 from mnemolog.settings.settings import MEANINGS, PREFIX, SECRETS, BadConfiguration, Settings, without_passwords
 
-_OTHER_VARIABLES = re.compile(r"MNEMOLOG_(URL|TOKEN|MCP_.*|TEST_.*)")
-"""Variables that are no settings: for clients, for the MCP server, and for tests."""
+_OTHER_VARIABLES = re.compile(r"MNEMOLOG_(URL|TOKEN|HOOKS|MCP_.*|TEST_.*)")
+"""Variables that are no settings: for clients, hooks, the MCP server, and tests."""
 _FILE_SUFFIX = "_file"
 _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import shutil
 
 import pytest
 
@@ -13,6 +15,9 @@ pytestmark = pytest.mark.unit
 
 EVENTS = ["SessionStart", "UserPromptSubmit", "Stop"]
 THEIRS = {"type": "command", "command": "mnemolog-extras hook && say 'fertig ✓'"}
+
+
+POWERSHELL = os.environ.get("TEST_POWERSHELL") or shutil.which("pwsh")
 
 
 @pytest.fixture
@@ -53,6 +58,84 @@ def test_a_project_has_its_hooks_at_its_top(sandbox):
     assert not (sandbox.home / ".codex").exists()
 
 
+def add_work_tree(sandbox):
+    commit = "git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a"
+    sandbox.run("sh", "-c", f"git init -q && {commit} && git worktree add -q ../tree").check_returncode()
+    return sandbox.root / "tree"
+
+
+def list_commands(path):
+    events = json.loads(path.read_bytes()).get("hooks", {})
+    return [hook["command"] for groups in events.values() for group in groups for hook in group["hooks"]]
+
+
+@pytest.mark.parametrize("verb", ["install", "uninstall"])
+def test_the_hooks_of_an_earlier_release_leave_the_shared_settings(sandbox, verb):
+    tree = add_work_tree(sandbox)
+    shared_paths = [top / ".claude/settings.json" for top in (sandbox.project, tree)]
+    for path in shared_paths:
+        path.parent.mkdir()
+        earlier = {"type": "command", "command": "/old/mnemolog hook --data /memory"}
+        path.write_text(json.dumps({"hooks": {"Stop": [{"hooks": [THEIRS, earlier]}]}}))
+    output = sandbox.mnemolog("hooks", verb, "claude-code", "--project", cwd=tree)
+    for path in shared_paths:
+        assert list_commands(path) == [THEIRS["command"]]
+        assert str(path) in output
+    assert (sandbox.project / ".claude/settings.local.json").exists() is (verb == "install")
+
+
+def test_a_repository_of_the_home_folder_is_no_project_of_all_below_it(sandbox):
+    folders = [sandbox.home / name for name in (".git", "notes", "taxes")]
+    for folder in folders:
+        folder.mkdir()
+    sandbox.mnemolog("hooks", "install", "codex", "--project", cwd=folders[1])
+    assert len(list_commands(folders[1] / ".codex/hooks.json")) == len(EVENTS)
+    assert sandbox.mnemolog("hooks", "agent", cwd=folders[2]).startswith("project:taxes-")
+    done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--project", cwd=sandbox.home)
+    assert (done.returncode, "leave out --project" in done.stderr) == (1, True)
+    assert not (sandbox.home / ".codex").exists()
+
+
+@pytest.mark.parametrize("shell", ["sh", "powershell"])
+def test_a_hook_runs_from_any_path_and_is_known_again(sandbox, shell):
+    if shell == "powershell" and not POWERSHELL:
+        pytest.skip("PowerShell was not tried: there is no pwsh, and TEST_POWERSHELL names none")
+    program = sandbox.home / 'Ann\u2019s "tools" (é) & `more`; #1' / "mnemolog"
+    program.parent.mkdir()
+    program.symlink_to(MNEMOLOG)
+    path = sandbox.home / ".codex/hooks.json"
+    for _ in range(2):
+        sandbox.run(program, "hooks", "install", "codex", "--shell", shell, "--user=-a.b, @c").check_returncode()
+    command, *others = list_commands(path)
+    assert others == [command] * 2
+
+    program.unlink()
+    program.symlink_to(sandbox.root / "echo")
+    (sandbox.root / "echo").write_text('#!/bin/sh\nprintf "%s\\n" "$@"; cat')
+    (sandbox.root / "echo").chmod(0o700)
+    runner = ["sh", "-c"] if shell == "sh" else [POWERSHELL, "-NoProfile", "-Command"]
+    done = sandbox.run(*runner, command, stdin="évent")
+    assert done.stdout.splitlines() == ["hook", "--data", str(sandbox.folder), "--user=-a.b, @c", "évent"], done.stderr
+    assert uninstall_hooks(path)
+    assert list_commands(path) == []
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "cause"),
+    [
+        (None, ["--to", "http://127.0.0.1:8798"], "cannot be read"),
+        ("MNEMOLOG_TOKEN=wombat\n", ["--to", "http://127.0.0.1:8798"], "a token and nothing else"),
+        ("wombat", [], "is for a server"),
+    ],
+)
+def test_a_wrong_token_file_is_refused_and_not_quoted(sandbox, content, options, cause):
+    if content:
+        (sandbox.project / "token").write_text(content)
+    done = sandbox.run(MNEMOLOG, "hooks", "install", "codex", "--token-file", "token", *options)
+    assert (done.returncode, cause in done.stderr, "wombat" in done.stderr) == (1, True, False)
+    assert not (sandbox.home / ".codex").exists()
+
+
 @pytest.mark.parametrize("text", ['{"a": 1, // why\n}', '{"hooks": {"Stop": {}}}', '{"a": 1, "a": 2}'])
 def test_a_file_that_cannot_be_parsed_is_left_alone(sandbox, text):
     path = sandbox.home / "hooks.json"
@@ -76,6 +159,10 @@ def test_hooks_for_both_the_user_and_a_project_get_a_warning(sandbox):
         ("'/my tools/mnemolog' hook --data '/a & b' --user 'o'\"'\"'neil'", True),
         ('"C:/Program Files/mnemolog.exe" hook --data C:/memory', True),
         ("'/my tools/python' -P -m mnemolog.runtime.cli hook", True),
+        ("'/Ann'\"'\"'s tools/mnemolog' hook --data /memory", True),
+        ("& 'C:/Ann''s tools/mnemolog.exe' hook --data 'C:\\a b\\'", True),
+        ("/my\\ tools/mnemolog hook", True),
+        ("mnemolog hook > log", False),
         ("notify-send mnemolog hook finished", False),
         ("./lint.sh && mnemolog hook", False),
         ("mnemolog hook | tee log", False),

@@ -1,0 +1,72 @@
+"""A small process that stands in for the hooks while their conversations rest.
+
+A holder learns for a program only while that is connected, and a hook has ended long before `learn_after`. So hooks
+leave this process behind, one for each folder and settings. Each hook touches its lock file, and it ends when none has
+done so for a while, or with the holder. The settings come through a pipe, as they may have a key.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import sys
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from mnemolog.domain.values.errors import MnemologError
+from mnemolog.files import FileLock
+from mnemolog.folder.sharing.guest import ANY_MODEL, Guest
+from mnemolog.folder.sharing.protocol import CHANNEL, LEARN_WHEN_IDLE, Call, HolderGone
+
+_LOOK_SECONDS = 1.0
+
+
+def keep_learning(folder: Path, program: str, seconds: float) -> None:
+    """Have the folder's holder learn for a program's settings during the next `seconds`. Raises OSError."""
+    lock = _make_lock(folder, program)
+    lock.path.touch()
+    if lock.is_locked():
+        return
+    import subprocess
+
+    process = subprocess.Popen(  # noqa: S603 -- our own module
+        [sys.executable, "-P", "-m", __name__],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,  # The agent would wait for the end of the hook's own output.
+        stderr=subprocess.DEVNULL,
+        cwd=folder.anchor,
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
+        start_new_session=True,
+        creationflags=getattr(subprocess, "CREATE_NO_WINDOW", 0),
+    )
+    if process.stdin:
+        with process.stdin as pipe:
+            pipe.write(json.dumps([str(folder), program, seconds]).encode())
+
+
+def _make_lock(folder: Path, program: str) -> FileLock:
+    return FileLock(folder / CHANNEL / f"learner-{hashlib.sha256(program.encode()).hexdigest()[:16]}.lock")
+
+
+def _request_learning(folder: Path, program: str) -> None:
+    with suppress(HolderGone, MnemologError):
+        Guest(folder, ANY_MODEL).call(Call(LEARN_WHEN_IDLE, program=program))
+
+
+def main() -> None:
+    """Keep the request open, unless another process does."""
+    folder, program, seconds = json.load(sys.stdin)
+    lock = _make_lock(Path(folder), program)
+    if not lock.acquire():
+        return
+    request = threading.Thread(target=_request_learning, args=(Path(folder), program), daemon=True)
+    request.start()
+    while request.is_alive() and time.time() - lock.path.stat().st_mtime < seconds:
+        request.join(_LOOK_SECONDS)
+
+
+if __name__ == "__main__":
+    main()

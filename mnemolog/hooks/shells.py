@@ -1,0 +1,40 @@
+"""Write the command of a hook for the shell that runs it, and know it again."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+
+SH, POWERSHELL = SHELLS = ("sh", "powershell")
+_SINGLE_QUOTES = "'\u2018\u2019\u201a\u201b"
+"""PowerShell takes each of these for a single quote."""
+_WORD = r"""(?:'[^']*+'|"(?:\\"|[^"])*+"|\\.|[^\s'"&|;<>])++"""
+_PROGRAM = r"""(?:.*[/\\]|['"])?mnemolog(?i:\.exe)?['"]?"""
+_MODULE = ["-m", "mnemolog.runtime.cli", "hook"]
+
+
+def join_words(words: Sequence[str], shell: str) -> str:
+    """Return the command that runs a program with its arguments."""
+    if shell == SH:
+        return shlex.join(words)
+    command = " ".join(map(_quote_for_powershell, words))
+    # Without the call operator, a quoted program is only a text.
+    return f"& {command}" if command.startswith("'") else command
+
+
+def _quote_for_powershell(word: str) -> str:
+    if re.fullmatch(r"[A-Za-z/-][\w/.:=-]*|\d+", word):
+        return word
+    return "'" + re.sub(f"[{_SINGLE_QUOTES}]", r"\g<0>\g<0>", word) + "'"
+
+
+def is_own_command(command: str) -> bool:
+    """Tell whether a command only runs our hook. One in which the person does more belongs to the person."""
+    command = command.strip().removeprefix("& ")
+    if not re.fullmatch(rf"{_WORD}(?: +{_WORD})*+", command):
+        return False
+    program, *arguments = re.findall(_WORD, command)
+    if re.fullmatch(_PROGRAM, program, re.DOTALL):
+        return arguments[:1] == ["hook"]
+    return arguments[: len(_MODULE)] == _MODULE or ["-P", *_MODULE] == arguments[: len(_MODULE) + 1]

@@ -1,0 +1,85 @@
+"""Which project a folder belongs to, and whether its person has switched the memory off there.
+
+The hooks of coding agents and the import of their transcripts both go by this.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from pathlib import Path, PurePath
+
+from mnemolog.domain.coding_agents import PROJECT_PREFIX
+
+_NAME_CHARACTERS = 60
+
+
+def find_work_tree(folder: Path) -> Path:
+    """Return the top of the Git work tree in which a folder is, or else the folder.
+
+    A repository of the home folder keeps its owner's settings. It does not make one project of all that is below it.
+    """
+    folder = Path(os.path.realpath(folder))
+    home = Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 -- it does not raise without a home
+    for candidate in (folder, *folder.parents):
+        if candidate == home:
+            break
+        if os.path.exists(candidate / ".git"):  # noqa: PTH110 -- it does not raise for a folder of another user
+            return candidate
+    return folder
+
+
+def find_project(folder: Path) -> Path:
+    """Return what all work trees of a folder's project share: the main one, or the bare repository."""
+    root = find_work_tree(folder)
+    try:
+        git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()
+        common_folder = (git_folder / os.fsdecode((git_folder / "commondir").read_bytes()).strip()).resolve()
+    except (OSError, ValueError):
+        return root
+    return common_folder.parent if common_folder.name == ".git" else common_folder
+
+
+def name_project(folder: Path) -> str:
+    """Return the agent of the project in which a folder is."""
+    return name_agent(find_project(folder))
+
+
+def name_agent(project: PurePath) -> str:
+    """Return the agent of a project, which need not be on this machine: its name, and a digest of its path."""
+    name = "".join(filter(str.isprintable, project.name.removesuffix(".git")))[:_NAME_CHARACTERS]
+    return f"{PROJECT_PREFIX}{name}-{_hash_path(project)[:8]}"
+
+
+def find_switched_off(folder: Path) -> Path | None:
+    """Return the folder's project, or a folder above, if the memory is switched off there."""
+    try:
+        switches = _locate_switches()
+    except ModuleNotFoundError:  # An import into a server needs no extra, and without one there are no hooks.
+        return None
+    if not switches.is_dir():
+        return None
+    project, folder = find_project(folder), Path(os.path.realpath(folder))
+    candidates = (project, *project.parents, folder, *folder.parents)
+    return next((candidate for candidate in candidates if (switches / _hash_path(candidate)).exists()), None)
+
+
+def switch_off(project: Path) -> None:
+    """Switch the memory off in a project. Nothing is written into the project. Raises OSError."""
+    _locate_switches().mkdir(parents=True, exist_ok=True)
+    (_locate_switches() / _hash_path(project)).write_bytes(os.fsencode(project) + b"\n")
+
+
+def switch_on(project: Path) -> None:
+    """Undo `switch_off`. Raises OSError."""
+    (_locate_switches() / _hash_path(project)).unlink(missing_ok=True)
+
+
+def _locate_switches() -> Path:
+    from platformdirs import user_config_path
+
+    return user_config_path("mnemolog", appauthor=False) / "hooks-off"
+
+
+def _hash_path(path: PurePath) -> str:
+    return hashlib.sha256(os.fsencode(path)).hexdigest()
