@@ -29,7 +29,9 @@ def add_import(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("files", nargs="+", type=Path, metavar="FILE", help=f"a file, folder or zip archive: {FORMATS}")
     parser.add_argument("--user", help="whose data it is; of an export with several people, the others are left out")
     parser.add_argument("--from-user", metavar="NAME", help="that person's name, id or address in the export")
-    parser.add_argument("--agent", help=f"the agent that gets the data (default {AGENT})")
+    parser.add_argument(
+        "--agent", help=f"the agent that gets the data (default {AGENT}; a coding agent's goes to its project)"
+    )
     parser.add_argument("--dates", choices=list(_DAY_FIRST), help="how to read a date such as 01/02/2026")
     parser.add_argument("--dry-run", action="store_true", help="show what would be added, without writing it")
     add_connection_options(parser)
@@ -55,12 +57,16 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     if unlisted := report.failed - len(report.problems):
         sys.stderr.write(f"mnemolog: and {unlisted:,} more\n")
     if report.new_messages + report.new_memories > _QUICKLY_EMBEDDED_TEXTS and not (options.dry_run or options.json):
-        sys.stdout.write(f"to search them by meaning at once, run: {escape_controls(_name_index_command(options))}\n")
+        for agent in report.projects or [options.agent]:
+            command = _name_index_command(options, agent)
+            sys.stdout.write(f"to search them by meaning at once, run: {escape_controls(command)}\n")
     return int(report.failed > 0)
 
 
-def _name_index_command(options: argparse.Namespace) -> str:
-    values = {name: getattr(options, name, None) for name in ("user", "agent", "data", "to", "tenant")}
+def _name_index_command(options: argparse.Namespace, agent: str | None) -> str:
+    values = {name: getattr(options, name, None) for name in ("user", "agent", "data", "to", "tenant")} | {
+        "agent": agent
+    }
     return shlex.join(["mnemolog", "index", *(f"--{name}={value}" for name, value in values.items() if value)])
 
 
@@ -94,6 +100,7 @@ def _describe_report(report: ImportReport, *, dry_run: bool) -> Iterator[str]:
         "left out, as they were not to be remembered": report.private,
         "left out, without a visible text or a role": report.skipped,
         "roles that are not user, assistant, system or tool": ", ".join(report.unknown_roles),
+        "projects": ", ".join(report.projects),
         "files without chats or memories": ", ".join(Path(name).name for name in report.ignored_files),
     }
     yield from (f"{remark}: {value}" for remark, value in remarks.items() if value)

@@ -4,8 +4,8 @@
         report = import_items(memory, read_exports([Path("export.zip")]), user="ann")
 
 `files` opens archives and folders, `json_stream` and `tables` cut a file into records, a reader in `readers` turns a
-record into items, `owners` decides whose they are, and `writer` stores what is new. All of it streams: one conversation
-is in memory at a time.
+record into items, `owners` decides whose they are, `projects` where those of coding agents belong, and `writer` stores
+what is new. All of it streams: one conversation is in memory at a time.
 """
 
 from __future__ import annotations

@@ -65,13 +65,14 @@ def find_files(path: Path, archives: ExitStack) -> list[ExportFile]:
             return _list_folder(path, archives)
         if path.suffix.lower() == ".zip" or (path.is_file() and zipfile.is_zipfile(path)):
             return _list_archive(path, archives)
-        return [_describe_file(path, named=True)]
+        return [describe_file(path, named=True)]
     except OSError as error:
         message = f"{error.filename or path} cannot be read: {error.strerror}"
         raise Unavailable(message) from error
 
 
-def _describe_file(path: Path, *, named: bool = False) -> ExportFile:
+def describe_file(path: Path, *, named: bool = False) -> ExportFile:
+    """Return a file on the disk. Raises OSError."""
     return ExportFile(str(path), _strip_gz(path), path.stat().st_size, lambda: path.open("rb"), named)
 
 
@@ -80,7 +81,7 @@ def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
     archived_files = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
-    return _choose_files([_describe_file(path) for path in paths]) + archived_files
+    return _choose_files([describe_file(path) for path in paths]) + archived_files
 
 
 def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:

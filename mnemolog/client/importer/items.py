@@ -21,6 +21,17 @@ class Account(NamedTuple):
     shared: bool = False
 
 
+class Project(NamedTuple):
+    """The project of a coding agent's transcript or note, as the `agent` under which hooks keep its memory.
+
+    `is_off`: its person has switched the hooks off there. `is_guessed`: its folder is unknown, so no hook reads it.
+    """
+
+    agent: str
+    is_off: bool = False
+    is_guessed: bool = False
+
+
 class OwnerHint(NamedTuple):
     """A field that is not read as an item's owner, and the person that it seems to name."""
 
@@ -63,6 +74,7 @@ class Chat:
     account: Account | None = None
     transcript: bool = False
     owner_hints: frozenset[OwnerHint] = field(default=frozenset(), compare=False, repr=False)
+    project: Project | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,13 +94,14 @@ class ExportedMemory:
     account: Account | None = None
     former_key: str = ""
     owner_hints: frozenset[OwnerHint] = field(default=frozenset(), compare=False, repr=False)
+    project: Project | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
     """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role.
 
-    `origin` is that of a notes file without notes.
+    `origin` and `project` are those of a notes file without notes.
     """
 
     count: int = 1
@@ -96,6 +109,7 @@ class Skipped:
     role: str = ""
     cause: SkipCause = "unseen"
     origin: str = ""
+    project: Project | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,10 +23,11 @@ from mnemolog.client.importer.fields import (
     hash_text,
 )
 from mnemolog.client.importer.files import NOTES, TABLES, ExportFile, find_files
-from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Record, Skipped
+from mnemolog.client.importer.items import Chat, ExportedMemory, Item, Problem, Project, Record, Skipped
 from mnemolog.client.importer.json_stream import JsonStream
 from mnemolog.client.importer.owner_hints import add_owner_hints, find_owner_hints
 from mnemolog.client.importer.person import ExportedPerson
+from mnemolog.client.importer.projects import ClaudeFolders, find_transcript_project
 from mnemolog.client.importer.readers import (
     FORMATS,
     FormatReader,
@@ -47,6 +48,7 @@ from mnemolog.client.importer.readers import (
 )
 from mnemolog.client.importer.tables import read_table
 from mnemolog.domain import text_files
+from mnemolog.domain.masking import mask_secrets
 from mnemolog.domain.values.errors import Malformed
 
 # The first reader that accepts a record gets it, so the products' chat formats come before plain `messages`.
@@ -85,13 +87,16 @@ def read_exports(
             is_understood = False
             addresses = _read_addresses(files)
             folders_with_chats = {file.path.parent.parent for file in files if file.path.parent.name == "chats"}
+            claude_folders = ClaudeFolders(files)
             for file in files:
+                if claude_folders.is_working_file(file):
+                    continue
                 if file.path.name == gemini_cli.PROMPT_LOG and file.path.parent in folders_with_chats:
                     yield Skipped(0, file.label)
                     continue
                 tally = _Tally()
                 source = Source(file.path.stem, day_first, addresses.get(file.path.parent, {}))
-                for item in _read_file(file, read_blocks(file), source):
+                for item in _read_file(file, read_blocks(file), source, claude_folders):
                     tally.add(item)
                     yield replace(item, detail=f"{file.label}: {item.detail}") if isinstance(item, Problem) else item
                 is_understood |= tally.understood
@@ -155,11 +160,11 @@ def _read_addresses(files: Iterable[ExportFile]) -> dict[PurePath, dict[str, str
     return addresses
 
 
-def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Iterator[Item]:
+def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source, folders: ClaudeFolders) -> Iterator[Item]:
     suffix = file.path.suffix.lower()
     try:
         if suffix in NOTES:
-            yield from _read_notes(file, blocks, source)
+            yield from _read_notes(file, blocks, source, folders.find_project(file))
         elif suffix == ".zst":
             yield Problem("it is packed with Zstandard; unpack a copy with `zstd -d`, and import that")
         elif suffix in TABLES:
@@ -170,12 +175,16 @@ def _read_file(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Ite
         yield Problem(str(error))
 
 
-def _read_notes(file: ExportFile, blocks: Iterator[bytes], source: Source) -> Iterator[Item]:
+def _read_notes(file: ExportFile, blocks: Iterator[bytes], source: Source, project: Project | None) -> Iterator[Item]:
     path = str(Path(file.label.removesuffix(".gz")).resolve())
-    lines = (text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1))
-    notes = markdown.read_notes(lines, source.stem, path)
+    lines: Iterable[str] = (
+        text_files.check_line(line, number) for number, line in enumerate(text_files.lines(blocks), 1)
+    )
     try:
-        yield next(notes, Skipped(0, origin=hash_text(path)))
+        if project is not None:  # The file is masked as a whole, as a private key has several lines.
+            lines = mask_secrets("\n".join(lines)).split("\n")
+        notes = (replace(note, project=project) for note in markdown.read_notes(lines, source.stem, path))
+        yield next(notes, Skipped(0, origin=hash_text(path), project=project))
         yield from notes
     except Malformed as error:
         yield Problem(str(error), origin=hash_text(path))
@@ -202,9 +211,12 @@ def read_records(records: Iterable[Record | Problem], source: Source) -> Iterato
         sorted_rows = rows.execute("SELECT * FROM rows ORDER BY reader, chat, rowid")
         for (reader, _), group in groupby(sorted_rows, key=lambda row: row[:2]):
             places, chat = zip(*((place, json.loads(text)) for *_, place, text in group), strict=True)
-            yield from _catch_record_errors(
-                f"the conversation from {places[0]}", _ALL_ROW_READERS[reader].read_rows(chat, source)
-            )
+            items = _ALL_ROW_READERS[reader].read_rows(chat, source)
+            for item in _catch_record_errors(f"the conversation from {places[0]}", items):
+                if isinstance(item, Chat) and item.transcript:
+                    yield replace(item, project=find_transcript_project(chat))
+                else:
+                    yield item
 
 
 def _unwrap(value: object, depth: int = 0) -> Iterator[Fields]:

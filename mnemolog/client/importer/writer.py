@@ -4,7 +4,7 @@
    export's is stored beside it as `name/2`, without what an undo has withdrawn from the other.
 2. A memory is known by its key. It follows the export until somebody corrects or retires it here.
 3. A note that its file no longer has is retired, and so is a memory that has expired in the export.
-4. A transcript that hooks have stored is completed where they have put it, under its project.
+4. A coding agent's transcript or note goes to its project. What hooks have stored is completed where they have put it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,16 @@ from itertools import pairwise
 from typing import Any, cast
 
 from mnemolog.client.errors import Conflict, Invalid, NotFound
-from mnemolog.client.importer.items import ORIGIN, Chat, ExportedMemory, ExportedMessage, Item, Problem, Skipped
+from mnemolog.client.importer.items import (
+    ORIGIN,
+    Chat,
+    ExportedMemory,
+    ExportedMessage,
+    Item,
+    Problem,
+    Project,
+    Skipped,
+)
 from mnemolog.client.importer.owners import Owners
 from mnemolog.client.importer.person import ExportedPerson
 from mnemolog.client.models import Entry, Message
@@ -28,7 +37,7 @@ from mnemolog.client.synchronous import Memory
 from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
 from mnemolog.domain.export_format import PersonExport
 from mnemolog.domain.integrity import canonical_json
-from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.masking import MASK, mask_secrets
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import NAME_LIMIT
 
@@ -52,6 +61,7 @@ class ImportReport:
     items got the time of the import. `expired` memories and `private` conversations are left out, as the export asks.
     `retired` memories are no longer in it. `failed` counts the `problems`; all lists end after `MAX_LISTED` entries.
     Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
+    `projects` are the agents that the transcripts and notes of coding agents go to.
     """
 
     conversations: int = 0
@@ -74,6 +84,7 @@ class ImportReport:
     events: int = 0
     new_events: int = 0
     new_spaces: int = 0
+    projects: list[str] = field(default_factory=list)
 
     def add_skipped(self, item: Skipped) -> None:
         """Count something that is no message or memory."""
@@ -106,6 +117,7 @@ def import_items(
 
     `user` gets the items that name nobody, `user` or `from_user`, and all items if they name only one person. Without
     `user`, each item goes to the person it names.
+    Without `agent`, the transcripts and notes of coding agents go to their projects, and all else to `AGENT`.
     `memory` may be a function, so that nothing is opened for a file without items. Raises Invalid, Unavailable.
     """
     writer = _Writer(memory, write=write)
@@ -119,22 +131,16 @@ def import_items(
         elif isinstance(item, Problem):
             report.add_problem(item.detail)
             unreadable_origins.add(item.origin)
-        elif isinstance(item, Skipped):
-            report.add_skipped(item)
-            if item.origin and user:
-                writer.add_origin(user, agent or AGENT, item.origin)
-        elif isinstance(item, Chat):
-            writer.add_chat(item, agent or AGENT)
         elif isinstance(item, ExportedPerson):
             writer.add_person(item, agent)
         else:
-            writer.add_memory(replace(item, agent=agent or item.agent or AGENT))
+            writer.add_item(replace(item, project=None) if agent else item, user, agent)
     writer.flush_memories()
     writer.flush_listed(agent)
     writer.retire_stale_notes(unreadable_origins)
     for problem in (*([] if report.retired else empty_file_problems), *owners.list_problems()):
         report.add_problem(problem)
-    report.notices += owners.list_notices()[:MAX_LISTED]
+    report.notices += [*writer.list_notices(), *owners.list_notices()][:MAX_LISTED]
     return report
 
 
@@ -151,6 +157,7 @@ class _Writer:
         self._superseded: list[Entry] = []
         self._projects: dict[str, dict[str, str]] = {}
         self._listed: dict[str, list[PersonExport]] = defaultdict(list)
+        self._transcripts_in_general = 0
         self.report = ImportReport()
 
     @property
@@ -158,6 +165,42 @@ class _Writer:
         if callable(self._source):
             self._source = self._source()
         return self._source
+
+    def add_item(self, item: Chat | ExportedMemory | Skipped, user: str | None, agent: str | None) -> None:
+        project = item.project
+        if project and project.is_off:
+            self.report.private += not isinstance(item, Skipped)
+        elif isinstance(item, Chat):
+            self.add_chat(item, agent or AGENT)
+        elif isinstance(item, ExportedMemory):
+            if project:
+                self._note_project(project)
+                # Release 0.2.0 has put the notes of every project into the general memory. They are retired there.
+                self.add_origin(item.user, AGENT, item.metadata[ORIGIN])
+            self.add_memory(replace(item, agent=project.agent if project else agent or item.agent or AGENT))
+        else:
+            self.report.add_skipped(item)
+            if item.origin and user:
+                self.add_origin(user, agent or AGENT, item.origin)
+                self.add_origin(user, project.agent if project else agent or AGENT, item.origin)
+
+    def _note_project(self, project: Project) -> None:
+        report = self.report
+        if project.agent in report.projects or len(report.projects) == MAX_LISTED:
+            return
+        report.projects.append(project.agent)
+        if project.is_guessed:
+            report.notices.append(
+                f"the folder of some notes is unknown, so they go to {project.agent}, which no hook reads:"
+                " import them again with the --agent of their project"
+            )
+
+    def list_notices(self) -> list[str]:
+        notice = (
+            f"an earlier import has put {self._transcripts_in_general:,} of these transcripts into the general memory,"
+            " which every project reads: delete them there and import again, to move them to their projects"
+        )
+        return [notice] if self._transcripts_in_general else []
 
     def add_person(self, person: ExportedPerson, agent: str | None) -> None:
         export = person.export
@@ -201,7 +244,8 @@ class _Writer:
         place = f"conversation {chat.name[:100]!r}"
         try:
             if project := self._find_project(chat):
-                name, new_indexes = chat.name, self._find_unhooked(chat, project, agent)
+                self._note_project(Project(project))
+                name, new_indexes = self._choose_in_project(chat, project, agent)
                 agent = project
             else:
                 name, new_indexes = self._choose_conversation(chat, agent)
@@ -217,9 +261,10 @@ class _Writer:
         )
 
     def _find_project(self, chat: Chat) -> str | None:
-        """Return the agent under which hooks have stored a chat, if they have."""
+        """Return the agent of a transcript's project: where hooks have stored it, or else where they would."""
+        own_project = chat.project.agent if chat.project else None
         if not chat.transcript or self._memory is None:
-            return None
+            return own_project
         if chat.user not in self._projects:
             stored = self._memory.conversations(user=chat.user)
             self._projects[chat.user] = {
@@ -227,15 +272,24 @@ class _Writer:
                 for conversation in stored
                 if conversation.agent.startswith(PROJECT_PREFIX)
             }
-        return self._projects[chat.user].get(chat.name)
+        return self._projects[chat.user].get(chat.name, own_project)
 
-    def _find_unhooked(self, chat: Chat, project: str, agent: str) -> Sequence[int]:
-        """Return the places of the messages that neither hooks have stored, nor an import before them."""
-        hooked, imported = (
+    def _choose_in_project(self, chat: Chat, project: str, agent: str) -> tuple[str, Sequence[int]]:
+        """Do for a project what `_choose_conversation` does. An earlier import may have gone to `agent`."""
+        stored, imported = (
             self._memory.conversation(chat.name, user=chat.user, agent=owner).messages() if self._memory else []
             for owner in (project, agent)
         )
+        times = {datetime.fromisoformat(message.created) for message in chat.messages if message.created}
+        if not imported and all(message.created in times for message in stored):  # No hook has written any of it.
+            return self._choose_conversation(chat, project)
+        self._transcripts_in_general += bool(imported) and agent == AGENT and chat.project is not None
+        return chat.name, self._find_unhooked(chat, stored, imported)
+
+    def _find_unhooked(self, chat: Chat, hooked: Sequence[Message], imported: Sequence[Message]) -> Sequence[int]:
+        """Return the places of the messages that neither hooks have stored, nor an import before them."""
         # A hook knows neither the times of the transcript, nor how it lays out the parts of a message.
+        hooked, imported = _mask_as_now(hooked, chat), _mask_as_now(imported, chat)
         messages = [ExportedMessage(message.role, _normalize_text(message.text), None) for message in chat.messages]
         missing_indexes = [
             _find_new(
@@ -321,11 +375,12 @@ class _Writer:
 
     def _is_retired(self, item: ExportedMemory, keys: Sequence[str]) -> bool:
         """Tell whether somebody has retired the memory here."""
-        owner = item.user, item.agent
-        if owner not in self._retired:
-            entries = self._list_memories(user=item.user, agent=item.agent, retired=True)
-            self._retired[owner] = {entry.key for entry in entries if RETIRED_BY_IMPORT not in entry.metadata}
-        return not self._retired[owner].isdisjoint(keys)
+        owners = [(item.user, agent) for agent in ([item.agent, AGENT] if item.project else [item.agent])]
+        for user, agent in owners:
+            if (user, agent) not in self._retired:
+                entries = self._list_memories(user=user, agent=agent, retired=True)
+                self._retired[user, agent] = {entry.key for entry in entries if RETIRED_BY_IMPORT not in entry.metadata}
+        return any(not self._retired[owner].isdisjoint(keys) for owner in owners)
 
     def _list_memories(self, **conditions: Any) -> Iterator[Entry]:
         after = None
@@ -461,10 +516,36 @@ def _normalize_text(text: str) -> str:
     return "".join(prepare_text(text).split())
 
 
+def _mask_as_now(stored: Sequence[Message], chat: Chat) -> list[Message]:
+    """Return stored messages with the texts of their transcript. Earlier releases have masked less of them, or more."""
+    texts = dict.fromkeys((message.role, message.text) for message in chat.messages)
+
+    def find_text(message: Message) -> str:
+        text = mask_secrets(message.text)
+        if MASK not in text or (message.role, text) in texts:
+            return text
+        pieces = text.split(MASK)
+        return next((other for role, other in texts if role == message.role and _has_pieces(other, pieces)), text)
+
+    return [replace(message, text=find_text(message)) for message in stored]
+
+
+def _has_pieces(text: str, pieces: Sequence[str]) -> bool:
+    """Tell whether a text consists of these pieces, with anything between them."""
+    if not any(pieces) or not text.startswith(pieces[0]) or not text.endswith(pieces[-1]):
+        return False
+    position = 0
+    for piece in pieces:
+        if (position := text.find(piece, position)) < 0:
+            return False
+        position += len(piece)
+    return True
+
+
 def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
     """Return the places of the messages that are not stored yet, or None if the stored ones are another chat."""
-    if chat.transcript:  # Earlier releases have imported it with its secrets.
-        stored = [replace(message, text=mask_secrets(message.text)) for message in stored]
+    if chat.transcript:
+        stored = _mask_as_now(stored, chat)
         chat = replace(chat, messages=[replace(message, raw=mask_secrets(message.raw)) for message in chat.messages])
     numbers = _match_messages(stored, chat.messages)
     stored_numbers = {message.number for message in stored}

@@ -1,0 +1,132 @@
+"""The transcripts and notes of coding agents go to their projects, masked."""
+
+import json
+import re
+import shutil
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client.importer import Chat, ExportedMessage, import_items, read_exports
+from mnemolog.settings.projects import name_project, switch_off
+
+pytestmark = pytest.mark.unit
+SECRET = "Zq7x9Lm2" + "Pw4Rt6Yb8Nc"
+AT = "2026-03-30T10:00:0{}+00:00"
+
+
+@pytest.fixture
+def memory():
+    with Memory(":memory:", model="hashing") as memory:
+        yield memory
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    (tmp_path / "my_shop-2" / ".git").mkdir(parents=True)
+    return tmp_path / "my_shop-2"
+
+
+@pytest.fixture
+def kept(shop, tmp_path):
+    """The folder that Claude Code keeps for the shop."""
+    folder = tmp_path / ".claude" / "projects" / re.sub("[^A-Za-z0-9]", "-", str(shop))
+    (folder / "memory").mkdir(parents=True)
+    (folder / "memory" / "git.md").write_text(f"---\nname: git\n---\nForce-push with DB_PASS={SECRET} here.\n")
+    return folder
+
+
+def write_transcript(folder, cwd, *turns):
+    steps = [
+        {"type": role, "sessionId": "monday", "cwd": str(cwd), "uuid": str(n + 1), "parentUuid": str(n)}
+        | {"timestamp": AT.format(n), "message": {"role": role, "content": text}}
+        for n, (role, text) in enumerate(turns)
+    ]
+    (folder / "monday.jsonl").write_text("".join(f"{json.dumps(step)}\n" for step in steps))
+
+
+def import_path(memory, path, **options):
+    report = import_items(memory, read_exports([path]), user="local", **options)
+    assert report.problems == []
+    return report
+
+
+def list_texts(memory, agent):
+    talks = [talk for talk in memory.conversations(user="local") if talk.agent == agent]
+    messages = [memory.conversation(talk.name, user="local", agent=agent).messages() for talk in talks]
+    return [item.text for items in (memory.list(user="local", agent=agent), *messages) for item in items]
+
+
+def test_all_that_claude_code_keeps_for_a_project_stays_in_it(memory, shop, kept):
+    write_transcript(kept, shop / "src", ("user", "Tidy the cart."))
+    (kept / "monday" / "tool-results").mkdir(parents=True)
+    (kept / "monday" / "tool-results" / "a.json").write_text('[{"type": "text", "text": "A fetched page."}]')
+    assert import_path(memory, kept.parent).projects == [name_project(shop)]
+    assert list_texts(memory, name_project(shop)) == ["Force-push with DB_PASS=[masked] here.", "Tidy the cart."]
+    assert list_texts(memory, "assistant") == []
+    report = import_path(memory, kept.parent)
+    assert (report.new_memories, report.new_messages, report.retired) == (0, 0, 0)
+
+    (kept / "memory" / "git.md").write_text("")
+    assert import_path(memory, kept.parent).retired == 1
+
+
+@pytest.mark.parametrize("part", ["..", "memory", "memory/git.md", "../../../copy.zip"])
+def test_notes_find_their_project_without_a_transcript(memory, shop, kept, part, tmp_path):
+    shutil.make_archive(str(tmp_path / "copy"), "zip", kept.parent)
+    import_path(memory, (kept / part).resolve())
+    assert list_texts(memory, name_project(shop)) == ["Force-push with DB_PASS=[masked] here."]
+
+
+def test_notes_of_an_unknown_folder_are_kept_apart(memory, shop, kept):
+    shutil.rmtree(shop)
+    report = import_path(memory, kept.parent)
+    assert "--agent" in report.notices[0]
+    assert (len(list_texts(memory, report.projects[0])), list_texts(memory, "assistant")) == (1, [])
+
+
+def test_a_path_of_another_system_is_not_the_present_project(memory, shop, tmp_path, monkeypatch):
+    monkeypatch.chdir(shop)
+    records = [
+        {"type": "session_meta", "payload": {"id": "s", "cwd": r"C:\Users\ann\bank"}},
+        {"type": "event_msg", "payload": {"type": "user_message", "message": "Count the money."}},
+    ]
+    (tmp_path / "rollout.jsonl").write_text("\n".join(map(json.dumps, records)))
+    (agent,) = import_path(memory, tmp_path / "rollout.jsonl").projects
+    assert agent.startswith("project:bank-")
+    assert list_texts(memory, agent) == ["Count the money."]
+
+
+def test_a_project_that_is_switched_off_is_imported_only_into_a_named_agent(memory, shop, kept):
+    write_transcript(kept, shop, ("user", "Tidy the cart."))
+    switch_off(shop)
+    report = import_path(memory, kept.parent)
+    assert (report.private, report.new_memories, report.new_messages) == (2, 0, 0)
+    import_path(memory, kept.parent, agent="archive")
+    assert list_texts(memory, "archive") == ["Force-push with DB_PASS=[masked] here.", "Tidy the cart."]
+
+
+def test_an_import_in_two_steps_equals_one(memory, shop, kept):
+    turns = [("user", "Tidy the cart."), ("assistant", "Let me look."), ("assistant", "It is tidy.")]
+    for count in (1, 3):
+        write_transcript(kept, shop, *turns[:count])
+        import_path(memory, kept / "monday.jsonl")
+    assert list_texts(memory, name_project(shop)) == [text for _, text in turns]
+
+
+def test_what_an_earlier_release_has_put_into_the_general_memory_is_not_doubled(memory, shop, kept):
+    texts = {
+        f"Why does DB_PASS={SECRET} fail?": f"Why does DB_PASS={SECRET} fail?",
+        "The Set-Cookie: theme=dark header lacks SameSite.": "The Set-Cookie: theme=[masked]",
+    }
+    earlier = [ExportedMessage("user", text, AT.format(n)) for n, text in enumerate(texts.values())]
+    import_items(memory, [Chat("monday", earlier)], user="local")
+    import_path(memory, kept / "memory", agent="assistant")
+    write_transcript(kept, shop, *(("user", text) for text in texts), ("assistant", "I see."))
+
+    report = import_path(memory, kept.parent)
+    assert list_texts(memory, name_project(shop)) == ["Force-push with DB_PASS=[masked] here.", "I see."]
+    assert list_texts(memory, "assistant") == list(texts.values())
+    assert "general memory" in report.notices[0]
