@@ -6,6 +6,10 @@ SETTINGS is a folder of public `.env.example` files, and TRANSCRIPTS one of Clau
 are sorted by name, and every second one is kept for checking. To measure another checkout's masking, run this file with
 that checkout in PYTHONPATH.
 
+The manual's figures are from the `.env.example` at the top of 28 repositories on GitHub, such as documenso/documenso,
+firefly-iii/firefly-iii and sahat/hackathon-starter, each saved as `OWNER+NAME`. The transcripts are the longest of each
+of 273 sessions in the branch entire/checkpoints/v1 of entireio/cli, each saved under its session's id.
+
 1. Each variable whose name looks like a secret's gets a made-up value of each kind, in each way of writing it. It is
    missed if six characters of the value are left in a row. So are all other names, with a random value.
 2. The files' own lines are settings and placeholders, and should stay. A few have a real-looking secret.
