@@ -16,13 +16,14 @@ from pathlib import Path
 from mnemolog.cluster.clients import cluster, redis_files
 from mnemolog.cluster.connection import Connections
 from mnemolog.cluster.inbox import KafkaInbox
+from mnemolog.cluster.topic_settings import TopicWatch
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.storage import Store
 from mnemolog.domain.ports.usage import HOUR
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import SECOND
-from mnemolog.domain.values.topics import COMMANDS, INBOX
+from mnemolog.domain.values.topics import COMMANDS, INBOX, USAGE
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.process.clock import now
 from mnemolog.server.retention.loop import RetentionPorts, build_retention_loop
@@ -40,6 +41,7 @@ _ROLE = "retention"
 _PAUSE_SECONDS = 5.0
 _EXPIRE_SECONDS = 60.0
 _MARK_SECONDS = 3_600.0
+_WATCH_SECONDS = 30.0
 
 
 class UsageFollower:
@@ -95,6 +97,8 @@ def _locate_erasures_file(settings: Settings) -> Path:
 class RetainingRole:
     """The retention loop as a role of a worker process. A host calls `run`, and `stop` to end it."""
 
+    name = _ROLE
+
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Does not connect yet."""
         self._settings = settings
@@ -115,6 +119,12 @@ class RetainingRole:
             places.append(points)
         self._retention_loop = build_retention_loop(settings, ports, now, watch.metrics, places)
         self._usage_follower = UsageFollower(settings, self._usage, store=connections.store)
+        self._topic_watch = TopicWatch(cluster(settings, _ROLE), [USAGE])
+
+    @property
+    def changed_settings(self) -> int:
+        """How many settings of the usage log have departed from the declared ones. No other worker uses that topic."""
+        return len(self._topic_watch.changes)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
         return await asyncio.gather(*map(self._connections.commands.submit, envelopes))
@@ -135,7 +145,9 @@ class RetainingRole:
             async with asyncio.TaskGroup() as group:
                 following = group.create_task(self._usage_follower.run())
                 expiring = group.create_task(self._expire_commands())
+                watching = group.create_task(self._topic_watch.run(_WATCH_SECONDS))
                 await self._retention_loop.run()
+                watching.cancel()
                 expiring.cancel()
                 following.cancel()
         finally:

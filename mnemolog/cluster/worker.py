@@ -48,14 +48,14 @@ def run(settings: Settings, role: str) -> None:
         Signatory(settings).ready()
     active_roles = list(roles.values()) if role == "all" else [roles[role]] if role in roles else []
     hosted: list[WorkerService] = [*active_roles]
-    if role in {"retention", "all"}:
-        hosted.append(RetainingRole(settings, watch))
+    retaining = [RetainingRole(settings, watch)] if role in {"retention", "all"} else []
+    hosted += retaining
     if settings.extract_url and role in {"extraction", "all"}:
         from mnemolog.cluster.extraction import ExtractionRole
 
         hosted.append(ExtractionRole(settings))
     if settings.health_port:
-        hosted.append(Health(settings, active_roles, watch.metrics))
+        hosted.append(Health(settings, active_roles, watch.metrics, retaining))
     sequences = role in {"sequencer", "all"}
     patience = PATIENCE_SECONDS + (settings.handover_seconds if sequences else 0)
     try:

@@ -70,13 +70,22 @@ _LABELS = ("role", "partition")
 MEDIA_TYPE = "text/plain; version=0.0.4"
 
 
-class MonitoredRole(Protocol):
-    """What the metrics need to know about a role."""
+class TopicWatcher(Protocol):
+    """A role that watches the settings of its topics."""
 
     @property
     def name(self) -> str:
         """The role's name."""
         ...
+
+    @property
+    def changed_settings(self) -> int:
+        """How many settings of its topics have departed from the declared ones since its start."""
+        ...
+
+
+class MonitoredRole(TopicWatcher, Protocol):
+    """What the metrics need to know about a role with partitions."""
 
     @property
     def joined(self) -> bool:
@@ -91,11 +100,6 @@ class MonitoredRole(Protocol):
     @property
     def waiting(self) -> str:
         """What it waits for while it has no partitions."""
-        ...
-
-    @property
-    def changed_settings(self) -> int:
-        """How many settings of its topics have departed from the declared ones since its start."""
         ...
 
     @property
@@ -168,6 +172,10 @@ class PartitionMetrics:
             "mnemolog_lag_seconds", "How old what it shows is: 0 at the topic's end.", _LABELS, registry=registry
         )
 
+    def show_changed_settings(self, watcher: TopicWatcher) -> None:
+        """Read how many settings of a role's topics have been changed."""
+        self._changed_settings.labels(watcher.name).set(watcher.changed_settings)
+
     async def look(self, roles: Sequence[MonitoredRole]) -> None:
         """Read the state of all roles. If the length of a topic is unknown, the gap is left out.
 
@@ -178,7 +186,7 @@ class PartitionMetrics:
                 continue
             conditions = role.conditions()
             self._shares.labels(role.name).set(len(conditions))
-            self._changed_settings.labels(role.name).set(role.changed_settings)
+            self.show_changed_settings(role)
             for partition, is_ready in role.standbys.items():
                 self._standbys.labels(str(partition)).set(is_ready)
             gaps = await asyncio.gather(*(_measure_gap(role, condition) for condition in conditions))
@@ -191,9 +199,11 @@ class PartitionMetrics:
                     self._lags.labels(*labels).set(condition.behind)
 
 
-async def page(metrics: Metrics, roles: Sequence[MonitoredRole]) -> bytes:
-    """Return all metrics of a process in Prometheus' text format."""
+async def page(metrics: Metrics, roles: Sequence[MonitoredRole], watchers: Sequence[TopicWatcher] = ()) -> bytes:
+    """Return all metrics of a process in Prometheus' text format. `watchers` are its roles without partitions."""
     partition_metrics = PartitionMetrics()
+    for watcher in watchers:
+        partition_metrics.show_changed_settings(watcher)
     await partition_metrics.look(roles)
     erasing = sum(condition.erasing for role in roles for condition in role.conditions())
     metrics.not_gone.labels("erasing").set(erasing)

@@ -12,19 +12,26 @@ from aiohttp import web
 
 from mnemolog.gateway.health import has_metrics_token
 from mnemolog.monitoring.metrics import Metrics
-from mnemolog.monitoring.partitions import MEDIA_TYPE, MonitoredRole, page
+from mnemolog.monitoring.partitions import MEDIA_TYPE, MonitoredRole, TopicWatcher, page
 from mnemolog.settings.settings import Settings
 
 
 class Health:
     """`/health/live`, `/health/ready` and `/metrics` on their own port. A host calls `run`, and `stop` to end it."""
 
-    def __init__(self, settings: Settings, roles: Sequence[MonitoredRole], metrics: Metrics) -> None:
-        """Take where to listen, whom to ask, and what is counted."""
+    def __init__(
+        self,
+        settings: Settings,
+        roles: Sequence[MonitoredRole],
+        metrics: Metrics,
+        watchers: Sequence[TopicWatcher] = (),
+    ) -> None:
+        """Take where to listen, whom to ask, what is counted, and the roles without partitions."""
         self._address = (settings.host, settings.health_port)
         self._token = settings.metrics_token
         self._roles = roles
         self._metrics = metrics
+        self._watchers = watchers
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
@@ -78,5 +85,5 @@ class Health:
         if not has_metrics_token(self._token, request.headers.get("Authorization", "")):
             message = "send 'Authorization: Bearer …' with the token that MNEMOLOG_METRICS_TOKEN names\n"
             return web.Response(text=message, status=401, headers={"WWW-Authenticate": "Bearer"})
-        body = await page(self._metrics, self._roles)
+        body = await page(self._metrics, self._roles, self._watchers)
         return web.Response(body=body, headers={"Content-Type": MEDIA_TYPE})

@@ -17,6 +17,7 @@ from mnemolog.audit.transfer.copying import import_facts
 from mnemolog.audit.transfer.export import ExportManifest, export
 from mnemolog.cli.main import main
 from mnemolog.domain.codec import encode_command
+from mnemolog.domain.inbox_positions import InboxPositions
 from mnemolog.domain.integrity.signatures import signed_headers
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.streams import own_id
@@ -30,9 +31,11 @@ from mnemolog.workers.inbox.router import Router, open_router
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_expiry import delete_old
 from mnemolog.workers.log.kafka_records import headers_of
+from mnemolog.workers.sequencer.replay import read_inbox_positions
 from tests.support import sample_commands
 from tests.support.publishing import inbox_event
 from tests.support.signing import ACTOR, AGENT, AUTHORITY, granted
+from tests.support.system.audited_history import projected, use
 from tests.support.system.sequencers import RULES, Sequencers, story
 
 pytestmark = pytest.mark.system
@@ -220,6 +223,48 @@ def test_an_import_keeps_the_positions_for_the_same_inbox_only(kafka, tmp_path, 
 
     asyncio.run(forward_all())
     assert_only_news_arrive(new, tmp_path / "later")
+
+
+def test_guarantee_7_after_a_repartition_the_new_inbox_counts_whole_and_the_old_one_not_again(
+    kafka, tmp_path, monkeypatch, capsys
+):
+    """Each new inbox uses the offsets that the old one had. In the end, the offsets of the last one are lost, too."""
+    cluster = kafka.topics(2)
+    publish(cluster, [("ann", inbox_event("ann", text="asthma")), ("ann", inbox_event("bob", user="bob", text="bob"))])
+    asyncio.run(forward(cluster))
+    asyncio.run(erase_ann(cluster, tmp_path))
+    texts = ["bob"]
+    for partitions in (4, 1):
+        old, cluster = cluster, replace(cluster, partitions=partitions, prefix=f"{cluster.prefix}{partitions}.")
+        use(monkeypatch, old)
+        assert main(["topics", "repartition", "--to-partitions", str(partitions), "--to-prefix", cluster.prefix]) == 0
+        assert list_positions(cluster) == list_positions(old) != set()
+        news = [f"{partitions} {number}" for number in range(12)]
+        publish(cluster, [(text, inbox_event(text, user=text, text=text)) for text in news])
+        texts += news
+        asyncio.run(forward(cluster))
+        (folder := tmp_path / str(partitions)).mkdir()
+        facts, _ = asyncio.run(decide(cluster, folder, NO_WINDOW))
+        assert sorted(fact["content"] for fact in facts if "content" in fact) == sorted(texts)
+    delete_offsets(cluster)
+    publish(cluster, [("new", inbox_event("new", text="new"))])
+    assert_only_news_arrive(cluster, tmp_path / "later")
+    use(monkeypatch, cluster)
+    asyncio.run(projected(cluster))
+    assert main(["audit", "verify"]) == 0, capsys.readouterr()
+
+
+def list_positions(cluster):
+    """Return the furthest position of each of the inbox's partitions that the facts keep."""
+
+    async def read():
+        log = KafkaLog(cluster)
+        try:
+            return [await read_inbox_positions(log, partition) for partition in range(cluster.partitions)]
+        finally:
+            await log.close()
+
+    return set(str(InboxPositions(*asyncio.run(read()))).split())
 
 
 def change_responses(monkeypatch, request_type, times, **fields):

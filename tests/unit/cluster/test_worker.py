@@ -16,19 +16,22 @@ from types import SimpleNamespace
 
 import pytest
 
-from mnemolog.cluster import sequencing, standing_by, worker
+from mnemolog.cluster import sequencing, standing_by, topic_settings, worker
+from mnemolog.cluster.retention import RetainingRole
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.topics import TOPICS, USAGE
 from mnemolog.monitoring.instrumentation import Instrumentation
-from mnemolog.monitoring.partitions import PartitionHealth
+from mnemolog.monitoring.partitions import PartitionHealth, page
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_topics import ExistingTopic
 from mnemolog.workers.sequencer import loop, snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
@@ -321,5 +324,27 @@ def test_a_standby_whose_partition_is_revoked_fences_nobody(tmp_path):
             await following
             await log.append(0, commands(range(3)))
             await until(partial(reached, condition, 3))
+
+    asyncio.run(story())
+
+
+# ---- the usage log's settings ----------------------------------------------------------------------------------------
+
+
+def test_the_retention_worker_shows_a_changed_setting_of_the_usage_log(tmp_path, monkeypatch):
+    (settings,) = [dict(topic.settings) for topic in TOPICS if topic.name == USAGE]
+
+    async def fetch_topics(_, names):
+        return {name: ExistingTopic(name, 1, 1, settings) for name in names}
+
+    monkeypatch.setattr(topic_settings, "fetch_topics", fetch_topics)
+
+    async def story():
+        watch = Instrumentation()
+        role = RetainingRole(Settings(data=tmp_path, runtime="kafka", kafka="127.0.0.1:1", partitions=1), watch)
+        for count in range(2):
+            await role._topic_watch.look()
+            assert b'settings_changed{role="retention"} %d.0' % count in await page(watch.metrics, [], [role])
+            settings["max.compaction.lag.ms"] = str(30 * 86_400_000)
 
     asyncio.run(story())
