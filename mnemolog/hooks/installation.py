@@ -18,6 +18,10 @@ from mnemolog.hooks.events import EVENTS
 from mnemolog.hooks.shells import POWERSHELL, SH, is_own_command, join_words
 from mnemolog.settings.projects import find_project, find_work_tree
 
+_ADVICE: dict[type, str] = {
+    UnicodeDecodeError: "; save it as UTF-8",
+    json.JSONDecodeError: "; JSON has no comments, and no comma before a closing bracket",
+}
 _INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
 
 
@@ -145,7 +149,8 @@ def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
         settings = json.loads(text, object_pairs_hook=_make_object) if text.strip() else {}
         _check_shape(settings)
     except (ValueError, RecursionError) as error:
-        message = f"{path} is left as it is, because it cannot be parsed: {error}"
+        advice = _ADVICE.get(type(error), "")
+        message = f"{path} is left as it is, because it cannot be parsed: {error}{advice}"
         raise MnemologError(message) from None
     return text, settings
 

@@ -1,19 +1,27 @@
-"""The settings that a hook's environment names for a folder. They mean what they mean for any program."""
+"""The settings that a hook's environment names for a folder. They mean what they mean for any program.
+
+Reading and checking them would double a hook's time. So a hook leaves the result beside the holder's socket, without
+any key, for the next hook with the same variables. It goes when the holder does.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from mnemolog.folder.sharing.guest import ANY_MODEL
+from mnemolog.folder.sharing.protocol import CHANNEL
 
 _LINGER_SECONDS = 300
 _PLAIN_VARIABLES = frozenset(
     f"MNEMOLOG_{name}" for name in ("DATA", "HOOKS", "LINGER", "MODEL", "MODELS", "TOKEN", "URL")
 )
-"""A hook with only these need not load the declarations of all settings, which would add a third to its time."""
+"""These need no checks beside a holder."""
+_KEY_VARIABLE = "MNEMOLOG_EXTRACT_KEY"
 
 
 class OwnSettings(NamedTuple):
@@ -34,10 +42,41 @@ def choose_default_settings() -> dict[str, int]:
 
 def apply_own_settings(folder: Path) -> OwnSettings:
     """Have the folder keep the settings that belong to it, and return the others. Raises MnemologError."""
-    variables = {name.upper() for name, value in os.environ.items() if value and name.upper().startswith("MNEMOLOG_")}
-    model = os.environ.get("MNEMOLOG_MODEL") or ANY_MODEL
-    if variables <= _PLAIN_VARIABLES:
-        return OwnSettings(model)
+    variables = {name.upper(): value for name, value in os.environ.items() if name.upper().startswith("MNEMOLOG_")}
+    if variables.keys() <= _PLAIN_VARIABLES:
+        return OwnSettings(variables.get("MNEMOLOG_MODEL") or ANY_MODEL)
+    # A file may change under its name, and a URL may have a key.
+    if any(name.endswith("_FILE") or "@" in value or "?" in value for name, value in variables.items()):
+        return _read_settings(folder)
+    key = variables.get(_KEY_VARIABLE)
+    with suppress(OSError, ValueError, TypeError):
+        saved_settings, has_key = json.loads(_locate_saved(folder, variables).read_bytes())
+        return _replace_key(OwnSettings(*saved_settings), key if has_key else None)
+    settings = _read_settings(folder)
+    used_key = json.loads(settings.program or "{}").get("extract_key")
+    if used_key in {None, key}:
+        with suppress(OSError):  # A hook that finds half of the file reads the settings itself.
+            _locate_saved(folder, variables).write_text(json.dumps([_replace_key(settings, None), bool(used_key)]))
+    return settings
+
+
+def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
+    """Return the file for these variables. It is another one once somebody has changed what the folder keeps."""
+    kept = b""
+    with suppress(FileNotFoundError):
+        kept = (folder / "settings.json").read_bytes()
+    digest = hashlib.sha256(json.dumps(variables, sort_keys=True).encode() + kept).hexdigest()
+    return folder / CHANNEL / f"settings-{digest[:32]}.json"
+
+
+def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
+    program = json.loads(settings.program or "{}")
+    program.pop("extract_key", None)
+    program |= {"extract_key": key} if key else {}
+    return settings._replace(program=json.dumps(program, sort_keys=True) if program else "")
+
+
+def _read_settings(folder: Path) -> OwnSettings:
     from mnemolog.settings.environment import read_program_settings
     from mnemolog.settings.kept import keep_settings
     from mnemolog.settings.settings import OF_PROGRAM, Settings
