@@ -20,6 +20,7 @@ from pathlib import Path
 
 from mnemolog.audit.verification.some_streams import StreamSubset
 from mnemolog.domain.ports.audit import Integrity
+from mnemolog.domain.values.given_packing import unpack_row
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.process.threads import run_until_stopped
 from mnemolog.projections.projector import project
@@ -28,7 +29,7 @@ from mnemolog.projections.stores.sqlite_batch import checksum
 from mnemolog.projections.stores.sqlite_dump import SqliteDump
 from mnemolog.projections.views.keys import stream_of
 from mnemolog.settings.nightly import LastRunFile
-from mnemolog.workers.log.sqlite_packing import unpack_headers
+from mnemolog.workers.log.sqlite_packing import unpack_headers, unpack_value
 
 _log = logging.getLogger("mnemolog.runtime.embedded.self_check")
 SHARE = 0.005
@@ -167,7 +168,11 @@ async def _check_in_steps(database: sqlite3.Connection) -> AsyncIterator[Found]:
         "SELECT id, key, fields, checksum FROM view_rows WHERE id > ? ORDER BY id LIMIT ?", (last_id, _STEP_RECORDS)
     ).fetchall():
         last_id = rows[-1][0]
-        edited = {key: f"row {key} was edited" for _, key, text, stated in rows if stated != checksum(key, text or "")}
+        edited = {
+            key: f"row {key} was edited"
+            for _, key, text, stated in rows
+            if stated != checksum(key, unpack_row(text or ""))
+        }
         yield edited, [f"the facts of row {key} are gone" for _, key, *_ in rows if _is_orphan(database, key)]
     last_id = 0
     count_sql = '(SELECT count(*) FROM view_places p WHERE p."index" = i.id)'
@@ -229,7 +234,8 @@ async def _check_streams(database: sqlite3.Connection, views: SqliteDump, names:
 def _select_facts(database: sqlite3.Connection, names: Sequence[str], offset: int, limit: int) -> list[FactRecord]:
     rows = [row for name in names for row in database.execute(_FACTS, (name, offset, limit))]
     return [
-        FactRecord(key, unpack_headers(text, key), value, fact_offset) for fact_offset, key, text, value in sorted(rows)
+        FactRecord(key, unpack_headers(text, key), unpack_value(value), fact_offset)
+        for fact_offset, key, text, value in sorted(rows)
     ]
 
 

@@ -19,6 +19,7 @@ from hashlib import blake2b
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.values.given_packing import pack_row, unpack_row
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
 
 _CHUNK_SIZES = (1, 8, 64, 512)
@@ -60,12 +61,16 @@ class AlteredRow(Exception):
 
 
 def checksum(key: str, text: str) -> int:
-    """Return the checksum of a row: it reveals edits and decay, but not a forger who computes it anew."""
+    """Return the checksum of a row: it reveals edits and decay, but not a forger who computes it anew.
+
+    It is that of the unpacked text. So a release that cannot unpack a row makes the views anew.
+    """
     return zlib.crc32(f"{key} {text}".encode())
 
 
-def parse_checked_row(key: str, text: str, stored_checksum: int | None) -> dict[str, Any]:
+def parse_checked_row(key: str, stored: str, stored_checksum: int | None) -> dict[str, Any]:
     """Return a row's fields. Raises AlteredRow unless its checksum is right."""
+    text = unpack_row(stored)
     if stored_checksum != checksum(key, text):
         raise AlteredRow(key)
     fields: dict[str, Any] = canonical_json.reread(text)
@@ -106,7 +111,8 @@ class Batch:
         self._rows = {op.key: _TouchedRow() for op in ops}
         by_number: dict[int, _TouchedRow] = {}
         sql = "SELECT key, id, fields, checksum FROM view_rows WHERE key IN"
-        for key, number, text, stored_checksum in select_in(self._db, sql, self._rows):
+        for key, number, stored, stored_checksum in select_in(self._db, sql, self._rows):
+            text = unpack_row(stored)
             row = by_number[number] = self._rows[key]
             row.number, row.text, row.alive, row.altered = number, text, True, stored_checksum != checksum(key, text)
         sql = 'SELECT "row", family, "index", score FROM view_places WHERE "row" IN'
@@ -179,14 +185,14 @@ class Batch:
             if row.number is None and row.alive:
                 row.number, next_number = next_number, next_number + 1
                 text = self.written[key] = canonical_json.text(row.fields)
-                new_rows.append((row.number, key, text, checksum(key, text)))
+                new_rows.append((row.number, key, pack_row(text), checksum(key, text)))
             elif not row.alive:
                 deleted_rows.append((row.number,))
             elif row.fields is not None:
                 text = canonical_json.text(row.fields)
                 if not row.altered:
                     self.written[key] = text
-                updated_rows.append((text, None if row.altered else checksum(key, text), row.number))
+                updated_rows.append((pack_row(text), None if row.altered else checksum(key, text), row.number))
             if row.places == row.stood:
                 continue
             if not row.places:

@@ -8,6 +8,7 @@ from typing import Any
 
 from mnemolog.domain.ports.audit import StoredIndex, StoredRow, digest_members
 from mnemolog.domain.ports.storage import Checkpoint
+from mnemolog.domain.values.given_packing import unpack_row
 from mnemolog.domain.values.records import Position
 from mnemolog.domain.values.view_ops import Append
 from mnemolog.projections.stores.sqlite_batch import list_number
@@ -44,7 +45,7 @@ class SqliteDump:
         if only is not None:
             for identifier, key, fields in _select_each(self._db, f"{_ROWS} WHERE key = ?", only):
                 places = self._db.execute(f"{_PLACES} WHERE r.id = ?", (identifier,))
-                yield StoredRow(key, fields, _read_places(places))
+                yield StoredRow(key, unpack_row(fields), _read_places(places))
             return
         # One statement for all places, not one for each row. Both see the same state: a connection keeps its
         # snapshot until all of its statements are finished.
@@ -56,7 +57,7 @@ class SqliteDump:
             while next_place is not None and next_place[0] == identifier:
                 row_places.append(next_place)
                 next_place = next(places, None)
-            yield StoredRow(key, fields, _read_places(row_places))
+            yield StoredRow(key, unpack_row(fields), _read_places(row_places))
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
         """Yield indexes with their members."""

@@ -20,6 +20,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Corrupt, Fenced, Unavailable
+from mnemolog.domain.values.given_packing import pack_given
 from mnemolog.domain.values.records import (
     CLOCK_HEADER,
     CONTROL_KEY,
@@ -34,7 +35,14 @@ from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
 from mnemolog.workers.log.sqlite_locks import GuardedConnection
-from mnemolog.workers.log.sqlite_packing import REMEDY, pack_headers, pack_outcome, unpack_headers, unpack_outcome
+from mnemolog.workers.log.sqlite_packing import (
+    REMEDY,
+    pack_headers,
+    pack_outcome,
+    unpack_headers,
+    unpack_outcome,
+    unpack_value,
+)
 
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS commands ("offset" INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT, key TEXT, headers TEXT,
@@ -51,8 +59,9 @@ CREATE TABLE IF NOT EXISTS dead_letters (key TEXT PRIMARY KEY, reason TEXT, time
 CREATE TABLE IF NOT EXISTS sequencing (one INTEGER PRIMARY KEY CHECK (one = 1), generation INTEGER);
 INSERT OR IGNORE INTO sequencing VALUES (1, 0);
 """
-FORMAT = 3
-"""1 had no packed rows. 2 had no blocks of words, so its releases would leave them behind in an erasure.
+FORMAT = 4
+"""1 had no packed rows. 2 had no blocks of words, so its releases would leave them behind in an erasure. 3 did not
+pack what an answer was given.
 
 A file is marked at the first write, so that only reading it locks no earlier release out.
 """
@@ -390,7 +399,13 @@ def _date_command(command: CommandRecord, offset: int, clock: int, last: int) ->
 
 def _make_command_row(record: CommandRecord) -> tuple[object, ...]:
     identifier = record.headers.get("ce_id", "")
-    return identifier, record.key, pack_headers(record.headers, identifier), record.value, record.time
+    value = record.value and pack_given(record.value)
+    return identifier, record.key, pack_headers(record.headers, identifier), value, record.time
+
+
+def _make_fact_row(record: FactRecord) -> tuple[object, ...]:
+    value = record.value and pack_given(record.value)
+    return record.key, record.headers["stream"], pack_headers(record.headers, record.key), value
 
 
 def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> None:
@@ -401,9 +416,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
             database.executemany(sql, rows)
 
     insert = "INSERT INTO facts (key, stream, headers, value) VALUES (?, ?, ?, ?)"
-    execute_many(
-        insert, [(f.key, f.headers["stream"], pack_headers(f.headers, f.key), f.value) for f in transaction.facts]
-    )
+    execute_many(insert, [_make_fact_row(record) for record in transaction.facts])
     execute_many("DELETE FROM facts WHERE key = ? AND value IS NOT NULL", [(key,) for key in transaction.tombstones])
     execute_many(insert, [(key, None, "{}", None) for key in transaction.tombstones])
     # An undecided repeat with the same id is still needed.
@@ -452,9 +465,9 @@ def next_offset(database: sqlite3.Connection, table: str) -> int:
 
 def _make_command_record(row: tuple[int, str, str, bytes | str, bytes | None, int]) -> CommandRecord:
     offset, identifier, key, headers, value, time = row
-    return CommandRecord(key, unpack_headers(headers, identifier), value, offset, time)
+    return CommandRecord(key, unpack_headers(headers, identifier), unpack_value(value), offset, time)
 
 
 def _make_fact_record(row: tuple[int, str, bytes | str, bytes | None]) -> FactRecord:
     offset, key, headers, value = row
-    return FactRecord(key, unpack_headers(headers, key), value, offset)
+    return FactRecord(key, unpack_headers(headers, key), unpack_value(value), offset)

@@ -1,7 +1,8 @@
 """Compress headers and outcomes in the embedded log: they mostly repeat constants and the record's own key.
 
-The values of facts and commands stay as they are, so anybody can search the file for an erased text. Rows of format 1
-have plain JSON, and are never rewritten. The dictionaries are part of the file's format: they must not change.
+The values of facts and commands stay as they are but for lists of ids (`given_packing`), so anybody can search the file
+for an erased text. Rows of format 1 have plain JSON, and are never rewritten. The dictionaries are part of the file's
+format: they must not change.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Mapping
 
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.errors import Corrupt
+from mnemolog.domain.values.given_packing import unpack_given
 
 REMEDY = "save what the data folder still has with `mnemolog repair`, or restore it from a backup"
 """What every error about a damaged folder advises."""
@@ -43,6 +45,11 @@ def unpack_headers(stored: bytes | str, name: str) -> dict[str, str]:
         return canonical_json.headers(text)
     except ValueError:
         raise _make_corruption_error() from None
+
+
+def unpack_value(stored: bytes | None) -> bytes | None:
+    """Return the value of a stored fact or command. After an edit by hand, it may be of any type."""
+    return unpack_given(stored) if isinstance(stored, bytes) else stored
 
 
 def pack_outcome(value: bytes) -> bytes:

@@ -25,6 +25,7 @@ from mnemolog.domain.integrity import hash_chain
 from mnemolog.domain.ports.usage import UsageRecord, decode_usage
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.given_packing import unpack_given, unpack_row
 from mnemolog.domain.values.ids import parse_id, slot_in, slot_of
 from mnemolog.domain.values.records import CONTROL_KEY, START, CommandRecord, FactRecord, Position
 from mnemolog.domain.values.streams import SINGLETONS, StreamKind, fact_key, own_id, tenant_of
@@ -89,12 +90,13 @@ class Salvage:
                 self._note_record(offset, key, _TOMBSTONE)
             case (None, str() as key, str(), bytes() | str() as headers, bytes() as value):
                 self._note_record(offset, key, _LISTED)
-                fact = self.put_fact(FactRecord(key, unpack_headers(headers, key), value))
+                fact = self.put_fact(FactRecord(key, unpack_headers(headers, key), unpack_given(value)))
                 self._note_record(offset, fact_key(fact.stream, fact.version), _READ)
             case (None, str() as name, str() as slot, bytes() | str() as headers, bytes() as value, int() as time):
-                row = (offset, slot, json.dumps(unpack_headers(headers, name)), value, time)
+                row = (offset, slot, json.dumps(unpack_headers(headers, name)), unpack_given(value), time)
                 self.database.execute("INSERT OR IGNORE INTO commands VALUES (?, ?, ?, ?, ?)", row)
-            case (None, str() as key, str() as fields, stated_checksum):
+            case (None, str() as key, str() as stored, stated_checksum):
+                fields = unpack_row(stored)
                 if stated_checksum == checksum(key, fields):
                     self.database.execute("INSERT OR IGNORE INTO view_rows VALUES (?, ?)", (key, fields))
                 else:

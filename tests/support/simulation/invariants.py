@@ -14,6 +14,7 @@ from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.integrity import hash_chain
 from mnemolog.domain.ports.storage import Log
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.given_packing import unpack_row
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.projections.projector import Projector
 from mnemolog.projections.stores.sqlite import SqliteStore
@@ -143,7 +144,9 @@ def dump(store: MemoryStore | SqliteStore, partition: int = 0) -> Dump:
 def sqlite_dump(store: SqliteStore) -> Dump:
     """Return all rows and places; the sizes of the indexes must be what they say."""
     database = store._db
-    rows = {key: json.loads(fields) for key, fields in database.execute("SELECT key, fields FROM view_rows")}
+    rows = {
+        key: json.loads(unpack_row(fields)) for key, fields in database.execute("SELECT key, fields FROM view_rows")
+    }
     sql = (
         'SELECT r.key, p.family, i.name, p.score FROM view_places p JOIN view_rows r ON r.id = p."row"'
         ' JOIN view_indexes i ON i.id = p."index"'

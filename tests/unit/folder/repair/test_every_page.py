@@ -18,6 +18,7 @@ from mnemolog.cli.main import main
 from mnemolog.domain.codec import Envelope, decode_fact, encode_command
 from mnemolog.domain.ports.audit import ignore_progress
 from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.values.given_packing import unpack_row
 from mnemolog.domain.values.records import CONTROL_KEY, CommandRecord
 from mnemolog.domain.values.rules import Rules
 from mnemolog.folder.repair.folder import RepairReport, repair_folder
@@ -81,7 +82,7 @@ def read_facts(folder: Path) -> dict[str, tuple[bytes, bytes]]:
 
 def read_state(folder: Path) -> dict[str, dict[str, Any]]:
     """Return the rows of everything that a reader can reach."""
-    rows = {key: json.loads(fields) for key, fields in query(folder, "SELECT key, fields FROM view_rows")}
+    rows = {key: json.loads(unpack_row(fields)) for key, fields in query(folder, "SELECT key, fields FROM view_rows")}
     return {
         key: {name: row[name] for name in STATE if row.get(name)}
         for key, row in rows.items()

@@ -1,0 +1,82 @@
+"""A folder stores what an answer was given in less room, and every reader gets the same bytes back."""
+
+import json
+import sqlite3
+from contextlib import closing
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mnemolog import Memory
+from mnemolog.cli.main import main
+from mnemolog.domain.values.given_packing import pack_given, unpack_given
+from tests.support.files import find_files
+
+pytestmark = pytest.mark.unit
+ENTRY = b'{"id":"01a2b918-2659-84a1-b820-f6bdeaae3d21","version":1}'
+PLAIN = b'{"given":[%s,%s]}' % (ENTRY, ENTRY)
+PACKED = b'{"given":\x01Q6hINEqyNLTQNTIztdS1MEk01E2yMDLQTTNLSklNTEw1TjHCaQapOmMB;}'
+ANSWER = "An answer about zebras."
+
+
+def test_the_packed_form_stays_readable():
+    assert unpack_given(PACKED) == PLAIN
+
+
+@given(st.lists(st.sampled_from([b'"given":', b"\x01", b";", b"AA==", PLAIN, PACKED, ENTRY]) | st.binary(max_size=3)))
+def test_any_bytes_come_back_as_they_were(pieces):
+    assert unpack_given(pack_given(b"".join(pieces))) == b"".join(pieces)
+
+
+def test_a_damaged_list_is_no_json():
+    with pytest.raises(ValueError, match="Expecting value"):
+        json.loads(unpack_given(PACKED[:20] + b";}"))
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    """Return a folder with one answer that was given twenty memories."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path / "memory") as memory:
+        entries = memory.add_many([{"text": f"Note {number}"} for number in range(20)], user="ann")
+        memory.conversation("chat", user="ann").add("assistant", ANSWER, given=entries)
+    return tmp_path / "memory"
+
+
+def execute(folder, sql, *values):
+    with closing(sqlite3.connect(folder / "mnemolog.db", isolation_level=None)) as database:
+        return database.execute(sql, values).fetchall()
+
+
+def export_answer(folder):
+    with Memory(folder) as memory:
+        (answer,) = memory.export(user="ann")["messages"]
+    return answer["content"], answer["given"]
+
+
+def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder):
+    for table, column in (("commands", "value"), ("facts", "value"), ("view_rows", "fields")):
+        sql = f"SELECT length({column}) FROM {table} WHERE instr({column}, 'zebras')"  # noqa: S608 -- ours
+        ((size,),) = execute(folder, sql)
+        assert size < 20 * len(ENTRY)
+    assert len(export_answer(folder)[1]) == 20
+    assert main(["audit", "verify", "--data", str(folder)]) == 0
+
+
+@pytest.mark.parametrize("lost_tables", [["view_rows"], ["facts", "view_rows"], ["facts", "commands"]])
+def test_a_repair_recovers_the_list_from_any_one_copy(folder, lost_tables):
+    before = export_answer(folder)
+    for table in lost_tables:
+        column, kind = ("fields", "TEXT") if table == "view_rows" else ("value", "BLOB")
+        sql = f"UPDATE {table} SET {column} = CAST(replace({column}, char(1), 'x') AS {kind})"  # noqa: S608 -- ours
+        execute(folder, sql)
+    main(["repair", str(folder.with_name("repaired")), "--data", str(folder)])
+    assert export_answer(folder.with_name("repaired")) == before
+
+
+def test_guarantee_7_the_text_can_be_found_in_the_file_until_it_is_erased(folder):
+    assert find_files(folder, ANSWER.encode())
+    with Memory(folder) as memory:
+        memory.conversation("chat", user="ann").delete()
+    assert not find_files(folder, ANSWER.encode(), b'"given":')
