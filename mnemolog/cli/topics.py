@@ -29,7 +29,7 @@ from aiokafka.errors import KafkaError, for_code
 from mnemolog.audit.transfer.copying import PartitionedLog, move
 from mnemolog.cli.terminal.options import add_json_option, add_subcommand, add_verbs, parse_count
 from mnemolog.cluster.clients import cluster
-from mnemolog.cluster.topic_settings import IN_SYNC, TopicSpec, advice, declare_topics, differences
+from mnemolog.cluster.topic_settings import CODECS, IN_SYNC, TopicSpec, advice, declare_topics, differences
 from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
@@ -55,7 +55,10 @@ async def run(settings: Settings, options: argparse.Namespace, write: Callable[[
     """Run `create`, `check` or `show`; return the exit code. Raises BadConfiguration, Unavailable."""
     kafka = cluster(settings)
     accepted = getattr(options, "accept", None) or ()
-    declared = declare_topics(kafka, replication=options.replication, in_sync=options.min_insync, accepted=accepted)
+    codec = getattr(options, "compression", None)
+    declared = declare_topics(
+        kafka, replication=options.replication, in_sync=options.min_insync, accepted=accepted, codec=codec
+    )
     admin = AIOKafkaAdminClient(bootstrap_servers=kafka.servers, client_id=kafka.client_id, **kafka.options)
     try:
         await admin.start()
@@ -277,7 +280,9 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
         command.add_argument(
             "--min-insync", type=int, default=0, metavar="N", help="replicas that a write waits for; production: 2"
         )
-    for command in (create, check, move):
+        command.add_argument(
+            "--compression", choices=CODECS, help="how brokers store the facts; with zstd, consumers need its library"
+        )
         command.add_argument(
             "--accept",
             action="append",

@@ -9,19 +9,26 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.domain.values.topics import INBOX, TOPICS
+from mnemolog.domain.values.topics import FACTS, INBOX, TOPICS
 from mnemolog.settings.settings import BadConfiguration
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_topics import ExistingTopic, fetch_topics
 
 _log = logging.getLogger(__name__)
 IN_SYNC = "min.insync.replicas"
+_COMPRESSION = "compression.type"
+CODECS = ("uncompressed", "zstd")
+"""What the fact topic may be created with.
+
+The other topics stay uncompressed: publishers may lack the library to read outcomes, and with a codec, the limit of a
+record's size would not hold for what they send.
+"""
 _MAX_MESSAGE_BYTES = "max.message.bytes"
 _INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _MAX_MESSAGE_BYTES})
 _MINIMUM_MS = {"retention.ms": 3_600_000, "segment.ms": 60_000, "max.compaction.lag.ms": 3_600_000}
 """Times that may be shortened this far, so that erased data goes sooner."""
 _CONSEQUENCES = {
-    "compression.type": "a publisher that hears outcomes needs a library for the codec",
+    _COMPRESSION: "it decides the size on disk, and which library a reader needs, such as a publisher for its outcomes",
     "message.timestamp.type": "Kafka 4 refuses what a sequencer writes whose clock is an hour ahead",
     IN_SYNC: "a write is acknowledged by fewer replicas",
 }
@@ -43,15 +50,21 @@ class TopicSpec:
     asked: Mapping[str, str]
     """The settings to create it with."""
     optional: bool = False
+    codecs: Collection[str] = ()
+    """The values of `compression.type` that need no advice, besides the advised one."""
 
 
 def declare_topics(
-    kafka: Cluster, *, replication: int = 0, in_sync: int = 0, accepted: Collection[str] = ()
+    kafka: Cluster, *, replication: int = 0, in_sync: int = 0, accepted: Collection[str] = (), codec: str | None = None
 ) -> Sequence[TopicSpec]:
     """Return the declared topics, without the `accepted` settings, which this cluster does not let us choose.
 
-    Raises BadConfiguration if no topic has such a setting, or if records would be lost or refused without it.
+    `codec` is that of the fact topic, if one was chosen. Raises BadConfiguration if no topic has an accepted setting,
+    or if records would be lost or refused without it.
     """
+    if codec and _COMPRESSION in accepted:
+        message = f"--compression {codec} chooses {_COMPRESSION}, and --accept leaves it to the service; give only one"
+        raise BadConfiguration(message)
     replica_settings = {IN_SYNC: str(in_sync)} if in_sync else {}
     known_names = {name for topic in TOPICS for name in (*topic.settings, *topic.advised, *replica_settings)}
     for name in accepted:
@@ -64,15 +77,17 @@ def declare_topics(
     specs = []
     for topic in TOPICS:
         declared = {**topic.advised, **topic.settings, **replica_settings}
+        if codec and topic.name == FACTS:
+            declared[_COMPRESSION] = codec
+        codecs = CODECS if topic.name == FACTS and not codec else ()
         requested = {name: value for name, value in declared.items() if name not in accepted}
         required = {
             name: value for name, value in requested.items() if name in topic.settings or name in replica_settings
         }
         advised = {name: value for name, value in declared.items() if name not in required}
+        full_name = kafka.topic(topic.name)
         specs.append(
-            TopicSpec(
-                kafka.topic(topic.name), kafka.partitions, replication, required, advised, requested, topic.optional
-            )
+            TopicSpec(full_name, kafka.partitions, replication, required, advised, requested, topic.optional, codecs)
         )
     return specs
 
@@ -137,6 +152,7 @@ def advice(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
         f"{topic.name}: {name} is {value}, better {topic.advised[name]}:"
         f" {_CONSEQUENCES.get(name, _DEFAULT_CONSEQUENCE)}"
         for name, value in (_find_differing(topic.advised, existing) if existing else ())
+        if name != _COMPRESSION or value not in topic.codecs
     ]
 
 

@@ -1,19 +1,21 @@
-"""Unpack fetched batches in which a header's name is not UTF-8.
+"""Unpack fetched batches, whatever is in them.
 
-Brokers accept such a record, but aiokafka refuses its whole batch, so no consumer could get past it. Here the name is
-replaced by `UNREADABLE_HEADER`, and the reader decides what becomes of the record.
+1. Brokers accept a header's name that is not UTF-8, but aiokafka refuses its whole batch, so no consumer could get past
+   it. Here the name is replaced by `UNREADABLE_HEADER`, and the reader decides what becomes of the record.
+2. Compressed batches may unpack to a thousand times their size. So a fetch ends after `READ_BYTES` of values, and the
+   consumer fetches the rest again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from aiokafka.errors import CorruptRecordException
 from aiokafka.record.default_records import _DefaultRecordBatchPy
 from aiokafka.record.memory_records import MemoryRecords
 
-from mnemolog.domain.values.records import UNREADABLE_HEADER
+from mnemolog.domain.values.records import READ_BYTES, UNREADABLE_HEADER
 
 _LENGTH = slice(8, 12)
 """Where a batch says how many of its bytes follow."""
@@ -26,34 +28,44 @@ class TolerantRecords:
         """Nothing is unpacked yet."""
         self._batches = MemoryRecords(fetched)
         self._unread = memoryview(fetched)
-        self.has_next = self._batches.has_next
+        self._unpacked_bytes = 0
         self.size_in_bytes = self._batches.size_in_bytes
+
+    def has_next(self) -> bool:
+        """Tell whether another batch is to be unpacked."""
+        return self._unpacked_bytes < READ_BYTES and bool(self._batches.has_next())
 
     def next_batch(self) -> Any:
         """Return the next batch."""
         batch = self._batches.next_batch()
         size = _LENGTH.stop + int.from_bytes(self._unread[_LENGTH])
         packed, self._unread = self._unread[:size], self._unread[size:]
-        return batch if batch.is_control_batch else _TolerantBatch(batch, packed)
+        return batch if batch.is_control_batch else _TolerantBatch(batch, packed, self._count_bytes)
+
+    def _count_bytes(self, size: int) -> None:
+        self._unpacked_bytes += size
 
 
 class _TolerantBatch:
     """A batch that is unpacked by the client's compiled code, and once more in Python if that fails."""
 
-    def __init__(self, batch: Any, packed: memoryview) -> None:
+    def __init__(self, batch: Any, packed: memoryview, count_bytes: Callable[[int], None]) -> None:
         self._batch = batch
         self._packed = packed
+        self._count_bytes = count_bytes
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._batch, name)
 
     def __iter__(self) -> Iterator[Any]:
         try:
-            yield from self._batch
+            records = list(self._batch)
         except (UnicodeDecodeError, CorruptRecordException):
             batch = iter(_DefaultRecordBatchPy(self._packed))  # This decompresses it.
             batch._buffer = _TolerantBytes(batch._buffer)  # noqa: SLF001 -- it has no setting for decoding
-            yield from batch  # The consumer passes over the offsets that it has returned already.
+            records = list(batch)
+        self._count_bytes(sum([len(record.value or b"") for record in records]))
+        return iter(records)
 
 
 class _TolerantBytes(bytearray):
