@@ -21,7 +21,7 @@ from mnemolog.domain.ports.storage import Checkpoint, Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
-from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, is_full_page
+from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position, is_full_page
 from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.view_ops import Op
@@ -211,10 +211,15 @@ class Projector:
 
 
 def _project_batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op], Checkpoint]:
-    ops: list[Op] = []
-    position = before.position
+    facts: list[Fact] = []
+    positions = [before.position]
     for record in records:
-        if record.key != CONTROL_KEY and record.value is not None:
-            ops.extend(project(decode_fact(record, linked=False)))
-        position = max(position, record.completed)
-    return [*ops, *locate(records)], Checkpoint(records[-1].offset + 1, position)
+        if record.key == CONTROL_KEY:
+            positions.append(record.completed)
+        elif record.value is not None:
+            facts.append(decode_fact(record, linked=False))
+    if facts:
+        last_source = max(fact.source for fact in facts)
+        positions.append(Position(last_source.epoch, last_source.offset + 1))
+    ops = [op for fact in facts for op in project(fact)]
+    return [*ops, *locate(records)], Checkpoint(records[-1].offset + 1, max(positions))

@@ -22,7 +22,16 @@ from mnemolog.domain.values.errors import Malformed
 from mnemolog.domain.values.fact import SEALED, Fact
 from mnemolog.domain.values.outcomes import Accepted, Landed, Outcome, Reason, Rejected
 from mnemolog.domain.values.records import UNREADABLE_HEADER, CommandRecord, FactRecord, OutcomeRecord, Position
-from mnemolog.domain.values.schema import FROM_LOG, ID_LIMIT, NAME_LIMIT, TENANT_LIMIT, Command, Part, dump_given
+from mnemolog.domain.values.schema import (
+    FROM_LOG,
+    ID_LIMIT,
+    NAME_LIMIT,
+    TENANT_LIMIT,
+    Command,
+    Part,
+    dump_given,
+    validate,
+)
 from mnemolog.domain.values.streams import fact_key
 from mnemolog.domain.values.times import from_text, to_text
 
@@ -51,7 +60,7 @@ class Envelope(NamedTuple):
 
 def trace_of(text: str) -> str:
     """Return a valid W3C traceparent unchanged, otherwise an empty text, as nothing else may be in that header."""
-    return text if _TRACE.fullmatch(text) else ""
+    return text if text and _TRACE.fullmatch(text) else ""
 
 
 def canonical_part(part: Part) -> bytes:
@@ -97,14 +106,15 @@ def check_header_names(record: CommandRecord) -> None:
 def decode_command(record: CommandRecord) -> Envelope:
     """Read a command. Raises Malformed with a text for the sender, which repeats nothing of the command's content."""
     check_header_names(record)
+    headers = record.headers
     try:
-        identifier, tenant, actor = (record.headers[name] for name in ("ce_id", "tenant", "actor"))
-        if (kind := COMMANDS.get(record.headers["ce_type"])) is None:
+        identifier, tenant, actor = headers["ce_id"], headers["tenant"], headers["actor"]
+        if (kind := COMMANDS.get(headers["ce_type"])) is None:
             message = "the record's ce_type is not that of a command"
             raise Malformed(message)
         value = canonical_json.loads(record.value or b"")
         secret = bytes.fromhex(value["secret"])
-        command = kind.model_validate({"target": value["target"], "parts": value["parts"]}, context=FROM_LOG)
+        command = validate(kind, {"target": value["target"], "parts": value["parts"]}, FROM_LOG)
     except KeyError as error:
         message = f"the record lacks {error}"
         raise Malformed(message) from None
@@ -124,8 +134,8 @@ def decode_command(record: CommandRecord) -> Envelope:
     if len(identifier) > ID_LIMIT or len(tenant) > TENANT_LIMIT or len(actor) > NAME_LIMIT:
         message = f"an id has at most {ID_LIMIT} characters, a tenant {TENANT_LIMIT}, an actor {NAME_LIMIT}"
         raise Malformed(message)
-    trace = trace_of(record.headers.get("traceparent", ""))
-    proof = proof_of(record.headers, record.value)
+    trace = trace_of(headers.get("traceparent", ""))
+    proof = proof_of(headers, record.value)
     return Envelope(identifier, tenant, actor, slot, secret, command, trace, proof, record.clock)
 
 
@@ -175,9 +185,9 @@ def seal(  # noqa: PLR0913 -- all fields of a fact, by name
     salt = hash_chain.salt(context.secret, key)
     part = None if draft.part is None else canonical_part(context.command.parts[draft.part])
     digest = b"" if part is None else hash_chain.digest(salt, part)
-    value = canonical_json.dumps(
-        {"salt": salt.hex(), "digest": digest.hex() or None, "body": dump_given(draft.payload)}
-    )
+    body = dump_given(draft.payload)
+    dump = canonical_json.dumps_without_fractions if canonical_json.is_plain(body) else canonical_json.dumps
+    value = dump({"salt": salt.hex(), "digest": digest.hex() or None, "body": body})
     rules = context.rules.hash
     sealed_values = (
         draft.payload.TYPE,
@@ -241,7 +251,7 @@ def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
         kind = FACTS[headers["ce_type"]]
         value: dict[str, Any] = canonical_json.reread(record.value or b"")
         return Fact(
-            kind.model_validate(value["body"]),
+            validate(kind, value["body"]),
             from_text(headers["ce_time"]),
             headers["ce_subject"],
             headers["tenant"],
@@ -273,18 +283,18 @@ def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
 def encode_outcome(outcome: Outcome) -> OutcomeRecord:
     """Write an outcome."""
     position = str(outcome.position)
+    result = outcome.result
     value: dict[str, Any]
-    match outcome.result:
-        case Accepted(facts=facts, repeated=repeated):
-            landed = [
-                {"stream": fact.stream, "version": fact.version, "subject": fact.subject, "time": to_text(fact.time)}
-                for fact in facts
-            ]
-            value = {"status": "accepted", "position": position, "repeated": repeated, "facts": landed}
-        case Rejected(reason=reason, detail=detail, existing=existing):
-            value = {"status": "rejected", "position": position, "reason": str(reason), "detail": detail}
-            if existing is not None:
-                value["existing"] = existing
+    if isinstance(result, Accepted):
+        landed = [
+            {"stream": fact.stream, "version": fact.version, "subject": fact.subject, "time": to_text(fact.time)}
+            for fact in result.facts
+        ]
+        value = {"status": "accepted", "position": position, "repeated": result.repeated, "facts": landed}
+    else:
+        value = {"status": "rejected", "position": position, "reason": str(result.reason), "detail": result.detail}
+        if result.existing is not None:
+            value["existing"] = result.existing
     if outcome.source is not None:
         value["source"] = str(outcome.source)
     return OutcomeRecord(outcome.command, canonical_json.dumps_without_fractions(value), outcome)

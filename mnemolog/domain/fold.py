@@ -18,6 +18,8 @@ from mnemolog.domain.idempotency import remember
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.streams import SINGLETONS, kind_of, own_id
 
+_Hiding = MemoryDeleted | owner.OwnerErased
+"""Facts after which their stream waits for the eraser."""
 _EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
     "space": space.evolve,
     "session": session.evolve,
@@ -39,7 +41,7 @@ def evolve(reader: StateReader, fact: Fact) -> Delta:
     old_body = None if stream_state is None or isinstance(stream_state.body, Ended) else stream_state.body
     body = _EVOLVERS[kind](reader, old_body, fact, delta)
     delta.streams[fact.stream] = Stream(StreamHead(fact.version + 1, fact.chain, fact.time), body)
-    if isinstance(fact.payload, MemoryDeleted | owner.OwnerErased) or _is_partial_erasure(kind, fact):
+    if isinstance(fact.payload, _Hiding) or _is_partial_erasure(kind, fact):
         delta.erasing[fact.stream] = not isinstance(body, Ended)
     slot = reader.slot(fact.slot)
     delta.slots[fact.slot] = Slot(fact.ordinal + 1, max(slot.last, fact.time))

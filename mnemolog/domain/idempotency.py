@@ -58,6 +58,7 @@ OPENS: dict[type[Command], str] = {
 """The commands that make an id, and the kind of stream that it names."""
 _STREAM_KINDS: dict[type[Command], str] = {**OPENS, memory.PutMemory: "memory", message.DeleteConversation: "group"}
 """The commands that name no stream, and the kind of the one that their facts stand in."""
+_MemoryRemoval = memory.MemoryErased | memory.MemoryDeleted
 _WITH_SOURCE = b"source"
 _OPENED_ONCE = {"memory", "space", "session"}
 _RESULTING_FACT_TYPES: dict[type[Command], Sequence[set[str]]] = {
@@ -222,7 +223,7 @@ def remember(reader: StateReader, fact: Fact, delta: Delta) -> None:
     """Add a fact to its command's acceptance, and drop the salts and digests of the facts that it erased."""
     if not fact.actor.startswith(WORKERS):
         subject_mark = access.credential_mark(reader, fact.payload)
-        if isinstance(fact.payload, memory.MemoryErased | memory.MemoryDeleted) and fact.payload.with_piece:
+        if isinstance(fact.payload, _MemoryRemoval) and fact.payload.with_piece:
             subject_mark = _WITH_SOURCE
         answered = Answered(
             fact.nth, fact.stream, fact.version, fact.subject, fact.time, fact.salt, fact.digest, fact.of, subject_mark,

@@ -16,6 +16,7 @@ import re
 import zlib
 from collections.abc import Mapping
 from functools import lru_cache
+from itertools import starmap
 from typing import Any
 
 from mnemolog.domain.integrity import canonical_json
@@ -28,8 +29,8 @@ _FREQUENT = (
     "id", "agent", "invoker", "group", "role", "content", "metadata", "created", "updated", "number", "ordinal",
     "text_version", "sequence", "body", "type", "emitter", "source",
 )  # fmt: skip
-_LETTERS = {name: bytes([ord("a") + nth]) for nth, name in enumerate(_FREQUENT)}
-_NAMES = {letter: name for name, letter in _LETTERS.items()}
+_LETTERS = {name: chr(ord("a") + nth) for nth, name in enumerate(_FREQUENT)}
+_NAMES = {letter.encode(): name for name, letter in _LETTERS.items()}
 _OWN_ID = b"\n@\t0"
 """Stands for a first field `id` that only repeats the end of the key."""
 _END = b"\n\n"
@@ -41,6 +42,8 @@ _DICTIONARY = (
     rb'assistant\"]",18],"invoker":["[\"messages\",\"\",\"invoker\"]],"owner":["[\"messages\",\"\",\"owner\",\"'
     rb'],"group":["[\"messages\",\"\",\"group\",\"'
 )
+_DEFLATE = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
+"""It is only copied, which saves reading the dictionary for each row."""
 _ZERO = 1 << 63
 _SCORE_BYTES = 8
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -69,15 +72,15 @@ end
 
 def pack_name(name: str) -> bytes:
     """Return the name of a field as it is stored."""
-    return _LETTERS.get(name) or canonical_json.dumps_without_fractions(name)
+    return (_LETTERS.get(name) or canonical_json.quote(name)).encode()
 
 
 def pack_row(key: str, fields: Mapping[str, Any], places: Places) -> bytes:
     """Return a row as it is stored. Raises ValueError or TypeError for values that are not JSON."""
-    lines = b"".join([b"\n%b\t%b" % (pack_name(name), _pack_value(value)) for name, value in fields.items()])
+    lines = "".join(starmap(_format_line, fields.items())).encode()
     if lines.startswith(id_line := _pack_id_line(key)):
         lines = _OWN_ID + lines.removeprefix(id_line)
-    deflate = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
+    deflate = _DEFLATE.copy()
     return lines + _END + deflate.compress(canonical_json.dumps_without_fractions(places)) + deflate.flush()
 
 
@@ -102,13 +105,14 @@ def unpack_places(row: bytes) -> Places:
         raise _make_corruption_error() from None
 
 
-@lru_cache(1_024)
+@lru_cache(4_096)
 def stem_of(index: str) -> str:
     """Return what the keys in an index are expected to have before their ids. A wrong guess only costs memory."""
     match = _INDEX.match(index)
     return f"{match[2]}/{_KINDS[match[1]]}/" if match else ""
 
 
+@lru_cache(8)  # a row is the same member in most of its indexes
 def pack_member(score: int, key: str, stem: str) -> bytes:
     """Return a member of an index. Raises ValueError if the score exceeds 64 bits."""
     if not -_ZERO <= score < _ZERO:
@@ -130,16 +134,18 @@ def unpack_member(member: bytes, stem: str) -> tuple[int, str]:
 
 
 def _pack_id_line(key: str) -> bytes:
-    return b'\n%b\t"%b"' % (_LETTERS["id"], key.rpartition("/")[2].encode())
+    return f'\n{_LETTERS["id"]}\t"{key.rpartition("/")[2]}"'.encode()
 
 
-def _pack_value(value: Any) -> bytes:
-    """Return a value's JSON text. The most frequent types are handled first, without the encoder."""
-    if value is None:
-        return b"null"
-    if type(value) is int:
-        return b"%d" % value
-    return canonical_json.dumps_without_fractions(value) if type(value) is str else canonical_json.dumps(value)
+def _format_line(name: str, value: Any) -> str:
+    """Return a field's line. The most frequent types are written without the encoder."""
+    if type(value) is str:
+        text = canonical_json.quote(value)
+    elif type(value) is int:
+        text = str(value)
+    else:
+        text = "null" if value is None else canonical_json.text(value)
+    return f"\n{_LETTERS.get(name) or canonical_json.quote(name)}\t{text}"
 
 
 def _make_corruption_error() -> Corrupt:

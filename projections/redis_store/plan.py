@@ -11,8 +11,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 from mnemolog.domain.values.view_ops import Append, Drop, Move, Op, Put, Rank, Rescore, RowOp, Unrank
@@ -39,7 +40,7 @@ def name_release(app: str, release: int = VERSION) -> str:
     return app if release <= LAST_UNMARKED_RELEASE else f"{app}:v{release}"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PartitionKeys:
     """The keys of one partition in one version of the views. The tag in braces puts them all in one slot."""
 
@@ -48,7 +49,7 @@ class PartitionKeys:
     partition: int
     release: int = VERSION
 
-    @property
+    @cached_property
     def prefix(self) -> str:
         """The common prefix of all keys."""
         return f"{name_release(self.app, self.release)}:{self.version}:{{p{self.partition}}}:"
@@ -58,7 +59,7 @@ class PartitionKeys:
         """The key of the checkpoint."""
         return self.prefix + "at"
 
-    @property
+    @cached_property
     def rows(self) -> str:
         """The common prefix of the keys of rows."""
         return self.prefix + "r:"
@@ -115,12 +116,14 @@ class Plan:
         self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
-            before = set(row.before.values())
-            after = set(row.places.values())
-            for index, score in before - after:
-                self._leaving[index].append(pack_member(score, key, stem_of(index)))
-                self._vacated[index].append(str(score))
-            for index, score in after - before:
+            new_places: Collection[tuple[str, int]] = row.places.values()
+            if row.before:
+                before, after = set(row.before.values()), set(new_places)
+                for index, score in before - after:
+                    self._leaving[index].append(pack_member(score, key, stem_of(index)))
+                    self._vacated[index].append(str(score))
+                new_places = after - before
+            for index, score in new_places:
                 self._entering[index] += (b"0", pack_member(score, key, stem_of(index)))
 
     @property
@@ -168,12 +171,12 @@ def _load(key: str, stored: bytes | None) -> _Row:
 
 
 def _fold(row: _Row, op: RowOp) -> None:
-    match op:
-        case Put(_, values):
-            row.fields = {**(row.fields or {}), **values}
-        case Rank(_, family, index, score):
+    match op:  # The most frequent come first, and without captures, which would double their cost.
+        case Rank():
             row.fields = row.fields or {}
-            row.places[family] = (index, score)
+            row.places[op.family] = (op.into, op.score)
+        case Put():
+            row.fields = {**(row.fields or {}), **op.fields}
         case Rescore(_, family, score):
             if family in row.places:
                 row.places[family] = (row.places[family][0], score)
@@ -186,9 +189,11 @@ def _fold(row: _Row, op: RowOp) -> None:
             row.places.clear()
 
 
-def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> Iterator[RedisCommand]:
-    """Yield the command as often as its arguments need; not at all if there are none."""
-    return (
+def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> list[RedisCommand]:
+    """Return the command as often as its arguments need; not at all if there are none."""
+    if len(arguments) <= _MAX_COMMAND_ARGUMENTS:
+        return [(*command, *arguments)] if arguments else []
+    return [
         (*command, *arguments[start : start + _MAX_COMMAND_ARGUMENTS])
         for start in range(0, len(arguments), _MAX_COMMAND_ARGUMENTS)
-    )
+    ]

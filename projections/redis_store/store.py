@@ -104,7 +104,7 @@ class RedisStore:
         2. Read the affected rows, and combine the changes of the batch.
         3. Write them with the new checkpoint. If another projector has moved the checkpoint meanwhile, start again.
         """
-        note_drop = self._dropping if any(isinstance(op, Drop) for op in ops) else None
+        note_drop = self._dropping if Drop in map(type, ops) else None
         if note_drop is not None:
             await note_drop()
         try:
@@ -428,9 +428,9 @@ def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint
 
 async def _write(link: Link, redis_keys: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: str) -> bool:
     """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
-    keys = list(dict.fromkeys(op.key for op in ops if not isinstance(op, Append)))
-    dropped = {op.key for op in ops if isinstance(op, Drop)}
-    stored: dict[str, bytes | None] = dict.fromkeys(keys)
+    stored: dict[str, bytes | None] = {op.key: None for op in ops if type(op) is not Append}
+    keys = list(stored)
+    dropped = {op.key for op in ops if type(op) is Drop}
     for chunk_start in range(0, len(keys), _STEP_ROWS):
         chunk = keys[chunk_start : chunk_start + _STEP_ROWS]
         parts = ["places" if key in dropped else "all" for key in chunk]

@@ -25,6 +25,7 @@ from mnemolog.projections.views.memories import dump_metadata, link_undo, map_or
 
 UNDATED = 1 << 62
 """The score of a conversation whose newest message may have been erased."""
+_OPTIONAL_FIELDS = {"name", "title", "given", "learner", "question", "regenerated"}
 
 
 def view(fact: Fact) -> Sequence[Op]:
@@ -46,13 +47,15 @@ def view(fact: Fact) -> Sequence[Op]:
                     fact.stream, "recent", keys.by_owner("conversations", tenant, added.agent, added.invoker), fact.time
                 ),
             ]
-            ops += _index_title(key, row, fact)
+            if added.title is not None:
+                ops += _index_title(key, row, fact)
             if added.name and added.name != added.invoker and added.role in SPOKEN_ROLES:
                 speaker_index = keys.spoken_in(tenant, added.name, added.agent, added.invoker, added.group)
                 ops.append(Rank(key, "speaker", speaker_index, fact.time))
             # A row is in one index of a family, so each given id needs a family of its own.
-            for nth, given_id in enumerate(dict.fromkeys(reference.id for reference in added.given or ())):
-                ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given_id), fact.time))
+            if added.given:
+                for nth, given_id in enumerate(dict.fromkeys(reference.id for reference in added.given)):
+                    ops.append(Rank(key, f"given/{nth}", keys.answers(tenant, given_id), fact.time))
             if added.learn:
                 ops += [Put(key, {"learn": True}), Rank(key, "unlearned", keys.UNLEARNED, fact.time)]
             return ops
@@ -73,7 +76,7 @@ def view(fact: Fact) -> Sequence[Op]:
 
 def _index_title(key: str, row: Json, fact: Fact) -> list[Op]:
     conversation = fact.tenant, row["agent"], row["invoker"], row["group"]
-    ops: list[Op] = [Rank(key, "title", keys.titles(*conversation), fact.time)] if "title" in row else []
+    ops: list[Op] = [Rank(key, "title", keys.titles(*conversation), fact.time)]
     return [*ops, Rank(key, "renaming", keys.renamings(*conversation), fact.time)] if is_renaming(row) else ops
 
 
@@ -88,7 +91,7 @@ def _record_reading(key: str, reading: MessageRead) -> list[Op]:
 
 def make_row(identifier: str, added: MessageAdded, time: int) -> Json:
     """Return the fields of a new message's row, without its place in the log."""
-    return {
+    row = {
         "id": identifier,
         "agent": added.agent,
         "invoker": added.invoker,
@@ -99,5 +102,7 @@ def make_row(identifier: str, added: MessageAdded, time: int) -> Json:
         "created": time,
         "number": added.number,
         **map_original_time("said", added.created),
-        **added.model_dump(include={"name", "title", "given", "learner", "question", "regenerated"}, exclude_none=True),
     }
+    if optional_fields := _OPTIONAL_FIELDS & added.model_fields_set:
+        row |= added.model_dump(include=optional_fields, exclude_none=True)
+    return row

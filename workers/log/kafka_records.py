@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from mnemolog.domain.integrity import canonical_json
@@ -57,16 +57,10 @@ def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
     return [(name, text.encode()) for name, text in headers.items()]
 
 
-def _decode_headers(
-    headers: Iterable[tuple[str, bytes | None]], errors: str, max_bytes: int | None = None
-) -> dict[str, str]:
-    return {name: (raw or b"")[:max_bytes].decode("utf-8", errors) for name, raw in headers}
-
-
 def command_of(record: FetchedRecord) -> CommandRecord:
     """Convert a record of the command topic, whoever wrote it. Its time is the broker's (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
-    headers = _decode_headers(record.headers, "replace", _HEADER_BYTES)
+    headers = {name: raw[:_HEADER_BYTES].decode("utf-8", "replace") if raw else "" for name, raw in record.headers}
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
 
 
@@ -74,7 +68,7 @@ def fact_of(record: FetchedRecord) -> FactRecord:
     """Convert a record of the fact topic. Raises Corrupt if it is not valid UTF-8: no sequencer has written it."""
     try:
         key = (record.key or b"").decode()
-        headers = _decode_headers(record.headers, "strict")
+        headers = {name: raw.decode() if raw else "" for name, raw in record.headers}
     except UnicodeDecodeError as error:
         raise _make_encoding_error(record) from error
     if UNREADABLE_HEADER in headers:

@@ -40,7 +40,6 @@ from mnemolog.domain.values.records import (
     CommandRecord,
     DeadLetter,
     FactRecord,
-    OutcomeRecord,
     Position,
     Transaction,
     identify_commands,
@@ -53,6 +52,7 @@ _log = logging.getLogger(__name__)
 _REPLAYED = Rejected(Reason.KEY_REUSED, "this record of the inbox was forwarded before, and counts only once")
 _UNTRUSTED = frozenset({Reason.MALFORMED, Reason.UNSIGNED})
 """Refusals of commands that no router has sent, so that their inbox position means nothing."""
+_MAY_ERASE_MEMORIES = frozenset({DeleteMemory, ExpireRecord, Erase, EraseRange})
 
 
 class Sequencer:
@@ -90,7 +90,7 @@ class Sequencer:
             control=bool(inbox_positions) or not batch.facts or batch.facts[-1].headers["source"] != last,
             inbox_positions=inbox_positions,
             facts=tuple(batch.facts),
-            outcomes=tuple(batch.outcomes),
+            outcomes=tuple(map(encode_outcome, batch.outcomes)),
             tombstones=tuple(batch.tombstones),
             forget=tuple(batch.forget),
             discard=tuple(batch.discard),
@@ -124,8 +124,7 @@ class Sequencer:
                 self._collect_erased(fact, batch)
                 state.apply(evolve(state, fact))
                 batch.facts.append(fact_record)
-            landed = tuple(Landed(f.stream, f.version, f.subject, f.time) for f, _ in result)
-            result = Accepted(landed)
+            result = Accepted(tuple([Landed(f.stream, f.version, f.subject, f.time) for f, _ in result]))
             visible_position = state.position
         elif isinstance(result, Accepted) and self._was_erased_since(record):
             batch.forget.append(state.last_command)
@@ -137,7 +136,7 @@ class Sequencer:
                 batch.dead_letters.append(
                     _make_dead_letter(self._partition, source, f"{result.reason}: {result.detail}")
                 )
-        batch.outcomes.append(encode_outcome(Outcome(state.last_command, result, visible_position, source)))
+        batch.outcomes.append(Outcome(state.last_command, result, visible_position, source))
 
     def _advance_inbox(self, record: CommandRecord, result: object) -> bool:
         """Take a command's inbox position, if it has one; return whether the record has arrived before."""
@@ -204,7 +203,7 @@ class _Batch:
 
     def __init__(self) -> None:
         self.facts: list[FactRecord] = []
-        self.outcomes: list[OutcomeRecord] = []
+        self.outcomes: list[Outcome] = []
         self.tombstones: list[str] = []
         self.forget: list[str] = []
         self.discard: list[int] = []
@@ -250,7 +249,8 @@ def _prefetch_state(state: State, records: Sequence[CommandRecord], envelopes: I
     erased = {
         name: envelope.slot
         for envelope in envelopes
-        if 0 <= envelope.slot < SLOTS  # A publisher may have sent any number.
+        if type(envelope.command) in _MAY_ERASE_MEMORIES
+        and 0 <= envelope.slot < SLOTS  # A publisher may have sent any number.
         for name in _list_erased_memories(state, envelope)
     }
     state.expect(identify_commands(records), erased)

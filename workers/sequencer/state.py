@@ -3,7 +3,7 @@
 1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
 2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams are cached.
 3. It contains no text of a caller. Where decisions only compare texts, it has a 16-byte HMAC under a random key of the
-   snapshot.
+   snapshot. Only the cache of these marks has names, in memory and until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
 """
 
@@ -18,6 +18,7 @@ from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
 _HOT_STREAMS = 20_000
+_CACHED_MARKS = 4_096
 _EMPTY_SLOT = Slot(0, 0)
 _MIN_FETCH_ROWS = 50
 _NO_STREAMS: Mapping[str, int] = {}
@@ -127,6 +128,7 @@ class State:
         """Whether the snapshot may still have the digests of facts that have been erased."""
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
+        self._marks: dict[tuple[str, ...], bytes] = {}
         self._slots = snapshot.slots()
         self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
@@ -171,7 +173,12 @@ class State:
 
     def mark(self, *parts: str) -> bytes:
         """Return the 16-byte keyed hash that represents a caller's text in the state."""
-        return self._keyed(length_prefixed(parts))[:16]
+        mark = self._marks.get(parts)
+        if mark is None:
+            if len(self._marks) >= _CACHED_MARKS:
+                self._marks.clear()
+            mark = self._marks[parts] = self._keyed(length_prefixed(parts))[:16]
+        return mark
 
     def slot(self, slot: int) -> Slot:
         """Return a slot's counters."""
@@ -369,6 +376,7 @@ class State:
         self._new_written = {}
         self._new_owned = {}
         self._new_ordinals = {}
+        self._marks = {}  # Their texts must not outlast an erasure.
         self._erased_up_to = {}
         self._prefetched_acceptances = {}
         self._prefetched_facts = {}

@@ -46,6 +46,7 @@ from mnemolog.domain.values.schema import (
     Target,
     dump_given,
     nonempty,
+    validate,
 )
 from mnemolog.domain.values.streams import stream, tenant_of
 
@@ -235,14 +236,14 @@ def evolve(reader: StateReader, state: GroupState | None, fact: Fact, delta: Del
     """Return the group after one more fact, and index its name and the message's id."""
     state = state or GroupState()
     match fact.payload:
-        case MessageAdded(agent=agent, invoker=invoker, group=group, number=number):
-            name = name_mark(reader, fact.tenant, agent, invoker, group)
+        case MessageAdded() as added:
+            name = name_mark(reader, fact.tenant, added.agent, added.invoker, added.group)
             delta.keys[name] = fact.stream
             delta.groups[message_of(fact.subject)] = fact.stream
-            owner = owner_mark(reader, fact.tenant, agent, invoker)
+            owner = owner_mark(reader, fact.tenant, added.agent, added.invoker)
             delta.owned[owner, fact.ordinal] = Owned(fact.ordinal, fact.stream, fact.subject)
-            user = reader.mark("user", fact.tenant, invoker)
-            return GroupState(name=name, next=number + 1, live=state.live + 1, owner=owner, user=user)
+            user = reader.mark("user", fact.tenant, added.invoker)
+            return GroupState(name=name, next=added.number + 1, live=state.live + 1, owner=owner, user=user)
         case MessageErased(took=took, ended=ended, next=next_number, live=live):
             for erased_fact in took:
                 delta.groups[message_of(erased_fact.subject)] = None
@@ -308,19 +309,12 @@ def add(reader: StateReader, context: DecisionContext, command: AddMessage | Add
     conversation_fields: dict[str, Any] = {"agent": target.agent, "invoker": target.invoker, "group": target.group}
     drafts = []
     for nth, part in enumerate(command.parts):
-        fields = dump_given(part)
+        fields = {**conversation_fields, "number": number + nth, **dump_given(part)}
         fields.pop("learner", None)
         should_learn = context.rules.learning or (part.learner is not None and part.learner.when_idle)
         if should_learn and part.role in SPOKEN_ROLES and part.created is None:  # Imported messages have `created`.
             fields |= {"learn": True, **nonempty(learner=part.learner and part.learner.endpoint)}
-        drafts.append(
-            Draft(
-                name,
-                entry(context.new_id(nth)),
-                MessageAdded(**conversation_fields, number=number + nth, **fields),
-                nth,
-            )
-        )
+        drafts.append(Draft(name, entry(context.new_id(nth)), validate(MessageAdded, fields), nth))
     return drafts
 
 

@@ -10,7 +10,7 @@ not.) Each raises `ValueError` with a text for the caller.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from math import isinf
 from typing import Any, Literal, NoReturn
 
@@ -57,6 +57,10 @@ def _make_encoder(*, sort_keys: bool) -> Callable[[Any], str]:
 
 _compact = _make_encoder(sort_keys=False)
 _sorted = _make_encoder(sort_keys=True)
+_EXACT_SCALARS = frozenset({str, int, bool, type(None)})
+
+quote: Callable[[str], str] = json.encoder.encode_basestring
+"""Return the JSON of a text, as `text` does, in a tenth of the time."""
 
 
 def loads(raw: bytes | str) -> Any:
@@ -147,6 +151,11 @@ def dumps_without_fractions(value: Any) -> bytes:
     pydantic's encoder takes less than half of the time.
     """
     return to_json(value)
+
+
+def is_plain(fields: Mapping[str, Any]) -> bool:
+    """Tell at a glance whether an object has no fractions. One that contains other objects or lists does not count."""
+    return _EXACT_SCALARS.issuperset(map(type, fields.values()))
 
 
 def canonical(value: Any) -> bytes:

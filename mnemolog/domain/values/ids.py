@@ -14,6 +14,7 @@ import hashlib
 import re
 import uuid
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 
 SLOTS = 4096
 _VERSION = 8
@@ -71,6 +72,7 @@ def _pad_key(key: bytes) -> tuple[bytes, bytes]:
     return block.translate(_INNER), block.translate(_OUTER)
 
 
+@lru_cache(4_096)  # an owner sends several commands in a short time
 def slot_of(*parts: str) -> int:
     """Return H(parts) modulo 4096: the first 8 bytes, big-endian, of SHA-256."""
     return int.from_bytes(hashlib.sha256(length_prefixed(parts)).digest()[:8], "big") % SLOTS

@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationInfo
 
@@ -18,6 +18,7 @@ from mnemolog.domain.values.times import FIRST_TIME, LAST_TIME, from_text
 NAME_LIMIT = 4_096
 ID_LIMIT = 128
 TENANT_LIMIT = 256
+_Model = TypeVar("_Model", bound=BaseModel)
 _LAST_EXPIRY = from_text("2200-01-01T00:00:00Z")  # its microseconds are exact as a double
 
 
@@ -108,6 +109,13 @@ class Payload(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="ignore")
     TYPE: ClassVar[str]
+
+
+def validate(kind: type[_Model], fields: object, context: str | None = None) -> _Model:
+    """Return a model from JSON values. Raises ValidationError."""
+    # The same as `model_validate`, but without its many default arguments: it is called for each command and fact.
+    model: _Model = kind.__pydantic_validator__.validate_python(fields, context=context)
+    return model
 
 
 def dump_given(model: BaseModel) -> dict[str, Any]:

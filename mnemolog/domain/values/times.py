@@ -12,8 +12,9 @@ SECOND = 1_000_000
 DAY = 86_400 * SECOND
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _BEGINNING = _EPOCH.replace(tzinfo=None)
-FIRST_TIME = (datetime.min.replace(tzinfo=UTC) - _EPOCH) // timedelta(microseconds=1)
-LAST_TIME = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // timedelta(microseconds=1)
+_MICROSECOND = timedelta(microseconds=1)
+FIRST_TIME = (datetime.min.replace(tzinfo=UTC) - _EPOCH) // _MICROSECOND
+LAST_TIME = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MICROSECOND
 
 
 def clamp_time(at: int) -> int:
@@ -21,13 +22,14 @@ def clamp_time(at: int) -> int:
     return min(max(at, FIRST_TIME), LAST_TIME)
 
 
+@lru_cache(16)  # a fact's time is written again in its outcome
 def to_text(at: int) -> str:
     """Return a time as `2026-11-18T12:26:40.123000Z`."""
     seconds, micros = divmod(at, SECOND)
     return f"{_format_second(seconds)}.{micros:06d}Z"
 
 
-@lru_cache(1_024)  # many facts have the same second, and each time is written several times
+@lru_cache(1_024)  # many facts have the same second
 def _format_second(seconds: int) -> str:
     return (_BEGINNING + timedelta(seconds=seconds)).isoformat(timespec="seconds")
 
@@ -35,7 +37,7 @@ def _format_second(seconds: int) -> str:
 def from_datetime(moment: datetime) -> int:
     """Return the time of a datetime; one without a time zone is UTC."""
     aware = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
-    return (aware - _EPOCH) // timedelta(microseconds=1)
+    return (aware - _EPOCH) // _MICROSECOND
 
 
 def from_text(text: str) -> int:
