@@ -9,7 +9,7 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from redis import Redis
 
 from mnemolog.domain.values.ids import slot_of
-from mnemolog.domain.values.topics import FACTS, TOPICS
+from mnemolog.domain.values.topics import FACTS, TOPICS, USAGE
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.support.system.stack import Stack
 from tests.support.waiting import until
@@ -35,9 +35,21 @@ async def delete_first_fact(cluster):
         await admin.close()
 
 
-def count_changed_settings(worker):
+async def put_off_compaction(cluster):
+    """Let erased usage records stay for a month."""
+    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == USAGE]
+    changed = settings | {"max.compaction.lag.ms": str(30 * 86_400_000)}
+    admin = cluster.admin()
+    await admin.start()
+    try:
+        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, cluster.topic(USAGE), changed)])
+    finally:
+        await admin.close()
+
+
+def count_changed_settings(worker, role="projector"):
     page = worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
-    return float(page.partition('mnemolog_topic_settings_changed{role="projector"} ')[2].split()[0])
+    return float(page.partition(f'mnemolog_topic_settings_changed{{role="{role}"}} ')[2].split()[0])
 
 
 def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_answer(kafka, redis, tmp_path):
@@ -48,12 +60,13 @@ def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_a
         http = gateway.wait_ready().http
         for user, text in ((ANN, "has a nut allergy"), (ANN, "likes tea"), (BOB, "likes coffee")):
             http.post("/memories", json={"user": user, "text": text}).raise_for_status()
-        assert count_changed_settings(worker) == 0
+        assert count_changed_settings(worker) == count_changed_settings(worker, "retention") == 0
 
+        asyncio.run(put_off_compaction(cluster))
         asyncio.run(delete_first_fact(cluster))
         for role in ("sequencer", "projector"):
             until(lambda role=role: "has stopped: Kafka has deleted" in worker.read_health()[role]["0"], pause=1)
-        until(lambda: count_changed_settings(worker) == 1, pause=1)
+        until(lambda: count_changed_settings(worker) == count_changed_settings(worker, "retention") == 1, pause=1)
         assert len(http.get("/memories", params={"user": ANN}).json()["items"]) == 2
 
         redis.flush()
