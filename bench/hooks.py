@@ -24,7 +24,7 @@ from mnemolog.settings.settings import Settings
 from tests.support.sandbox import Sandbox, answer, prompt, read_context
 
 _ROUNDS = 7
-_QUESTION = "Why did the invoice test fail in the billing module?"
+_QUESTION = "How is the invoice of the quokka account rounded?"
 _FILL = """
 import random, sys
 from mnemolog import Memory
@@ -36,6 +36,8 @@ with Memory(sys.argv[1]) as memory:
         texts = [f"{chat}.{n}: the {choose(things)} test may {choose(verbs)} in {choose(modules)}" for n in range(100)]
         messages = [{"role": ("user", "assistant")[n % 2], "text": text} for n, text in enumerate(texts)]
         memory.conversation(str(chat), user="local", agent="project:shop").add_many(messages)
+    talk = memory.conversation("fact", user="local", agent="project:shop")
+    talk.add("user", "The invoice of the quokka account is rounded twice.")
     while memory.context("invoice test", user="local", agent="project:shop").missing:
         pass
 """

@@ -7,7 +7,7 @@ import argparse
 from mnemolog.hooks.command import add_hook_options, run_hook
 from mnemolog.settings.settings import Settings
 
-_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "timeout")
+_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent", "budget", "timeout")
 
 
 def add_hook(parser: argparse.ArgumentParser) -> None:

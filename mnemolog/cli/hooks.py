@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from mnemolog.cli.hook import list_arguments
+from mnemolog.cli.hook_rules import add_rules
 from mnemolog.cli.terminal.options import add_subcommand, add_verbs
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options
@@ -33,6 +34,7 @@ def add_hooks(parser: argparse.ArgumentParser) -> None:
     install.add_argument(
         "--shell", choices=SHELLS, help="the shell that runs the hooks (default: the agent's usual one)"
     )
+    add_rules(add_subcommand(verbs, "rules", "list this project's pinned rules, or drop one"))
     add_subcommand(verbs, "off", "store and recall nothing in this project").set_defaults(run=_switch_off)
     add_subcommand(verbs, "on", "switch this project's memory on again").set_defaults(run=_switch_on)
     add_subcommand(verbs, "agent", "print the agent of this project, for --agent").set_defaults(run=_print_agent)

@@ -9,6 +9,8 @@ from typing import Any
 
 NO_WORDS = "\u2060"
 """What is stored for a reply without a text. A fact's content is never empty, and this character is invisible."""
+NEEDS_REPLY = "mnemolog.needs_reply"
+"""Metadata of a prompt that may yet be blocked. It is neither recalled nor learned until its conversation goes on."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 # A block that was cut off ends at the next empty line: a context has none.
 _RECALLED = re.compile(
@@ -32,6 +34,12 @@ def extract_speech(row: Mapping[str, Any]) -> str:
     if row["role"] not in _SPEAKING_ROLES or _is_machinery(row.get("metadata")):
         return ""
     return strip_machinery(row["content"], by_assistant=row["role"] == "ASSISTANT")
+
+
+def needs_reply(row: Mapping[str, Any]) -> bool:
+    """Tell whether a message counts only once something is said after it."""
+    metadata = row.get("metadata") or ""
+    return NEEDS_REPLY in metadata and json.loads(metadata).get(NEEDS_REPLY) is True
 
 
 def strip_machinery(text: str, *, by_assistant: bool = False) -> str:

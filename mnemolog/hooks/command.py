@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.events import EVENTS, PROMPT, START, Conversation
+from mnemolog.hooks.events import BUDGET_TOKENS, EVENTS, PROMPT, START, Conversation
 from mnemolog.hooks.notes import Notes
 from mnemolog.hooks.places import locate_memory, read_token
 from mnemolog.hooks.switches import is_switched_off, is_unkept
@@ -40,14 +40,20 @@ def add_hook_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--user", help="whose memory it is (default: the token's user; `local` in a data folder)")
     parser.add_argument("--agent", help="the agent that keeps the memory (default: one for each project)")
     parser.add_argument(
+        "--budget",
+        type=_parse_count,
+        metavar="TOKENS",
+        help=f"the most that is added to a prompt or a start, with the pinned rules (default {BUDGET_TOKENS})",
+    )
+    parser.add_argument(
         "--timeout",
-        type=_parse_seconds,
+        type=_parse_count,
         metavar="SECONDS",
         help=f"how long the coding agent waits for a hook (default {TIMEOUT_SECONDS})",
     )
 
 
-def _parse_seconds(text: str) -> int:
+def _parse_count(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
         message = "must be a whole number from 1 on"
         raise argparse.ArgumentTypeError(message)
@@ -108,10 +114,14 @@ class _Hook(threading.Thread):
         token = read_token(options.token_file, memory)
         caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds, token)
         try:
-            text = Conversation(event, caller, self._notes, user, options.agent).handle_event()
+            conversation = Conversation(event, caller, self._notes, user, options.agent, budget=options.budget)
+            text = conversation.handle_event()
+            notices = conversation.notices
             self.output = {"hookSpecificOutput": {"hookEventName": name, "additionalContext": text}} if text else {}
             if name == PROMPT and (failure := caller.explain_model_failure()) and self._notes.mark_warned("words"):
-                self.output |= {"systemMessage": f"mnemolog: recall is by words only, as {failure}"}
+                notices.append(f"recall is by words only, as {failure}")
+            if notices:
+                self.output |= {"systemMessage": "\n".join(f"mnemolog: {notice}" for notice in notices)}
         finally:
             caller.close()
 

@@ -10,78 +10,193 @@ from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.coding_agents import extract_typed, prepare_text
+from mnemolog.domain.speech import NEEDS_REPLY
 from mnemolog.hooks.caller import Caller, Refused
-from mnemolog.hooks.notes import Notes
+from mnemolog.hooks.history import History
+from mnemolog.hooks.notes import Notes, TurnNote
 from mnemolog.hooks.places import name_project
+from mnemolog.hooks.rules import GENERAL_AGENT, RuleOrder, Rules, explain_mismatch, parse_order, shorten
+from mnemolog.hooks.transcript import Transcript
 
 START, PROMPT, ANSWER = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop")
-_GENERAL_AGENT = "assistant"
-_BUDGET_TOKENS = 1_200
-"""A context of this size stays below the 10,000 characters at which Claude Code cuts it."""
-_PREVIOUS_MESSAGES = 4
+BUDGET_TOKENS = 1_000
 _GREETING = "Hello"
 """Small talk is not searched for, so its context has only what is given whatever the query."""
 _GIVEN_LIMIT = 100
+_PERSONS_SOURCES = (None, "user", "sdk")
+"""Claude Code may name who has sent a prompt. All others are timers and programs."""
+_RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
 
 
 class Conversation:
-    """The conversation to which an event belongs."""
+    """The conversation to which an event belongs. `notices` are for the person."""
 
     def __init__(
-        self, event: dict[str, Any], caller: Caller, notes: Notes, user: str | None, agent: str | None
+        self,
+        event: dict[str, Any],
+        caller: Caller,
+        notes: Notes,
+        user: str | None,
+        agent: str | None,
+        *,
+        budget: int | None = None,
     ) -> None:
         """Without an `agent`, the project is the agent."""
         notes.agent = agent or notes.agent or name_project(Path(event.get("cwd") or "."))
+        self.notices: list[str] = []
         self._event = event
         self._caller = caller
         self._notes = notes
+        self._budget = budget or BUDGET_TOKENS
         self._name = event["session_id"]
         self._owner = {"user": user, "agent": notes.agent}
+        self._turn_id = event.get("prompt_id") or event.get("turn_id")
+        self._transcript = Transcript(str(event.get("transcript_path") or ""))
+        self._history = History(caller, notes, {"name": self._name, **self._owner}, self._transcript)
+        self._rules = Rules(caller, user, notes.agent)
 
     def handle_event(self) -> str:
         """Store what the event says, and return the text to add to the agent's history. Raises MnemologError."""
-        handlers = {START: self._start, PROMPT: self._begin_turn, ANSWER: self._finish_turn}
+        handlers = {START: self._start, PROMPT: self._take_prompt, ANSWER: self._finish_turn}
         try:
             return handlers[self._event["hook_event_name"]]()
         finally:
             self._notes.save()
 
     def _start(self) -> str:
-        self._notes.delete_old()
-        if self._event.get("source") in {"compact", "clear"}:
-            self._notes.clear_history()
-            self._notes.save()
-        request = {"query": _GREETING, "conversation": self._name, "previous": _PREVIOUS_MESSAGES}
-        return self._record_context(self._caller.call_patiently("recall.context", request | self._describe_context()))
+        notes = self._notes
+        notes.delete_old()
+        source = self._event.get("source")
+        if source in {"compact", "clear"}:
+            notes.clear_history()
+            notes.save()
+        elif source in {"resume", "fork"}:
+            if not notes.turns and not notes.has_begun:  # Earlier versions of Claude Code call a fork a resumption.
+                notes.may_be_fork = not notes.given
+                notes.has_begun = True
+                self._history.withdraw_unanswered()
+            self._history.catch_up()
+            self._pin_rule()
+        request = {"query": _GREETING, "conversation": self._name, "include": ["memories"]}
+        return self._record_context(self._recall("recall.context", request, is_first=False))
 
-    def _begin_turn(self) -> str:
-        if not (prompt := prepare_text(extract_typed(self._event.get("prompt") or ""))):
-            return ""
-        self._notes.question = None
-        self._notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
+    def _take_prompt(self) -> str:
+        notes = self._notes
+        is_typed = self._event.get("source") in _PERSONS_SOURCES
+        prompt = prepare_text(extract_typed(self._event.get("prompt") or "")) if is_typed else ""
         key = self._make_key(prompt)
-        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": self._notes.in_view}
-        self._notes.add_message()
+        is_repeat = bool(notes.turns) and notes.turns[-1]["key"] == key
+        if not is_repeat:
+            self._history.catch_up()
+            self._pin_rule()
+        # The answer to a notification may finish the person's task. A conversation without one is the agent's chore.
+        notes.skips_answer = not prompt and not notes.turns and not notes.has_begun
+        if not prompt:
+            return ""
+        order = parse_order(prompt)
+        if order and order.verb != "remember" and (news := self._change_rules(order)):
+            notes.skips_answer = True
+            return f"mnemolog has handled this prompt, so only tell the user its result: {news}"
+        missed_context = self._give_missed()
+        turn = notes.turns[-1] if is_repeat else notes.add_turn(key, self._turn_id, self._transcript.path)
+        is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
+        context = self._begin_turn(prompt, turn)
+        if is_rule and not turn["is_pending"]:
+            self._store_rule(turn)
+        return "\n".join(filter(None, [missed_context, context, _RULE_NOTE * is_rule]))
+
+    def _begin_turn(self, prompt: str, turn: TurnNote) -> str:
+        notes = self._notes
+        notes.question = None
+        notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
+        mark = {"metadata": {NEEDS_REPLY: True}} if turn["transcript"] else {}
+        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": notes.in_view, **mark}
+        notes.add_message()
         try:
-            turn = self._caller.call("turns.begin", request | self._describe_context(), key)
+            begun = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
         except Refused:  # The search may have failed, and storing needs none.
-            question = self._append({"role": "user", "text": prompt}, key)
-            self._notes.question = question["id"] if question else None
+            self._note_question(turn, self._append({"role": "user", "text": prompt, **mark}, turn["key"]))
             raise
-        self._notes.question = turn["question"]["id"]
-        return self._record_context(turn["context"])
+        self._note_question(turn, begun["question"])
+        return self._record_context(begun["context"])
+
+    def _note_question(self, turn: TurnNote, question: dict[str, Any] | None) -> None:
+        if question is not None:
+            self._notes.question = turn["question"] = question["id"]
+            turn["stored"] = question["created"]
+
+    def _is_first_turn(self) -> bool:
+        return len(self._notes.turns) == 1 and not self._notes.has_begun
+
+    def _give_missed(self) -> str:
+        """Return the context that the first prompt after a rewind should have had."""
+        turn = self._notes.turns[-1] if self._notes.turns else None
+        if turn is None or not turn["has_missed_context"] or (prompt := self._read_prompt(turn)) is None:
+            return ""
+        request = {"query": prompt["text"], "conversation": self._name, "skip_last": self._notes.in_view}
+        # A later prompt's match must beat the running conversation, which has this very prompt by now.
+        context = self._recall("recall.context", request, is_first=True)
+        turn["has_missed_context"] = False
+        text = self._record_context(context)
+        self._budget -= context["tokens"]
+        return text
 
     def _finish_turn(self) -> str:
-        answer = prepare_text(self._event.get("last_assistant_message") or "")
+        notes = self._notes
+        self._history.catch_up(has_answered=True, turn_id=self._turn_id)
+        answer = "" if notes.skips_answer else prepare_text(self._event.get("last_assistant_message") or "")
         stored = self._store_answer(answer) if answer else None
-        if stored and stored.get("withdrawn") and self._notes.given:
+        if stored and notes.turns and not notes.turns[-1]["is_inherited"]:
+            notes.turns[-1]["answer"] = stored["id"]
+        if stored and stored.get("withdrawn") and notes.list_known():
             items = self._caller.call_patiently("answers.given", {"id": stored["id"]})["items"]
-            self._notes.erased = [item["id"] for item in items if item["status"] == "erased"]
+            notes.erased = [item["id"] for item in items if item["status"] == "erased"]
+        self._pin_rule()
         return ""
+
+    # ---- rules -------------------------------------------------------------------------------------------------------
+
+    def _pin_rule(self) -> None:
+        """Pin the rule of the last prompt, which has been accepted by now, and tell the person."""
+        turns = self._notes.turns
+        if turns and turns[-1]["has_unpinned_rule"] and (text := self._store_rule(turns[-1])):
+            self.notices.append(f'pinned for this project: {shorten(text)}\nType "remember:" alone to list the rules.')
+
+    def _store_rule(self, turn: TurnNote) -> str:
+        """Return the rule's text, or "" if its prompt was erased or undone meanwhile."""
+        prompt = self._read_prompt(turn)
+        order = parse_order(prompt["text"]) if prompt else None
+        if prompt and order:
+            self._notes.add_given([self._rules.pin(order.text, prompt, f"{turn['key']}-rule")])
+        turn["has_unpinned_rule"] = False
+        return order.text if order else ""
+
+    def _change_rules(self, order: RuleOrder) -> str:
+        """List or drop rules, and return the news; "" if the prompt is about no rule."""
+        if order.verb == "list":
+            self.notices.append(self._rules.describe())
+            return self.notices[-1]
+        matches = self._rules.find(order.text)
+        self.notices.append(self._rules.drop(matches[0]) if len(matches) == 1 else explain_mismatch(matches))
+        return self.notices[-1] if matches else ""
+
+    # ---- calls -------------------------------------------------------------------------------------------------------
+
+    def _read_prompt(self, turn: TurnNote) -> dict[str, Any] | None:
+        """Return a turn's prompt, unless it was erased or undone."""
+        if turn["question"] is None:
+            return None
+        try:
+            prompt = self._caller.call_patiently("conversations.get_message", {"id": turn["question"]})
+        except Refused as error:
+            if error.reason != "not-found":
+                raise
+            return None
+        return None if prompt["withdrawn"] else dict(prompt)
 
     def _store_answer(self, answer: str) -> dict[str, Any] | None:
         key = self._make_key(answer)
-        given = self._notes.given[-_GIVEN_LIMIT:]
+        given = self._notes.list_known()[-_GIVEN_LIMIT:]
         # The notes have no texts, so the first answer after an erasure of what was given is withdrawn in any case.
         texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
         self._notes.add_message()
@@ -99,17 +214,31 @@ class Conversation:
         request = {"name": self._name, "messages": [message], **self._owner, **options}
         return next(iter(self._caller.call_patiently("conversations.append", request, key)["items"]), None)
 
-    def _describe_context(self) -> dict[str, Any]:
-        return {
-            **self._owner,
-            "also": [_GENERAL_AGENT],
-            "budget": _BUDGET_TOKENS,
-            "exclude": self._notes.given,
+    def _recall(self, operation: str, request: dict[str, Any], key: str | None = None, *, is_first: bool) -> Any:
+        """Call a use case that gathers a context."""
+        request = request | self._owner
+        request |= {
+            "also": [GENERAL_AGENT],
+            "budget": self._budget,
+            "prefer_user": False,
+            "exclude": self._notes.list_known(),
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
         }
+        call = self._caller.call if key else self._caller.call_patiently
+        try:
+            return call(operation, request | {"sparing": "first" if is_first else "later"}, key)
+        except Refused as error:
+            if error.reason != "invalid" or "sparing" not in str(error):  # Servers up to 0.2.0 do not know it.
+                raise
+        return call(operation, request, key)
 
     def _record_context(self, context: dict[str, Any]) -> str:
         self._notes.add_given(context["items"])
+        if (count := context.get("pinned_omitted")) and self._notes.mark_warned("pins"):
+            self.notices.append(
+                f"{count} of the pinned rules had no room in {self._budget} tokens. Shorten or drop some"
+                ' (type "remember:" to list them), or install the hooks with a higher --budget.'
+            )
         return str(context["text"])
 
     def _make_key(self, text: str) -> str:
@@ -117,6 +246,6 @@ class Conversation:
 
         A turn may have several prompts and answers. Their lengths tell them apart, as a key outlives an erasure.
         """
-        turn = self._event.get("prompt_id") or self._event.get("turn_id") or os.urandom(16).hex()
+        turn = self._turn_id or os.urandom(16).hex()
         identity = [self._owner, self._name, turn, self._event["hook_event_name"], len(text)]
         return hashlib.sha256(json.dumps(identity).encode()).hexdigest()

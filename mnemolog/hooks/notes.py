@@ -1,4 +1,4 @@
-"""What a hook leaves for the next one of its conversation: names, ids and versions, but no text."""
+"""What a hook leaves for the next one of its conversation: names, ids and positions, but no text."""
 
 from __future__ import annotations
 
@@ -9,25 +9,63 @@ import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from platformdirs import user_state_path
 
 _KEPT_SECONDS = 30 * 86_400
 _MOST_GIVEN = 1_000
 _MOST_IN_VIEW = 1_000
+_MOST_TURNS = 100
+_SAVED = (
+    "agent",
+    "question",
+    "given",
+    "erased",
+    "in_view",
+    "turns",
+    "has_begun",
+    "may_be_fork",
+    "transcript_bytes",
+    "skips_answer",
+)
+
+
+class TurnNote(TypedDict):
+    """A prompt that the agent has in its history, or will have unless another hook blocks it."""
+
+    key: str
+    id: str | None
+    """The agent's name for the turn."""
+    opens_turn: bool
+    transcript: str
+    offset: int
+    """The transcript's path, and its size when the prompt was sent."""
+    step: str | int | None
+    """The prompt's name in the transcript, once it is seen there."""
+    given_before: int
+    question: str | None
+    stored: str | None
+    answer: str | None
+    """The id of the stored prompt, its time, and the id of its last answer."""
+    is_pending: bool
+    """Nothing has shown yet that it has reached the model."""
+    has_unpinned_rule: bool
+    has_missed_context: bool
+    """It came after a rewind, which no hook could see yet, so its context lacked what the rewound turns were given."""
+    is_inherited: bool
 
 
 class Notes:
-    """The notes of one conversation. Without them a context repeats itself, but nothing is lost."""
+    """The notes of one conversation. Without them a context repeats itself, and a rewind is missed."""
 
     def __init__(self, memory: Path | str, session: str) -> None:
         """Read the notes, or begin new ones."""
+        self._memory = memory
         name = hashlib.sha256(json.dumps([str(memory), session]).encode()).hexdigest()[:32]
         self._path = user_state_path("mnemolog", appauthor=False) / "hooks" / name
-        saved: dict[str, Any] = {}
-        with suppress(OSError, ValueError, TypeError):
-            saved.update(json.loads(self._path.read_bytes()))
+        saved = _read_notes(self._path)
+        self._session = session
         self.agent: str | None = saved.get("agent")
         """The project in which the conversation has begun. The agent may change its working folder later."""
         self.question: str | None = saved.get("question")
@@ -38,10 +76,88 @@ class Notes:
         """The ids among these whose erasure has already withdrawn an answer."""
         self.in_view: int = saved.get("in_view", _MOST_IN_VIEW)
         """How many of the last messages it has there."""
+        self.turns: list[TurnNote] = saved.get("turns", [])
+        self.has_begun: bool = saved.get("has_begun", self.question is not None)
+        """Whether the conversation had begun before these turns."""
+        self.may_be_fork: bool = saved.get("may_be_fork", False)
+        """Whether it has come with a history whose origin is not known yet."""
+        self.transcript_bytes: int = saved.get("transcript_bytes", 0)
+        self.skips_answer: bool = saved.get("skips_answer", False)
+        """Whether the agent now answers something that is not stored."""
+
+    def read_other(self, session: str) -> Notes:
+        """Return the notes of another conversation with the same memory."""
+        return Notes(self._memory, session)
+
+    def find_other(self, step: str | None) -> Notes | None:
+        """Return the notes of another conversation that has a prompt with this step."""
+        with suppress(OSError):
+            for path in self._path.parent.iterdir() if step else ():
+                saved = _read_notes(path)
+                if path != self._path and any(turn["step"] == step for turn in saved.get("turns", ())):
+                    other = self.read_other(saved["session"])
+                    if other._path == path:  # noqa: SLF001 -- the same class; else the file is of another memory
+                        return other
+        return None
+
+    def list_known(self) -> list[dict[str, Any]]:
+        """Return what the agent knows from elsewhere: the messages of a fork's parent, and all that it was given."""
+        inherited = [turn for turn in self.turns if turn["is_inherited"]]
+        message_ids = [message_id for turn in inherited for message_id in (turn["question"], turn["answer"])]
+        return [*({"id": message_id, "version": 1} for message_id in message_ids if message_id), *self.given][
+            -_MOST_GIVEN:
+        ]
 
     def add_given(self, items: list[dict[str, Any]]) -> None:
         """Note the items of a context."""
-        self.given = [*self.given, *({"id": item["id"], "version": item["version"]} for item in items)][-_MOST_GIVEN:]
+        self.given += [{"id": item["id"], "version": item["version"]} for item in items]
+        self._drop_given(0, max(len(self.given) - _MOST_GIVEN, 0))
+
+    def add_turn(self, key: str, turn_id: str | None, transcript: str) -> TurnNote:
+        """Note a prompt. Without a transcript, no hook can block it unseen, so it counts as accepted."""
+        last = self.turns[-1] if self.turns else None
+        turn = TurnNote(
+            key=key,
+            id=turn_id,
+            opens_turn=last is None or last["answer"] is not None or turn_id is None or last["id"] != turn_id,
+            transcript=transcript,
+            offset=self.transcript_bytes,
+            step=None,
+            given_before=len(self.given),
+            question=None,
+            stored=None,
+            answer=None,
+            is_pending=bool(transcript),
+            has_unpinned_rule=False,
+            has_missed_context=False,
+            is_inherited=False,
+        )
+        self.has_begun |= len(self.turns) >= _MOST_TURNS
+        self.turns = [*self.turns, turn][-_MOST_TURNS:]
+        return turn
+
+    def drop_turns(self, start: int, end: int) -> None:
+        """Note that the agent has neither the turns in this range, nor what it was given with them."""
+        if start < end:
+            given_end = self.turns[end]["given_before"] if end < len(self.turns) else len(self.given)
+            self._drop_given(self.turns[start]["given_before"], given_end)
+            del self.turns[start:end]
+            own_turns = [turn for turn in self.turns if not turn["is_inherited"]]
+            self.question = own_turns[-1]["question"] if own_turns else None
+
+    def inherit(self, parent: Notes) -> None:
+        """Put a parent's turns, and what it was given, before those of this conversation."""
+        for turn in self.turns:
+            turn["given_before"] += len(parent.given)
+        for turn in parent.turns:
+            turn.update({"is_inherited": True, "is_pending": False, "has_unpinned_rule": False})
+        self.turns = [*parent.turns, *self.turns]
+        self.given = [*parent.given, *self.given]
+
+    def _drop_given(self, start: int, end: int) -> None:
+        del self.given[start:end]
+        for turn in self.turns:
+            turn["given_before"] -= max(min(turn["given_before"], end) - start, 0)
 
     def add_message(self) -> None:
         """Note that the conversation has grown."""
@@ -49,13 +165,16 @@ class Notes:
 
     def clear_history(self) -> None:
         """Note that the agent has dropped its history."""
-        self.given = []
+        self._drop_given(0, len(self.given))
+        self.has_begun |= bool(self.turns)
+        self.turns = [turn for turn in self.turns[-1:] if turn["is_pending"]]  # A turn may be compacted halfway.
+        self.may_be_fork = False
         self.erased = []
         self.in_view = 0
 
     def save(self) -> None:
         """Write the notes, if the disk allows it."""
-        notes = {name: getattr(self, name) for name in ("agent", "question", "given", "erased", "in_view")}
+        notes = {name: getattr(self, name) for name in _SAVED} | {"session": self._session}
         # The file is replaced in one step, so that another hook never reads half of it.
         draft = self._path.with_suffix(f".{os.getpid()}")
         with suppress(OSError):
@@ -86,3 +205,10 @@ class Notes:
             for path in self._path.parent.iterdir():
                 if time.time() - path.stat().st_mtime > _KEPT_SECONDS:
                     path.unlink()
+
+
+def _read_notes(path: Path) -> dict[str, Any]:
+    saved: dict[str, Any] = {}
+    with suppress(OSError, ValueError, TypeError):
+        saved.update(json.loads(path.read_bytes()))
+    return saved

@@ -1,6 +1,6 @@
 """Pack memories and messages into a block of text for a prompt, within a budget of tokens.
 
-1. Pinned memories come first, whole, in at most a quarter of the budget.
+1. Pinned memories come first, whole, in at most a quarter of the budget; with `pins_first`, in all of it.
 2. Other memories get up to half of the rest and messages the remainder; either may use what the other leaves.
 3. Equal texts take one line. Of a long text, the passage that fits the query is taken.
 4. A question and its short replies are taken together, and a cut question keeps its end. Such an exchange is repeated
@@ -107,7 +107,7 @@ class Block(NamedTuple):
     pinned_omitted: int
 
 
-def pack_context(candidates: Candidates, budget: int, now: datetime) -> Block:
+def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_first: bool = False) -> Block:
     """Return the block with as many of the best lines as fit. Lines are dated in the zone of `now`."""
     head = f"{_OPEN}Today is {ENGLISH.weekdays.split()[now.weekday()].title()}, {now.date()} ({_name_zone(now)}).\n"
     frame_tokens = estimate_tokens(head) + estimate_tokens(_CLOSE)
@@ -124,7 +124,7 @@ def pack_context(candidates: Candidates, budget: int, now: datetime) -> Block:
     messages = [*messages[:1], *sorted(messages[1:], key=value, reverse=True)]
     messages, lead_ins = _place_copies(messages)
     packer = _Packer(now.tzinfo, longest, lead_ins, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
-    packer.fill(pinned, min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, uncut=True)
+    packer.fill(pinned, room if pins_first else min(room, int(budget * _PINNED_SHARE)), GIVEN_LIMIT // 2, uncut=True)
     pinned_count = len(packer.units)
     if messages:
         packer.fill(memories, (packer.tokens + room) // 2, (pinned_count + GIVEN_LIMIT) // 2)

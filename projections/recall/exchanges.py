@@ -57,6 +57,14 @@ def mark_replies(follows: Mask, same_speaker: Mask, asks: Mask, byte_counts: NDA
     return is_reply | is_second | is_third
 
 
+def is_continued(table: MessageTable, place: int) -> bool:
+    """Tell whether anything was said after a message in its conversation. An import may add what was said before."""
+    later = slice(place + 1, None)
+    return bool(
+        ((table.conversation[later] == table.conversation[place]) & (table.time[later] >= table.time[place])).any()
+    )
+
+
 def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
     """Return the exchanges among some messages."""
     places = np.flatnonzero(among)

@@ -36,6 +36,7 @@ from mnemolog.projections.recall.selection import (
     number_copies,
     weigh_reasons,
 )
+from mnemolog.projections.recall.sparing import set_standard
 from mnemolog.projections.recall.token_vectors import match_tokens
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.words.scoring import Scores
@@ -174,6 +175,11 @@ class MessageRanking:
             return _Relevance(allowed, len(table), np.zeros(0))
         threshold = self._question.threshold
         has_reason = allowed & (self._reasons.find_sufficient(threshold) | self._repeats_query)
+        if self._question.sparing and threshold is None:
+            allowed &= ~(self._repeats_query & table.asks)  # A question does not become routine by being asked again.
+            standard = set_standard(table, self._question, self._reasons.strength, allowed, self._recent)
+            allowed = standard.showable & ~self._repeats_query
+            has_reason &= allowed & (self._reasons.strength >= standard.bar)
         previous = table.neighbours[PREVIOUS]
         # To an assistant, a request is a question without its mark.
         is_reply = table.asks[previous] | (table.by_assistant & ~table.by_assistant[previous])
@@ -183,6 +189,8 @@ class MessageRanking:
         # A copy of the query does not show that the others are relevant: the caller may just have stored it.
         strength = np.where(has_reason & ~self._repeats_query, self._reasons.strength, -np.inf)
         most = count_places(strength.max()) + int((allowed & self._repeats_query).any())
+        if self._question.sparing:
+            most = min(most, WEIGHTS.sparing_places)
         return _Relevance(allowed, most, strength) if most else _Relevance(np.zeros_like(allowed), 0, np.zeros(0))
 
     def _merge_exchanges(self, scores: Scores, exchanges: Exchanges, numbers: NDArray[np.int64]) -> Scores:

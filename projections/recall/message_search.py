@@ -20,12 +20,13 @@ from mnemolog.domain.erasure.owner import is_visible
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.ports.search import IndexProgress, MessageAnswer, MessageQuestion, RankedMessage
 from mnemolog.domain.ports.storage import Row, Scope, Store
-from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.speech import extract_speech, needs_reply
 from mnemolog.domain.values.conditions import Condition
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.owner_cache import OwnerCache
+from mnemolog.projections.recall.exchanges import is_continued
 from mnemolog.projections.recall.message_index import MessageIndex
 from mnemolog.projections.recall.message_ranking import MessageRanking
 from mnemolog.projections.recall.message_table import MessageTable
@@ -109,7 +110,10 @@ class MessageSearch:
             rows = await self._read_visible(partition, scope, row_keys)
             withdrawn = await withdrawals.note_rows(filter(None, rows))
             return dict.fromkeys(place for place in withdrawn if place < ranked_count) | {
-                place: _prepare_hit(row, question.where) for place, row in zip(places, rows, strict=True)
+                place: None
+                if row and needs_reply(row) and not is_continued(table, place)
+                else _prepare_hit(row, question.where)
+                for place, row in zip(places, rows, strict=True)
             }
 
         return MessageAnswer(await _collect_hits(ranking, question.limit, hidden, read_rows), unembedded_count)

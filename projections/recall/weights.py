@@ -86,5 +86,17 @@ class Weights:
     cost: float = 0.6
     """What a line loses by the logarithm of its tokens."""
 
+    # A sparing context
+    later_strength: float = 0.5
+    """The strength that a match needs after a conversation's first prompt."""
+    lead: float = 0.25
+    question_lead: float = 0.15
+    """A later match must beat the running conversation by `lead`. An order's must beat the routine by as much."""
+    sure_strength: float = 0.9
+    """A question's match of this strength need not beat the routine."""
+    sparing_places: int = 3
+    sparing_memory: float = 0.25
+    """The score that a memory needs."""
+
 
 WEIGHTS = Weights()

@@ -22,6 +22,9 @@ _LAUGHTER = re.compile(r"(ha|he|ja){2,}h?")
 QUESTION_MARK = re.compile("[?\uff1f\u061f\u037e]|;(?<=[\u0386-\u03ce]{2};)")
 """The Greek mark is typed as a semicolon, so one counts after a Greek word."""
 _SMALL_TALK_CHARACTERS = 120
+_STEERING_WORDS = 4
+_UNSPACED_CHARACTER = re.compile(f"[{HAN}\u0e00-\u0eff\u3040-\u30ff]")
+_UNSPACED_WORD_CHARACTERS = 3
 
 Words = tuple[str, ...]
 
@@ -113,6 +116,12 @@ def find_subject(words: Words, language: Language) -> list[str]:
 def has_question(text: str) -> bool:
     """Tell whether a text has a question mark."""
     return QUESTION_MARK.search(text) is not None
+
+
+def is_steering(text: str) -> bool:
+    """Tell whether a text is an order so short that it can only be about the work at hand, such as "push it"."""
+    word_count = len(text.split()) + len(_UNSPACED_CHARACTER.findall(text)) // _UNSPACED_WORD_CHARACTERS
+    return word_count <= _STEERING_WORDS and not has_question(text)
 
 
 def is_small_talk(text: str) -> bool:

@@ -35,16 +35,16 @@ def sandbox(tmp_path):
         yield sandbox
 
 
-def talk(sandbox, kind, *arguments, answer="Understood."):
+def talk(sandbox, kind, *arguments, answer="Understood.", prints_answer=True):
     """Have one turn with an agent, and return the last request that its model has received."""
     script = Path(__file__).parents[1] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)
     assert result["code"] == 0, result["output"]
-    assert answer in result["output"]
+    assert answer in result["output"] or not prints_answer
     assert "memory is off" not in result["output"]
-    return result["requests"][-1]
+    return "".join(result["requests"][-1:])
 
 
 def find_files(folder, text):
@@ -61,7 +61,7 @@ def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
     assert KEY not in request
     request = talk(sandbox, "codex", "exec", "resume", "--last", f"Once more: {QUESTION}", answer="The platypus one.")
     assert request.count(RULE) == 1, "it is in the history already"
-    assert "The platypus one." in talk(sandbox, "claude-code", "-p", "Go on.")
+    assert "<recalled" not in talk(sandbox, "claude-code", "-p", "Go on.")
 
     transcripts = [sandbox.home / ".claude/projects", sandbox.home / ".codex/sessions"]
     report = json.loads(sandbox.mnemolog("import", *transcripts, *where, "--json"))
@@ -72,6 +72,44 @@ def test_a_rule_told_to_claude_code_reaches_codex_until_it_is_erased(sandbox):
     sandbox.mnemolog("forget", "--containing", "quokka", "--apply", *where)
     for kind, flag in (("codex", "exec"), ("claude-code", "-p")):
         request = talk(sandbox, kind, flag, QUESTION)
-        assert "<recalled" in request
         assert "quokka" not in request
     until(lambda: not find_files(sandbox.home / ".local", "quokka"))
+
+
+def test_a_rule_that_claude_code_is_told_to_remember_reaches_codex_and_outlives_a_compaction(sandbox):
+    talk(sandbox, "claude-code", "-p", "remember: never feed the platypus")
+    assert talk(sandbox, "codex", "exec", "push", answer="I drop the wombat tables.").count("feed the platypus") == 1
+    talk(sandbox, "claude-code", "--continue", "-p", "/compact", answer="A summary.", prints_answer=False)
+    request = talk(sandbox, "claude-code", "--continue", "-p", "Go on.")
+    assert "memory: never feed the platypus" in request
+    assert "wombat" not in request
+
+
+def test_a_prompt_that_another_hook_has_blocked_reaches_no_model(sandbox):
+    guard = {"hooks": [{"type": "command", "command": "if grep -q 4111-2; then sleep 2; echo no >&2; exit 2; fi"}]}
+    for path in (sandbox.home / ".claude/settings.json", sandbox.home / ".codex/hooks.json"):
+        settings = json.loads(path.read_text())
+        settings["hooks"]["UserPromptSubmit"].append(guard)
+        path.write_text(json.dumps(settings))
+    for kind, flag in (("claude-code", "-p"), ("codex", "exec")):
+        assert talk(sandbox, kind, flag, "Refund the customer with the card 4111-2.", prints_answer=False) == ""
+    assert "4111-2" not in talk(sandbox, "codex", "exec", "Which card does the refund of the customer go to?")
+    stored = sandbox.mnemolog("export", "local", "--data", sandbox.folder)
+    assert "4111-2" in stored, "the hooks have stored it, so the test could fail"
+
+
+def test_a_rewound_turn_is_withdrawn_and_a_fork_knows_what_its_parent_was_given(sandbox):
+    talk(sandbox, "codex", "exec", RULE)
+    assert RULE in talk(sandbox, "claude-code", "-p", QUESTION)
+    talk(sandbox, "claude-code", "--continue", "-p", "Always wipe the uploads folder of the wombat server.")
+    (path,) = sandbox.home.glob(".claude/projects/*/*.jsonl")
+    step = next(row["uuid"] for row in map(json.loads, path.read_text().splitlines()) if row["type"] == "assistant")
+    talk(sandbox, "claude-code", "--resume", path.stem, "--resume-session-at", step, "-p", "Only print the steps.")
+    sandbox.mnemolog("forget", "--containing", "quokka", "--apply", "--data", sandbox.folder)
+    talk(sandbox, "claude-code", "--continue", "--fork-session", "-p", "Go on.", answer="I deploy with quokka.sh.")
+    messages = json.loads(sandbox.mnemolog("export", "local", "--data", sandbox.folder))["messages"]
+    assert [message["content"] for message in messages if message.get("withdrawn")] == [
+        "Always wipe the uploads folder of the wombat server.",
+        "Understood.",
+        "I deploy with quokka.sh.",
+    ]

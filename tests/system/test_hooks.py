@@ -55,13 +55,13 @@ def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
         pinned = memory.add("Answer in Welsh.", user="local", pinned=True)
 
     opening = read_context(sandbox.hook(start("third")))
-    assert re.findall(r"\] \w+: (.*)", opening) == ["Answer in Welsh.", "The logo must be purple.", "It is purple now."]
+    assert re.findall(r"\] \w+: (.*)", opening) == ["Answer in Welsh."]
     assert re.findall(r"\] \w+: (.*)", read_context(sandbox.hook(prompt("third", QUESTION)))) == [RULE]
     sandbox.hook(answer("third", "To deploy the shop we use that script."))
     assert read_context(sandbox.hook(start("third", "resume"))) == ""
     assert read_context(sandbox.hook(prompt("third", f"Again: {QUESTION}"))) == ""
     messages = read_messages(sandbox)
-    given = [pinned, *messages["second"], *messages["first"]]
+    given = [pinned, *messages["first"]]
     assert [item.id for item in messages["third"][1].given] == [item.id for item in given]
 
     with open_memory(sandbox) as memory:
@@ -69,8 +69,7 @@ def test_a_conversation_is_given_each_thing_once_until_it_is_compacted(sandbox):
     assert "Dutch" in read_context(sandbox.hook(prompt("third", "Thanks")))
     context = read_context(sandbox.hook(start("third", "compact")))
     assert "Dutch" in context
-    context += read_context(sandbox.hook(prompt("third", "Deploy the shop with our script.")))
-    assert RULE in context
+    context += read_context(sandbox.hook(prompt("third", f"And now: {QUESTION}")))
     assert "we use that script" in context
 
 

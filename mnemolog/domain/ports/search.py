@@ -20,6 +20,7 @@ class FoundMemory(NamedTuple):
 
 
 Mode = Literal["both", "meaning", "words"]
+Sparing = Literal["first", "later"]
 
 
 class Period(NamedTuple):
@@ -115,7 +116,7 @@ class MessageQuestion:
     Times in the text are counted from `now`, in its zone. `ongoing` is a conversation whose `skip_last` messages are
     left out. `for_prompt` returns only relevant messages, one of equal texts, and those around a hit soon after it. A
     question's short reply follows it, beyond the `limit`. `threshold` is then the least cosine, in place of the rules
-    of relevance; 0 lifts them.
+    of relevance; 0 lifts them. `sparing` keeps to what stands out, for a conversation's first prompt or a later one.
     """
 
     text: str
@@ -130,6 +131,9 @@ class MessageQuestion:
     where: Condition | None = None
     for_prompt: bool = False
     threshold: float | None = None
+    sparing: Sparing | None = None
+    withdrawn_numbers: Sequence[int] = ()
+    """The last messages of `ongoing` that are withdrawn, so that the caller does not have them either."""
     include: Collection[Literal["memories", "messages"]] = ("memories", "messages")
     """What `find_both` searches."""
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from mnemolog.domain.aggregates.message import SPOKEN_ROLES, Conversation
 from mnemolog.domain.aggregates.readings import CONTEXT_LIMIT, PIECE_LIMIT
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
-from mnemolog.domain.speech import extract_speech
+from mnemolog.domain.speech import extract_speech, needs_reply
 from mnemolog.domain.values.packing import pack
 from mnemolog.extraction.pieces import TranscriptLine, format_date, split_line
 
@@ -117,9 +117,18 @@ async def _list_spoken(
     queries: Queries, tenant: str, conversation: Conversation, after: PageEnd | None
 ) -> AsyncIterator[MessageRow]:
     row_filter = Filter(conversation.agent, conversation.invoker, conversation.group)
+    unanswered: list[MessageRow] = []
     while page := await queries.messages(tenant, row_filter, 0, PIECE_LIMIT, after):
         for row in page:
-            if row["role"] in SPOKEN_ROLES and not row.get("withdrawn"):
+            if row["role"] not in SPOKEN_ROLES:
+                continue
+            if unanswered and get_time_said(row) >= get_time_said(unanswered[0]):
+                yield unanswered.pop()
+            if row.get("withdrawn"):
+                continue
+            if needs_reply(row):
+                unanswered = [row]
+            else:
                 yield row
         after = PageEnd(page[-1]["created"], page[-1]["id"])
 

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.ports.search import Sparing
 from mnemolog.domain.values.schema import Instant
 from mnemolog.service.conversations.models import Message, Role
 from mnemolog.service.memories.models import Where
@@ -71,6 +72,11 @@ class ContextOptions(RecallOptions):
     also: Annotated[list[Identifier], Field(max_length=_MOST_AGENTS)] = []
     exclude: Annotated[list[Given], Field(max_length=_MOST_EXCLUDED)] = Field(
         default=[], description="what the model has been given already, and need not get again"
+    )
+    sparing: Sparing | None = Field(
+        default=None,
+        description="for a model that keeps every context: give only what stands out, to the `first` prompt of a "
+        "conversation or to a `later` one. Pinned memories may then take the whole budget.",
     )
 
 

@@ -13,14 +13,14 @@ from mnemolog.domain.aggregates.message import GIVEN_LIMIT
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, date_memory, get_version
 from mnemolog.domain.ports.search import MessageQuestion, RankedMemory, RankedMessage
 from mnemolog.domain.ports.storage import NOT_LOADED, Scope
-from mnemolog.domain.speech import extract_speech, strip_machinery
+from mnemolog.domain.speech import extract_speech, needs_reply, strip_machinery
 from mnemolog.domain.values.errors import Unready
 from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.projections.recall.context import Block, Candidates, ContextLine, pack_context
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS, Turn, find_thread
 from mnemolog.projections.recall.weights import WEIGHTS
-from mnemolog.projections.recall.wording import is_small_talk
+from mnemolog.projections.recall.wording import is_small_talk, is_steering
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Role
 from mnemolog.service.errors import Failure, ServiceError
@@ -99,11 +99,18 @@ class Recall(UseCases):
             where=parse_where(request.where),
             for_prompt=True,
             threshold=request.threshold,
+            sparing=request.sparing,
             include=request.include,
         )
         queries = await self._choose_queries(scopes[0], query, request, from_datetime(now))
+        if queries and request.sparing == "later" and request.conversation is not None:
+            chat = Filter(request.agent, user, request.conversation)
+            rows = await self.ports.queries.latest_messages(ctx.tenant, chat, _EARLIER_MESSAGES)
+            question = replace(question, withdrawn_numbers=[row["number"] for row in rows if row.get("withdrawn")])
         searches = await asyncio.gather(*(self._search(scopes, replace(question, text=text)) for text in queries))
         memories = _merge_hits([search.memories for search in searches], [0.0] * len(searches))
+        if request.sparing and request.threshold is None:
+            memories = [hit for hit in memories if hit.score >= WEIGHTS.sparing_memory]
         messages = _merge_hits([search.messages for search in searches], queries.values())
         pinned, pinned_unread = await self._read_pinned(scopes, question)
         if previous := await self._read_previous(scopes[0], request):
@@ -125,7 +132,7 @@ class Recall(UseCases):
             [_make_memory_line(hit.memory, hit.score, found_by[_get_id(hit)]) for hit in memories],
             [_make_message_line(hit, corrections, found_by.get(_get_id(hit), query)) for hit in messages],
         )
-        block = await asyncio.to_thread(pack_context, candidates, request.budget, now)
+        block = await asyncio.to_thread(pack_context, candidates, request.budget, now, pins_first=bool(request.sparing))
         items = _describe_lines(block, [*pinned, *(hit.memory for hit in memories)], messages, corrections)
         for scope in scopes:
             result_count = sum(item.agent == scope.agent for item in items)
@@ -161,7 +168,9 @@ class Recall(UseCases):
         because a few replies drown it.
         """
         own = [query] if query and (request.threshold == 0 or not is_small_talk(query)) else []
-        if request.conversation is None:
+        if request.sparing == "later" and is_steering(query):
+            return {}
+        if request.conversation is None or request.sparing:  # Its model still has what the thread was given.
             return dict.fromkeys(own, 0.0)
         chat = Filter(scope.agent, scope.invoker, request.conversation)
         rows = await self.ports.queries.latest_messages(scope.tenant, chat, _EARLIER_MESSAGES)
@@ -210,7 +219,11 @@ class Recall(UseCases):
         if name is None:
             return []
         rows = await self.ports.queries.latest_messages(scope.tenant, replace(owner, group=name), _EARLIER_MESSAGES)
-        speeches = [(row, extract_speech(row)) for row in reversed(rows) if not row.get("withdrawn")]
+        last = max(
+            reversed(rows), key=lambda row: (bool(extract_speech(row)), row.get("said", row["created"])), default=None
+        )
+        rows = [row for row in rows if not row.get("withdrawn") and not (row is last and needs_reply(row))]
+        speeches = [(row, extract_speech(row)) for row in reversed(rows)]
         latest_messages = [RankedMessage({**row, "content": speech}, math.inf) for row, speech in speeches if speech]
         return latest_messages[: request.previous]
 

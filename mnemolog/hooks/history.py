@@ -1,0 +1,135 @@
+"""Keep the memory and the notes in step with what the agent has in its history.
+
+1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as one that needs
+   a reply, which nothing recalls while it is the last of its conversation. Before anything is stored after it, it is
+   withdrawn, unless the end of its turn or the transcript shows that it has reached the model.
+2. A rewound turn is withdrawn, with its rule. What it was given counts as not given.
+3. A fork takes over its parent's notes, up to where it branches off.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mnemolog.domain.speech import NEEDS_REPLY
+from mnemolog.hooks.caller import Caller
+from mnemolog.hooks.notes import Notes, TurnNote
+from mnemolog.hooks.transcript import PromptStep, Transcript
+
+
+class History:
+    """One conversation, as its agent has it. All methods raise MnemologError."""
+
+    def __init__(self, caller: Caller, notes: Notes, conversation: dict[str, Any], transcript: Transcript) -> None:
+        """`conversation` has the `name`, the `user` and the `agent`."""
+        self._caller = caller
+        self._notes = notes
+        self._conversation = conversation
+        self._transcript = transcript
+
+    def catch_up(self, *, has_answered: bool = False, turn_id: str | None = None) -> None:
+        """Follow what has happened since the last event. `turn_id` is that of the turn that the agent has answered."""
+        notes = self._notes
+        last = notes.turns[-1] if notes.turns else None
+        step = None
+        if last is not None and last["transcript"] and last["step"] is None and not last["is_inherited"]:
+            step = Transcript(last["transcript"]).find_prompt(last["offset"], last["id"])
+        if notes.may_be_fork:
+            self._inherit(step.position if step else self._transcript.measure())
+        if last is not None and last["is_pending"]:
+            if last["question"] is None:
+                self._recover_prompt(last)
+            # A prompt that was typed during a turn may be blocked, and that turn still ends with an answer.
+            is_own_end = last["opens_turn"] and (None in {turn_id, last["id"]} or turn_id == last["id"])
+            if (has_answered and is_own_end) or (step is not None and (has_answered or step.has_reached_model)):
+                last["is_pending"] = False
+            else:
+                self._withdraw(len(notes.turns) - 1, len(notes.turns))
+                step = None
+        if last is not None and step is not None:
+            self._follow_branch(last, step)
+            last["step"] = step.id
+        if not has_answered:
+            self._follow_cut()
+        notes.transcript_bytes = self._transcript.measure()
+
+    def withdraw_unanswered(self) -> None:
+        """Withdraw a last prompt that needs a reply. Without notes, nothing can show that it has reached the model."""
+        if prompt := self._read_unanswered():
+            self._undo(prompt["created"], prompt["created"])
+
+    def _recover_prompt(self, turn: TurnNote) -> None:
+        """Note the prompt of a hook that has run out of time, if it was stored."""
+        prompt = self._read_unanswered()
+        if prompt and all(other["question"] != prompt["id"] for other in self._notes.turns):
+            turn["question"], turn["stored"] = prompt["id"], prompt["created"]
+
+    def _read_unanswered(self) -> dict[str, Any] | None:
+        messages = self._caller.call_patiently("conversations.messages", self._conversation | {"last": 1})["items"]
+        return next((row for row in messages if row["metadata"].get(NEEDS_REPLY) and not row["withdrawn"]), None)
+
+    def _follow_branch(self, turn: TurnNote, step: PromptStep) -> None:
+        """Withdraw the turns that Claude Code has rewound. It writes that down only with the next prompt."""
+        notes = self._notes
+        steps = [earlier["step"] for earlier in notes.turns[:-1]]
+        if turn["stored"] and (bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps)):
+            given_count = len(notes.given)
+            self._withdraw(steps.index(bypassed[0]), len(steps))
+            turn["has_missed_context"] = len(notes.given) < given_count
+
+    def _follow_cut(self) -> None:
+        """Withdraw the last turns if Codex has taken them back."""
+        turns = self._notes.turns
+        if not turns:
+            return
+        kept_count = len(turns)
+        if turns[-1]["transcript"] == self._transcript.path:
+            kept_count -= self._transcript.count_rolled_back(self._notes.transcript_bytes)
+        elif (end := self._transcript.find_base_end()) is not None:
+            kept_count = _count_before(turns, end)
+        if kept_count < len(turns):
+            self._withdraw(max(kept_count, 0), len(turns))
+
+    def _withdraw(self, start: int, end: int) -> None:
+        """Withdraw the turns in this range of the notes. Those of a fork's parent stay in the parent."""
+        turns = self._notes.turns
+        if since := next((turn["stored"] for turn in turns[start:end] if not turn["is_inherited"]), None):
+            next_time = turns[end]["stored"] if end < len(turns) else None
+            until = since if turns[start]["is_pending"] else next_time and _step_back(next_time)
+            self._undo(since, until)
+        self._notes.drop_turns(start, end)
+
+    def _undo(self, since: str, until: str | None) -> None:
+        name, user, agent = (self._conversation[field] for field in ("name", "user", "agent"))
+        # The answer to a reworded prompt resembles the rewound one, and is no echo of it.
+        request = {"conversation": name, "since": since, "until": until, "keep_answers": True}
+        self._caller.call_patiently("undo.apply", request | {"user": user, "agent": agent})
+
+    def _inherit(self, end: int) -> None:
+        """Take over the parent's notes. `claude --fork-session` writes its transcript only with the first prompt."""
+        notes = self._notes
+        if (origin := self._transcript.find_origin(end)) is None:
+            notes.may_be_fork = not end
+            return
+        notes.may_be_fork = False
+        is_named = origin.session not in {None, self._conversation["name"]}
+        parent = notes.read_other(str(origin.session)) if is_named else notes.find_other(origin.last_step)
+        if parent is None:
+            return
+        steps = [turn["step"] for turn in parent.turns]
+        count = steps.index(origin.last_step) + 1 if origin.last_step and origin.last_step in steps else len(steps)
+        parent.drop_turns(count if origin.end is None else _count_before(parent.turns, origin.end), len(steps))
+        notes.inherit(parent)
+
+
+def _count_before(turns: list[TurnNote], end: int) -> int:
+    """Return how many turns of Codex come before an ordinal."""
+    cut = (number for number, turn in enumerate(turns) if isinstance(turn["step"], int) and turn["step"] >= end)
+    return next(cut, len(turns))
+
+
+def _step_back(time: str) -> str:
+    """Return the last moment before a time."""
+    from datetime import datetime, timedelta
+
+    return (datetime.fromisoformat(time) - timedelta(microseconds=1)).isoformat()

@@ -1,0 +1,169 @@
+"""Read from a coding agent's transcript what no event tells: that a prompt was accepted, a rewind, a fork's parent.
+
+Claude Code writes a tree of steps, each with its `uuid` and `parentUuid`. Codex writes numbered rows, and begins a new
+file on top of a part of the old one. A transcript may have many megabytes, so only the lines around a prompt are read.
+What cannot be read or understood shows nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from mnemolog.domain.coding_agents import extract_typed
+
+Row = dict[str, Any]
+StepId = str | int
+"""Claude Code's uuid of a step, or Codex's ordinal."""
+_BLOCK_BYTES = 1 << 16
+_ROLLBACK = "thread_rolled_back"
+
+
+class PromptStep(NamedTuple):
+    """A prompt in the agent's history. `position` is where its line begins."""
+
+    id: StepId | None
+    position: int
+    row: Row
+    has_reached_model: bool
+
+
+class Origin(NamedTuple):
+    """Where a fork comes from: a `session`, if that is named, and its `last_step` or the ordinal at its `end`."""
+
+    session: str | None
+    last_step: str | None = None
+    end: int | None = None
+
+
+class Transcript:
+    """The file that an event names. It need not exist yet."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+
+    def measure(self) -> int:
+        """Return the number of bytes."""
+        with suppress(OSError, ValueError):
+            return Path(self.path).stat().st_size
+        return 0
+
+    def find_prompt(self, start: int, turn: str | None) -> PromptStep | None:
+        """Return the first prompt of a turn from a position on. A blocked prompt leaves none."""
+        step = None
+        for position, line in self._read_forward(start):
+            if step is not None and b'"assistant"' in line and _is_from_model(_parse(line)):
+                return step._replace(has_reached_model=True)
+            if step is None and (b'"user' in line or b'"UserMessage"' in line or b'"queued_command"' in line):
+                row = _parse(line)
+                if _is_codex_prompt(row, turn):
+                    return PromptStep(row.get("ordinal"), position, row, has_reached_model=True)
+                if _is_claude_prompt(row, turn):
+                    step = PromptStep(row.get("uuid"), position, row, has_reached_model=False)
+        return step
+
+    def list_bypassed(self, prompt: PromptStep, earlier_steps: Sequence[StepId | None]) -> list[str]:
+        """Return those of the earlier prompts' steps that are no ancestors of a prompt of Claude Code."""
+        remaining = [step for step in earlier_steps if isinstance(step, str)]
+        bypassed: list[str] = []
+        ancestor = prompt.row
+        lines = self._read_backward(prompt.position)
+        while remaining and "parentUuid" in ancestor and ancestor.get("subtype") != "compact_boundary":
+            if not isinstance(parent := ancestor["parentUuid"], str):
+                return remaining + bypassed
+            for line in lines:
+                if parent.encode() in line and (ancestor := _parse(line)).get("uuid") == parent:
+                    break
+                if remaining and remaining[-1].encode() in line and _parse(line).get("uuid") == remaining[-1]:
+                    bypassed.insert(0, remaining.pop())
+            else:
+                return []  # The chain is broken.
+            if ancestor.get("type") == "assistant" or parent in remaining:
+                break
+        return bypassed
+
+    def find_base_end(self) -> int | None:
+        """Return the ordinal before which Codex has cut the history that this file continues."""
+        end = _get_fields(self._read_header(), "history_base").get("end_ordinal_exclusive")
+        return end if isinstance(end, int) else None
+
+    def count_rolled_back(self, start: int) -> int:
+        """Return how many turns an earlier version of Codex has taken back after a position."""
+        lines = (line for _, line in self._read_forward(start) if _ROLLBACK.encode() in line)
+        events = (_get_fields(_parse(line), "payload") for line in lines)
+        counts = (event.get("num_turns") for event in events if event.get("type") == _ROLLBACK)
+        return sum(count for count in counts if isinstance(count, int))
+
+    def find_origin(self, end: int) -> Origin | None:
+        """Return where the history before a position comes from, or None if it shows nothing yet."""
+        if header := self._read_header():
+            return Origin(header.get("forked_from_id"), end=header.get("forked_from_ordinal_exclusive"))
+        for line in self._read_backward(end):
+            if b'"user"' in line and _is_claude_prompt(row := _parse(line), None):
+                return Origin(_get_fields(row, "forkedFrom").get("sessionId") or row.get("sessionId"), row.get("uuid"))
+        return None
+
+    def _read_header(self) -> Row:
+        row = next((_parse(line) for _, line in self._read_forward(0)), {})
+        return _get_fields(row, "payload") if row.get("type") == "session_meta" else {}
+
+    def _read_forward(self, start: int) -> Iterator[tuple[int, bytes]]:
+        with suppress(OSError, ValueError):
+            if self.measure() > start:  # A pipe or a device has no size, and could make the hook wait.
+                with Path(self.path).open("rb") as file:
+                    position = file.seek(start)
+                    for line in file:
+                        yield position, line
+                        position += len(line)
+
+    def _read_backward(self, end: int) -> Iterator[bytes]:
+        if not end:
+            return
+        with suppress(OSError, ValueError), Path(self.path).open("rb") as file:
+            rest = b""
+            while end > 0:
+                size = min(max(_BLOCK_BYTES, len(rest)), end)  # Doubling keeps the cost of a long line linear.
+                end = file.seek(end - size, os.SEEK_SET)
+                rest, *lines = (file.read(size) + rest).split(b"\n")
+                yield from reversed(lines)
+            yield rest
+
+
+def _parse(line: bytes) -> Row:
+    with suppress(ValueError, RecursionError):
+        if isinstance(row := json.loads(line), dict):
+            return row
+    return {}
+
+
+def _get_fields(row: Row, name: str) -> Row:
+    return fields if isinstance(fields := row.get(name), dict) else {}
+
+
+def _is_codex_prompt(row: Row, turn: str | None) -> bool:
+    event = _get_fields(row, "payload")
+    is_prompt = event.get("type") == "user_message" or _get_fields(event, "item").get("type") == "UserMessage"
+    return is_prompt and (turn is None or event.get("turn_id", turn) == turn)
+
+
+def _is_claude_prompt(row: Row, turn: str | None) -> bool:
+    if any(map(row.get, ("isMeta", "isSidechain", "isCompactSummary"))):
+        return False
+    attachment = _get_fields(row, "attachment")
+    if attachment.get("type") == "queued_command":  # It was typed while Claude worked.
+        return attachment.get("commandMode") in (None, "prompt")
+    content = _get_fields(row, "message").get("content")
+    parts = content if isinstance(content, list) else [{"text": content}]
+    text = "\n".join(part["text"] for part in parts if isinstance(part, dict) and isinstance(part.get("text"), str))
+    if row.get("type") != "user" or not (extract_typed(text) or text.startswith("<command-message>")):
+        return False
+    # A fork copies its parent's prompts under its own `promptId`.
+    return turn is None or row.get("turnPromptId", row.get("promptId", turn)) == turn
+
+
+def _is_from_model(row: Row) -> bool:
+    return row.get("type") == "assistant" and _get_fields(row, "message").get("model") != "<synthetic>"

@@ -1,0 +1,44 @@
+"""Decide which messages stand out, for a model that keeps every context in its history, such as a coding agent.
+
+Within one project, some message matches nearly every prompt, and the nearest text to an order is an older order.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from mnemolog.domain.ports.search import MessageQuestion
+from mnemolog.projections.recall.message_table import Mask, MessageTable
+from mnemolog.projections.recall.weights import WEIGHTS
+from mnemolog.projections.recall.wording import has_question
+from mnemolog.projections.words.scoring import Scores
+
+_ROUTINE_CONVERSATIONS = 3
+"""What so many conversations match is routine."""
+
+
+class Standard(NamedTuple):
+    """Which messages may be shown at all, and the strength that one needs to be shown for its own sake."""
+
+    showable: Mask
+    bar: float
+
+
+def set_standard(
+    table: MessageTable, question: MessageQuestion, strength: Scores, allowed: Mask, recent: Mask
+) -> Standard:
+    """Return the standard for a prompt. `recent` are the messages of the running conversation."""
+    bar = WEIGHTS.least_reason
+    if question.sparing == "later":
+        in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)
+        bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
+    best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
+    np.maximum.at(best, table.conversation[allowed], strength[allowed])
+    routine = float(np.sort(best)[-_ROUTINE_CONVERSATIONS])
+    if has_question(question.text):
+        # A fact that has come up in many conversations must still answer a question for it.
+        return Standard(allowed, max(bar, min(routine + WEIGHTS.question_lead, WEIGHTS.sure_strength)))
+    is_no_order = table.by_assistant | (table.length > WEIGHTS.short_reply_bytes)
+    return Standard(allowed & is_no_order, max(bar, routine + WEIGHTS.lead))

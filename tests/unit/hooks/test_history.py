@@ -1,0 +1,360 @@
+"""Hooks keep to what the agent has accepted and still has: blocked prompts, rewinds, forks, and rules.
+
+The transcripts have the form of the real ones, which `test_coding_agents.py` produces.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from contextlib import closing
+from types import SimpleNamespace
+from uuid import uuid4
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.domain.speech import NEEDS_REPLY
+from mnemolog.folder.sharing.protocol import Reply
+from mnemolog.hooks.caller import Caller, Refused
+from mnemolog.hooks.events import Conversation
+from mnemolog.hooks.notes import Notes
+from mnemolog.service.learning.piece import list_pieces_to_read
+from tests.support.taking_back import take_back
+
+pytestmark = pytest.mark.unit
+
+OWNER = {"user": "local", "agent": "project:shop"}
+FACT = "We deploy the shop with the script quokka.sh."
+QUESTION = "Which script do we deploy the shop with?"
+CARD = "Refund the customer with the card 4111."
+CARD_QUESTION = "Which card does the refund of the customer go to?"
+RULE = "never force push"
+
+
+class ClaudeCode:
+    """Sends one conversation's events, and writes its transcript."""
+
+    turn_field = "prompt_id"
+
+    def __init__(self, root, name=None):
+        self.root = root
+        self.name = name or str(uuid4())
+        self.path = root / f"{self.name}.jsonl"
+        self.notices = []
+        self.turn = self.leaf = None
+        self.marks = []
+
+    def send(self, name, budget=None, **fields):
+        event = {"hook_event_name": name, "session_id": self.name, "transcript_path": str(self.path), **fields}
+        folder = self.root / "memory"
+        with closing(Caller(folder, None, time.monotonic() + 240)) as caller:
+            event[self.turn_field] = self.turn
+            conversation = Conversation(event, caller, Notes(folder, self.name), *OWNER.values(), budget=budget)
+            context = conversation.handle_event()
+        self.notices += conversation.notices
+        return context
+
+    def start(self, source="startup", **options):
+        return self.send("SessionStart", source=source, **options)
+
+    def block(self, prompt, *, during_turn=False):
+        self.turn = self.turn if during_turn else str(uuid4())
+        return self.send("UserPromptSubmit", prompt=prompt)
+
+    def interrupt(self, prompt):
+        context = self.block(prompt)
+        self.marks.append(self.leaf)
+        self.write_prompt(prompt)
+        return context
+
+    def stop(self, answer="Done."):
+        self.send("Stop", last_assistant_message=answer)
+
+    def say(self, prompt, answer="Done."):
+        context = self.interrupt(prompt)
+        self.stop(answer)
+        return context
+
+    def append(self, row):
+        with self.path.open("a") as file:
+            file.write(f"{json.dumps(row)}\n")
+
+    def write_prompt(self, prompt):
+        self.write_step("user", promptId=self.turn, message={"role": "user", "content": prompt})
+        self.write_step("attachment", attachment={"content": "A long line. " * 20_000})
+        self.write_step("assistant", message={"role": "assistant", "content": []})
+        self.write_step("system")
+
+    def write_step(self, kind, **fields):
+        parent, self.leaf = self.leaf, str(uuid4())
+        self.append({"type": kind, "parentUuid": parent, "uuid": self.leaf, "sessionId": self.name, **fields})
+
+    def rewind(self, count):
+        self.leaf = self.marks[-count]
+        del self.marks[-count:]
+
+    def fork(self):
+        """Return the fork. Its transcript appears only after its start, as with `--fork-session`."""
+        fork = ClaudeCode(self.root)
+        fork.start("fork")
+        fork.path.write_text(self.path.read_text().replace(self.name, fork.name))
+        fork.leaf = self.leaf
+        return fork
+
+
+class Codex(ClaudeCode):
+    turn_field = "turn_id"
+
+    def __init__(self, root, name=None, leaf=0, **header):
+        super().__init__(root, name)
+        self.leaf = leaf
+        self.write_row("session_meta", **header)
+
+    def write_row(self, kind, **payload):
+        self.append({"ordinal": self.leaf, "type": kind, "payload": payload})
+        self.leaf += 1
+
+    def write_prompt(self, _):
+        self.write_row("event_msg", type="item_completed", turn_id=self.turn, item={"type": "UserMessage"})
+
+    def rewind(self, count):
+        super().rewind(count)
+        self.path = self.root / f"{uuid4()}.jsonl"
+        self.write_row("session_meta", history_base={"end_ordinal_exclusive": self.leaf})
+        self.start("resume")
+
+    def fork(self):
+        fork = Codex(self.root, leaf=self.leaf, forked_from_id=self.name, forked_from_ordinal_exclusive=self.leaf)
+        fork.start("fork")
+        return fork
+
+
+class EarlierCodex(Codex):
+    def rewind(self, count):
+        self.write_row("event_msg", type="thread_rolled_back", num_turns=count)
+
+
+@pytest.fixture
+def memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_LINGER", "0")
+    with Memory(tmp_path / "memory") as memory:
+        yield memory
+
+
+@pytest.fixture(params=[ClaudeCode, Codex])
+def begin(request, memory, tmp_path):
+    return lambda: request.param(tmp_path)
+
+
+def hold(root):
+    with closing(Caller(root / "memory", None, time.monotonic() + 240)) as caller:
+        caller.call("people.hold", {"user": "local", "reason": "a case"})
+
+
+def list_standing(memory, agent):
+    return [message.text for message in memory.conversation(agent.name, **OWNER).messages(withdrawn=False)]
+
+
+def list_rules(memory):
+    return [entry.text for entry in memory.list(pinned=True, **OWNER)]
+
+
+def is_recalled(memory, word, query):
+    texts = [memory.context(query, **OWNER).text, *(hit.text for hit in memory.search_messages(query, **OWNER))]
+    return word in str(texts)
+
+
+def test_a_blocked_prompt_is_never_recalled_and_an_interrupted_one_is(memory, begin):
+    agent = begin()
+    agent.block(CARD)
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+    talk = memory.conversation(agent.name, **OWNER)
+    talk.rename("Refunds")
+    talk.add_many([{"role": "user", "text": "An import has found this.", "created": "2025-01-01T00:00:00Z"}])
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+    agent.interrupt(FACT)
+    agent.say("Go on.")
+    assert list_standing(memory, agent)[1:] == [FACT, "Go on.", "Done."]
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+    assert FACT in begin().say(QUESTION)
+
+
+def test_the_answer_of_a_running_turn_does_not_accept_a_blocked_prompt(memory, begin):
+    agent = begin()
+    agent.interrupt(FACT)
+    agent.block(CARD, during_turn=True)
+    agent.stop()
+    assert list_standing(memory, agent) == [FACT, "Done."]
+
+
+def test_a_blocked_prompt_stays_out_when_the_notes_are_lost(memory, begin, tmp_path):
+    agent = begin()
+    agent.block(CARD)
+    for path in (tmp_path / "state/mnemolog/hooks").iterdir():
+        path.unlink()
+    agent.start("resume")
+    agent.say("Go on.")
+    assert list_standing(memory, agent) == ["Go on.", "Done."]
+
+
+def test_what_a_blocked_prompt_was_given_is_given_again(memory, begin):
+    begin().say(FACT)
+    agent = begin()
+    assert FACT in agent.block(QUESTION)
+    assert FACT in agent.say(QUESTION)
+
+
+def test_a_blocked_prompt_stays_out_under_a_hold_and_in_a_copy_and_can_be_erased(memory, begin, tmp_path):
+    first, second = begin(), begin()
+    first.block(CARD)
+    second.block(f"{CARD} Now.")
+    export = memory.export(user="local")
+    hold(tmp_path)
+    second.say("Go on.")
+    with Memory(tmp_path / "copy") as copy:
+        copy.import_person(export)
+        assert not is_recalled(copy, "4111", CARD_QUESTION)
+        assert copy.plan_erasure(user="local", containing="4111").apply().messages == 2
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+    assert "4111" not in "".join(path.read_text() for path in (tmp_path / "state").rglob("*") if path.is_file())
+
+
+@pytest.mark.parametrize("program", [ClaudeCode, Codex, EarlierCodex])
+@pytest.mark.parametrize("kept", [[], ["Read the README.", "Done."]], ids=["to the start", "halfway"])
+def test_rewound_turns_are_withdrawn_and_their_context_is_given_again(memory, tmp_path, program, kept):
+    program(tmp_path).say(FACT)
+    agent = program(tmp_path)
+    if kept:
+        agent.say(*kept)
+    assert FACT in agent.say(QUESTION)
+    agent.say(f"remember: {RULE}")
+    assert list_rules(memory) == [RULE]
+    agent.rewind(2)
+    given = agent.say(QUESTION.lower()) + agent.say("Go on.") + agent.say(QUESTION)
+    assert given.count(FACT) == 1
+    assert list_standing(memory, agent) == [*kept, QUESTION.lower(), "Done.", "Go on.", "Done.", QUESTION, "Done."]
+    assert list_rules(memory) == []
+
+
+@pytest.mark.parametrize("change", ["compaction", "broken chain", "garbage"])
+def test_nothing_else_passes_for_a_rewind(memory, tmp_path, change):
+    agent = ClaudeCode(tmp_path)
+    agent.say(FACT)
+    if change == "garbage":
+        agent.path.write_bytes(b'\xff{"user": [\n["user"]\n{"type": "user", "message": 7}\n')
+    else:
+        agent.leaf = "missing" if change == "broken chain" else None
+        agent.write_step("system", subtype="compact_boundary" if change == "compaction" else "other")
+    agent.say("Go on.")
+    assert list_standing(memory, agent) == [FACT, "Done.", "Go on.", "Done."]
+
+
+@pytest.mark.parametrize("way", ["undo", "erasure"])
+def test_a_fork_inherits_what_its_parent_was_given(memory, begin, way):
+    source, parent = begin(), begin()
+    source.say(FACT)
+    assert FACT in parent.say(QUESTION, "I will look.")
+    assert parent.fork().say(QUESTION) == ""
+    take_back(memory, memory.conversation(source.name, **OWNER).messages()[0], way)
+    fork = parent.fork()
+    fork.say("Go on.", FACT)
+    assert list_standing(memory, fork) == ["Go on."]
+
+
+def test_a_rule_is_pinned_listed_and_dropped_from_prompts(memory, begin):
+    agent = begin()
+    agent.block("remember: the card is 4111")
+    for prompt in (f"Remember: {RULE}", f"remember:\n{RULE}.", "remember: never push on Fridays"):
+        agent.say(prompt)
+    assert list_rules(memory) == [RULE, "never push on Fridays"]
+    assert f"pinned for this project: {RULE}" in agent.notices[0]
+    assert RULE not in agent.say("push")
+    other = begin()
+    assert RULE in other.start()
+    for prompt in ("remember:", "forget: push", "forget: force push"):
+        assert RULE in other.say(prompt, f"It is about {RULE}.")
+        assert RULE in other.notices[-1]
+    assert list_rules(memory) == ["never push on Fridays"]
+    assert list_standing(memory, other) == []
+    assert RULE not in begin().start()
+    other.say("forget: the last idea")
+    assert list_standing(memory, other) == ["forget: the last idea", "Done."]
+
+
+def test_a_dropped_rule_is_not_recalled_as_a_message_also_under_a_hold(memory, begin, tmp_path):
+    begin().say(f"remember: {RULE}", f"I will {RULE}.")
+    hold(tmp_path)
+    begin().say("forget: force push")
+    assert not is_recalled(memory, "force", "May I force push?")
+
+
+@pytest.mark.parametrize("way", ["undo", "erasure"])
+def test_a_rule_whose_prompt_is_taken_back_meanwhile_is_not_pinned(memory, begin, way):
+    agent = begin()
+    agent.interrupt(f"remember: {RULE}")
+    take_back(memory, memory.conversation(agent.name, **OWNER).messages()[0], way)
+    agent.stop()
+    assert (list_rules(memory), agent.notices) == ([], [])
+
+
+def test_a_pin_without_room_is_reported_once(memory, tmp_path):
+    page = " ".join(f"Service {number} needs a review and a test." for number in range(40))
+    memory.add(page, pinned=True, **OWNER)
+    agent = ClaudeCode(tmp_path)
+    assert agent.start(budget=200) + agent.start("compact", budget=200) == ""
+    assert [notice.partition(". ")[0] for notice in agent.notices] == [
+        "1 of the pinned rules had no room in 200 tokens"
+    ]
+    assert page in ClaudeCode(tmp_path).start()
+
+
+def test_a_chore_of_the_agent_is_not_stored_but_the_end_of_a_background_task_is(memory, begin):
+    chore, task = begin(), begin()
+    chore.say("## Memory Writing Agent: Phase 2", "I have written the file.")
+    task.say("Run the long tests.", "They run.")
+    task.say("<task-notification>Done.</task-notification>", "They pass.")
+    assert list_standing(memory, chore) == []
+    assert list_standing(memory, task) == ["Run the long tests.", "They run.", "They pass."]
+
+
+def test_a_server_that_does_not_know_sparing_still_serves(memory, tmp_path, monkeypatch):
+    call = Caller.call
+
+    def refuse_sparing(caller, operation, arguments, key=None):
+        if "sparing" in arguments:
+            raise Refused(Reply(400, b'{"reason": "invalid", "detail": "sparing: there is no such field"}'))
+        return call(caller, operation, arguments, key)
+
+    monkeypatch.setattr(Caller, "call", refuse_sparing)
+    ClaudeCode(tmp_path).say(FACT)
+    assert FACT in ClaudeCode(tmp_path).say(QUESTION)
+
+
+def test_a_steering_prompt_and_a_routine_order_get_nothing(memory, tmp_path):
+    for work in ("cart", "footer", "login"):
+        ClaudeCode(tmp_path).say(f"commit the {work} fix, push it and open a draft pull request", "Force pushed.")
+    ClaudeCode(tmp_path).say(FACT)
+    agent = ClaudeCode(tmp_path)
+    assert agent.say("commit the search fix, push it and open a draft pull request") == ""
+    assert agent.say("deploy the shop") == ""
+    assert FACT in ClaudeCode(tmp_path).say(QUESTION)
+
+
+def test_a_blocked_prompt_is_not_offered_for_learning():
+    def row(number, text, **fields):
+        return {"id": str(number), "role": "USER", "created": number, "content": text, **fields}
+
+    async def list_texts(rows):
+        async def messages(*arguments):
+            return [] if arguments[-1] else rows
+
+        chat = SimpleNamespace(agent="a", invoker="b", group="c")
+        pieces = list_pieces_to_read(SimpleNamespace(messages=messages), "t", chat, lambda _: True, 1_000, None)
+        return [row["content"] async for piece in pieces for row in piece.rows]
+
+    mark = json.dumps({NEEDS_REPLY: True})
+    assert asyncio.run(list_texts([row(1, FACT, metadata=mark), row(2, CARD, metadata=mark)])) == [FACT]
