@@ -39,7 +39,7 @@ def pack_row(text: str) -> str:
 
 def unpack_row(stored: str) -> str:
     """Return the JSON of a stored row. After an edit by hand, a row may be no text at all, and is returned as it is."""
-    return unpack_given(stored.encode()).decode() if isinstance(stored, str) and "\x01" in stored else stored
+    return unpack_given(stored.encode()).decode() if "\x01" in str(stored) else stored
 
 
 def _pack_list(match: re.Match[bytes]) -> bytes:
