@@ -5,13 +5,12 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import tempfile
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypedDict
 
-from platformdirs import user_state_path
+from mnemolog.settings.user_folders import locate_user_folder
 
 _KEPT_SECONDS = 30 * 86_400
 _MOST_GIVEN = 1_000
@@ -63,7 +62,7 @@ class Notes:
         """Read the notes, or begin new ones."""
         self._memory = memory
         name = hashlib.sha256(json.dumps([str(memory), session]).encode()).hexdigest()[:32]
-        self._path = user_state_path("mnemolog", appauthor=False) / "hooks" / name
+        self._path = locate_user_folder("state") / "hooks" / name
         saved = _read_notes(self._path)
         self._session = session
         self.agent: str | None = saved.get("agent")
@@ -187,6 +186,8 @@ class Notes:
 
     def mark_warned(self, topic: str) -> bool:
         """Return whether the conversation has had no such warning yet. The mark is empty, so a full disk takes it."""
+        import tempfile  # Few hooks warn, and this takes milliseconds.
+
         name = f"mnemolog-{self._path.name}.{topic}"
         for preferred in (self._path.parent, None):
             with suppress(OSError):

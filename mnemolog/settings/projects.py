@@ -10,6 +10,7 @@ import os
 from pathlib import Path, PurePath
 
 from mnemolog.domain.coding_agents import PROJECT_PREFIX
+from mnemolog.settings.user_folders import locate_user_folder
 
 _NAME_CHARACTERS = 60
 
@@ -76,9 +77,7 @@ def switch_on(project: Path) -> None:
 
 
 def _locate_switches() -> Path:
-    from platformdirs import user_config_path
-
-    return user_config_path("mnemolog", appauthor=False) / "hooks-off"
+    return locate_user_folder("config") / "hooks-off"
 
 
 def _hash_path(path: PurePath) -> str:

@@ -1,0 +1,16 @@
+"""The shortcut to a user's folders leads where platformdirs does, which earlier releases have asked."""
+
+import pytest
+from platformdirs import user_config_path, user_state_path
+
+from mnemolog.settings.user_folders import locate_user_folder
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize("base", ["", "/elsewhere"])
+@pytest.mark.parametrize(("kind", "locate"), [("config", user_config_path), ("state", user_state_path)])
+def test_the_folder_is_that_of_platformdirs(monkeypatch, tmp_path, kind, locate, base):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv(f"XDG_{kind.upper()}_HOME", base)
+    assert locate_user_folder(kind) == locate("mnemolog", appauthor=False)
