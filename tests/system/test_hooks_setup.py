@@ -119,12 +119,12 @@ def test_beside_a_holder_a_hooks_settings_hold(sandbox):
 def test_a_hook_that_names_its_embedding_model_is_served_by_no_other(sandbox):
     with Memory(sandbox.folder, model="hashing"):
         variables = {"MNEMOLOG_MODEL": "api:own", "MNEMOLOG_EMBED_URL": "http://127.0.0.1:8799/v1"}
-        assert "the same MNEMOLOG_MODEL" in sandbox.hook(prompt("chat", "A secret plan."), **variables)["systemMessage"]
+        assert "the same MNEMOLOG_MODEL" in sandbox.hook(answer("chat", "A secret plan."), **variables)["systemMessage"]
     assert list_conversations(sandbox) == []
 
 
 def test_each_hook_reads_the_token_file_anew(sandbox):
-    sandbox.hook(prompt("first", "Make the folder."))
+    sandbox.hook(answer("first", "This makes the folder."))
     created = sandbox.mnemolog("tokens", "create", "--user", "local", "--data", sandbox.folder, "--json")
     # This is how Windows PowerShell writes a file.
     (sandbox.project / "new").write_text(f"{json.loads(created)['token']}\r\n", "utf-16")
@@ -134,8 +134,8 @@ def test_each_hook_reads_the_token_file_anew(sandbox):
         f"""
         serve
         export MNEMOLOG_TOKEN=stale
-        echo revoked >token; send {quote(prompt("second", "Is this stored?"))} {options}
-        mv new token; send {quote(prompt("third", "And is this stored?"))} {options}
+        echo revoked >token; send {quote(answer("second", "This is not stored."))} {options}
+        mv new token; send {quote(answer("third", "This is stored."))} {options}
         """,
     )
     assert "memory is off" in refused["systemMessage"]
@@ -145,7 +145,8 @@ def test_each_hook_reads_the_token_file_anew(sandbox):
 
 def test_nothing_is_stored_where_the_hooks_are_off(sandbox):
     def send(session, cwd=sandbox.project, **variables):
-        return sandbox.hook(prompt(session, "Paint the shop purple.") | {"cwd": str(cwd)}, **variables)
+        reply = sandbox.hook(prompt(session, "Paint the shop purple.") | {"cwd": str(cwd)}, **variables)
+        return reply | sandbox.hook(answer(session, "It is purple now.") | {"cwd": str(cwd)}, **variables)
 
     submodule = sandbox.project / "vendor" / "cart"
     (submodule / ".git").mkdir(parents=True)
