@@ -14,7 +14,7 @@ import os
 import platform
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
@@ -29,6 +29,7 @@ from bench.growth import measure_growth
 from bench.kafka import kafka
 from bench.kafka_scale import kafka_scale
 from bench.large import large
+from bench.model import measure_model
 from bench.peers import SIZES, compare_peers
 from bench.people import people
 from bench.publishing import publishing
@@ -38,9 +39,10 @@ from bench.relevance.measure import relevance
 from bench.rounds import CLOCKS
 from bench.search import search
 from bench.systems import HITS
-from bench.turns.measure import GROUPS, RELEASE, compare_turns
+from bench.turns.measure import GROUPS, compare_turns
 from bench.turns.table import format_turns
 from mnemolog.process import setup
+from mnemolog.projections.embedding.precision import name_processor
 from tests.support import redis_servers
 
 RESULTS = Path(__file__).with_name("results.json")
@@ -56,6 +58,7 @@ def _redis(_: Path) -> Mapping[str, float]:
 
 PARTS: Mapping[str, Callable[[Path], Mapping[str, float]]] = {
     "core": core,
+    "model": measure_model,
     "appends": appends,
     "search": search,
     "growth": measure_growth,
@@ -85,9 +88,9 @@ def main() -> int:
         help=f"which: turns, peers, {', '.join(PARTS)} (default: all but turns, peers, qdrant and the large ones)",
     )
     parser.add_argument("--large", action="store_true", help="with a million facts, too")
-    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, metavar="N", help="memories, for peers")
+    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, metavar="N", help="texts, for turns and peers")
     parser.add_argument("--locomo", type=Path, metavar="FILE", help="LoCoMo's locomo10.json, for turns")
-    parser.add_argument("--release", default=RELEASE, help="the commit or folder that turns are compared with")
+    parser.add_argument("--release", help="a commit or a folder that turns are compared with")
     parser.add_argument("--only", choices=GROUPS, help="one table of turns, which is printed but not stored")
     parser.add_argument("--note", help="what else readers should know of this machine or its servers")
     options = parser.parse_args()
@@ -98,6 +101,8 @@ def main() -> int:
     if min(options.sizes) < HITS:
         parser.error(f"--sizes: a search needs at least {HITS} memories")
     setup.set_up()
+    if "peers" in options.parts:
+        _forget_other_sizes(options.sizes)
     usual = PARTS.keys() - _NAMED - (set() if options.large else _LARGE)
     runs: dict[str, Callable[[Path], Mapping[str, Any]]] = {}
     for part in options.parts or [part for part in PARTS if part in usual]:
@@ -105,7 +110,7 @@ def main() -> int:
             runs |= {f"peers-{size}": partial(compare_peers, size) for size in options.sizes}
         elif part == "turns":
             groups = [options.only] if options.only else GROUPS
-            runs[part] = partial(compare_turns, options.locomo, options.release, groups)
+            runs[part] = partial(compare_turns, options.locomo, options.release, groups, options.sizes)
         else:
             runs[part] = PARTS[part]
     for part, measure in runs.items():
@@ -113,12 +118,10 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="mnemolog-bench-") as folder, _environment():
             figures = measure(Path(folder) / part)
         result: dict[str, Any] = {"machine": machine_info, "figures": dict(figures)}
-        if part == "turns":
-            result["release"] = release = Path(options.release).name
-        if part != "turns" or not options.only:
+        if part != "turns" or not (options.only or options.release):
             _keep(part, result)
         if part == "turns":
-            sys.stdout.write(format_turns(dict(figures), release))
+            sys.stdout.write(format_turns(dict(figures), options.release and Path(options.release).name))
         elif part in PARTS:
             sys.stdout.write(f"{part}\n" + "".join(f"  {name:<62} {value:,}\n" for name, value in figures.items()))
         else:
@@ -138,6 +141,14 @@ def _environment() -> Iterator[None]:
         os.environ.update(saved_environment)
 
 
+def _forget_other_sizes(sizes: Sequence[int]) -> None:
+    """Remove the peers' figures for other sizes, so that their table is from one run."""
+    results = json.loads(RESULTS.read_bytes()) if RESULTS.exists() else {}
+    other_parts = {part for part in results if part.startswith("peers-")} - {f"peers-{size}" for size in sizes}
+    results = {part: result for part, result in results.items() if part not in other_parts}
+    RESULTS.write_text(json.dumps(results, indent=2, ensure_ascii=False) + "\n", "utf-8")
+
+
 def _keep(part: str, result: Mapping[str, Any]) -> None:
     earlier_results = json.loads(RESULTS.read_bytes()) if RESULTS.exists() else {}
     earlier_results[part] = result
@@ -150,20 +161,11 @@ def machine() -> dict[str, str | int | float | None]:
     return {
         "day": datetime.now(UTC).date().isoformat(),
         "system": f"{platform.system()} {platform.machine()}",
-        "processor": _processor(),
+        "processor": name_processor() or "unknown",
         "cores": os.cpu_count(),
         "python": platform.python_version(),
         "load at the start": round(os.getloadavg()[0], 1),
     }
-
-
-def _processor() -> str:
-    """Return the name of the processor (Linux), or Python's name for it."""
-    cpuinfo = Path("/proc/cpuinfo")
-    lines = cpuinfo.read_text().splitlines() if cpuinfo.exists() else []
-    return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "") or (
-        platform.processor() or "unknown"
-    )
 
 
 if __name__ == "__main__":

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from bench.model import CALLS, PRECISIONS
 from bench.systems import OURS
 from bench.tables import format_number, format_table
-from bench.turns.table import format_own_times
+from bench.turns.table import format_turns
 
 PAGE = Path(__file__).parent.with_name("docs") / "speed.md"
 _WORK = {
@@ -24,20 +25,20 @@ _SPACE = {"open": "Resident memory then", "disk": "Disk"}
 _SERVERS = (
     ("appends", "Folder: append over HTTP, median ms", "one client, after 20,000 events, p50 ms"),
     ("appends", "Folder: appends a second, 32 clients", "appends per second, 32 clients"),
-    ("large", "Folder with a million facts: restart, s", "restart until writes and reads are taken, s"),
     ("audit", "Folder: facts verified a second, of 120,000", "walked, decided again, views compared per second"),
     ("kafka", "Kafka: commands decided a second, one partition", "single-event commands sequenced per second"),
     ("publishing", "Kafka: commands published a second, of 100,000", "published and acknowledged, commands/s"),
-    ("kafka-large", "Kafka: write until readable at 100 a second, p99 ms", "write to readable at 100/s, p99, ms"),
-    ("qdrant", "Qdrant server: search in 120,000 vectors, median ms", "through the server's index, p50 ms"),
+    ("kafka", "Kafka: command to outcome at 100 a second, p99 ms", "command to its outcome at 100/s, p99, ms"),
 )
 
 
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
     """Return the page with new tables between its marks."""
     tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
+    if model := results.get("model"):
+        tables["model"] = _format_model(model["figures"])
     if turns := results.get("turns"):
-        tables["turns"] = f"{format_own_times(turns['figures'])}\n{_describe_machine(turns['machine'])}"
+        tables["turns"] = f"{format_turns(turns['figures'])}\n{_describe_machine(turns['machine'])}"
     return re.sub(
         r"(?s)(<!-- (\w+) -->).*?(<!-- end -->)", lambda match: f"{match[1]}\n\n{tables[match[2]]}\n{match[3]}", page
     )
@@ -67,6 +68,11 @@ def format_peers(results: Mapping[str, Any], clock: str) -> str:
         cells = [f"{case[work][OURS]['MiB']:.0f} ({case[work]['chromadb']['MiB']:.0f})" for case in cases.values()]
         rows.append([f"**{title}**, MiB (chromadb)", *cells])
     return format_table(["Memories / people", *cases], rows)
+
+
+def _format_model(figures: Mapping[str, float]) -> str:
+    rows = [[work, *(format_number(figures[f"{work}, {name}"]) for name in PRECISIONS)] for work in CALLS]
+    return format_table(["CPU ms", *(f"`{name}`" for name in PRECISIONS)], rows)
 
 
 def _format_servers(results: Mapping[str, Any]) -> str:

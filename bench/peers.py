@@ -17,7 +17,7 @@ from bench.rounds import Figures
 _ROOT = Path(__file__).resolve().parents[1]
 CHROMADB = "chromadb==1.5.9"
 PACKAGES = (CHROMADB, "mem0ai==2.2.1", "openai-agents==0.28.0")
-SIZES = (1_000, 10_000, 100_000)
+SIZES = (1_000, 10_000)
 
 
 def compare_peers(size: int, path: Path) -> dict[str, Figures]:

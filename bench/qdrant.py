@@ -26,8 +26,7 @@ from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.process import setup
 from mnemolog.process.server_process import run
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
-from mnemolog.projections.embedding.prepared_models import folder_for
+from mnemolog.projections.embedding.prepared_models import load
 from mnemolog.projections.qdrant_index.client import Collection, connect
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
 from mnemolog.projections.qdrant_index.recall import measure_recalls
@@ -53,7 +52,7 @@ def measure_qdrant(url: str, memories: int = MEMORIES) -> dict[str, float]:
     """Return times in milliseconds, rates per second, and the share of correct results."""
     exported = locate_model_cache()
     run("models", "export", "--models", str(exported), "--model", DEFAULT_MODEL)
-    embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, exported))
+    embedder = load(DEFAULT_MODEL, exported)
     rows = np.asarray(embedder.embed(sentences(memories + _QUERIES, seed=7)))
     where = Collection(f"bench-{uuid.uuid4().hex[:8]}", embedder.model, embedder.dimension)
     figures = asyncio.run(_measure_index(url, where, rows[:memories], rows[memories:]))

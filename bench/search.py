@@ -30,8 +30,7 @@ from mnemolog.domain.ports.storage import Embedder
 from mnemolog.process.server_process import ServerProcess, run, run_json
 from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
-from mnemolog.projections.embedding.prepared_models import folder_for
+from mnemolog.projections.embedding.prepared_models import load
 from mnemolog.providers.embedding_model import locate_model_cache
 from mnemolog.server.data_folder import FolderFiles
 
@@ -54,7 +53,7 @@ def search(path: Path, sizes: Sequence[int] = _SIZES) -> dict[str, float]:
     os.environ |= {"MNEMOLOG_MODEL": DEFAULT_MODEL, "MNEMOLOG_MODELS": str(models), "MNEMOLOG_SEARCH_WAIT": "300"}
     run("models", "export", "--models", str(models))
     disable_onnx_telemetry()
-    embedder = OnnxEmbedder(folder_for(DEFAULT_MODEL, models))
+    embedder = load(DEFAULT_MODEL, models)
     figures: dict[str, float] = {}
     for size in sizes:
         data = path / str(size)

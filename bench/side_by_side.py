@@ -25,7 +25,6 @@ from bench.relevance.sets import memories
 from bench.rounds import Cost, Figures, run_rounds, time_work
 from bench.systems import HITS, OURS, ChromaPeer, Mem0Peer, MemorySystem, Mnemolog
 from mnemolog.domain.ports.storage import Embedder
-from mnemolog.projections.embedding.prepared_models import folder_for
 from mnemolog.providers.embedding_model import load_embedder, locate_model_cache
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.settings.settings import Settings
@@ -86,8 +85,7 @@ class Comparison:
 
     def _time_opening(self, name: str, round_: int) -> Cost:
         """Return what a new program has spent when it has its first hits."""
-        model = folder_for(Settings().model, locate_model_cache())
-        arguments = (name, self._path / name, model, self._name_person(round_), self._people)
+        arguments = (name, self._path / name, locate_model_cache(), self._name_person(round_), self._people)
         command, begun = [sys.executable, "-m", "bench.systems", *map(str, arguments)], time.perf_counter()
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:  # noqa: S603
             assert program.stdout

@@ -71,13 +71,6 @@ class ChromaPeer:
         self._embed_queries: Callable[[list[str]], Any] = embedder.embed
         self._filtered = filtered
 
-    def use_own_embedder(self, models: Path) -> None:
-        """Embed queries with chromadb's default function, which finds its model in `models` and downloads none."""
-        from chromadb.utils.embedding_functions import DefaultEmbeddingFunction, ONNXMiniLM_L6_V2
-
-        ONNXMiniLM_L6_V2.DOWNLOAD_PATH = models
-        self._embed_queries = DefaultEmbeddingFunction()
-
     def insert(self, users: Sequence[str], texts: Sequence[str], vectors: Any) -> None:
         """Store texts whose vectors are known."""
         self._memories.add(_make_ids(len(texts)), vectors, [{"user": user} for user in users], list(texts))
@@ -143,14 +136,15 @@ def _make_ids(count: int) -> list[str]:
     return [str(uuid.uuid4()) for _ in range(count)]
 
 
-def _search_once(name: str, folder: str, model: str, user: str, people: str) -> None:
+def _search_once(name: str, folder: str, models: str, user: str, people: str) -> None:
     system: Mnemolog | ChromaPeer
     if name == OURS:
         system = Mnemolog(Path(folder))
     else:
-        from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
+        from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
+        from mnemolog.projections.embedding.prepared_models import load
 
-        system = ChromaPeer(Path(folder), OnnxEmbedder(Path(model)), filtered=int(people) > 1)
+        system = ChromaPeer(Path(folder), load(DEFAULT_MODEL, Path(models)), filtered=int(people) > 1)
     assert len(system.search("What does she drink?", user)) == HITS
     sys.stdout.write(f"{time.process_time()}\n")
     sys.stdout.flush()

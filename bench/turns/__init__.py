@@ -1,1 +1,1 @@
-"""What a person waits for in a chat, beside an earlier release and beside chromadb."""
+"""What a person waits for in a chat."""

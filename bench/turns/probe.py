@@ -1,12 +1,13 @@
-"""Use one store, in a process of its own, and report what each piece of work has cost.
+"""Use one folder, in a process of its own, and report what each piece of work has cost.
 
-`python probe.py KIND FOLDER TEXTS [MODEL_CACHE]` reads a method's name and arguments from each line of its input,
+`python probe.py FOLDER TEXTS [MODEL_CACHE]` reads a method's name and arguments from each line of its input,
 and prints the result as JSON. The same file runs on every release, so it uses only mnemolog's public API.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -22,9 +23,10 @@ Cost = dict[str, float]
 _USER, _OTHER_USER = "ann", "bob"
 _CONVERSATION_MESSAGES = 100
 _HITS = 10
-_TURNS, _SEARCHES = 8, 20
+_TALKS, _SEARCHES = 3, 20
 """How many are done in a round."""
 _REPLY_CHARACTERS = 1_500
+_SHORT_CHARACTERS = 60
 _PAUSE_SECONDS = 0.15
 _IDLE_SHARE = 0.02
 """A process is idle when it uses less than this share of a core."""
@@ -32,23 +34,22 @@ _MOST_PAUSES = 200
 
 
 def time_call(call: Callable[[], object]) -> Cost:
-    """Return the wall and CPU time of a call in ms, and under `after` the CPU time until the process is idle again."""
+    """Return the wall time of a call in ms, and the CPU time until the process is idle again."""
     cpu_start = time.process_time()
     wall_start = time.perf_counter()
     call()
-    cost = {"cpu": (time.process_time() - cpu_start) * 1e3, "wall": (time.perf_counter() - wall_start) * 1e3}
-    return cost | {"after": wait_until_idle() * 1e3}
+    wall_seconds = time.perf_counter() - wall_start
+    wait_until_idle()
+    return {"cpu": (time.process_time() - cpu_start) * 1e3, "wall": wall_seconds * 1e3}
 
 
-def wait_until_idle() -> float:
-    """Return the CPU seconds that the process has used meanwhile."""
-    start = time.process_time()
+def wait_until_idle() -> None:
+    """Wait for the background work of this process."""
     for _ in range(_MOST_PAUSES):
         before = time.process_time()
         time.sleep(_PAUSE_SECONDS)
         if time.process_time() - before < _PAUSE_SECONDS * _IDLE_SHARE:
             break
-    return time.process_time() - start
 
 
 @contextmanager
@@ -65,7 +66,8 @@ def cache_model_runs(path: Path) -> Iterator[None]:
 
     def run_cached(session: Any, names: Any, inputs: dict[str, Any]) -> list[Any]:
         masks = inputs["attention_mask"].astype(bool)
-        keys = [ids[mask].tobytes() for ids, mask in zip(inputs["input_ids"], masks, strict=True)]
+        graph = session._model_path.encode()  # noqa: SLF001 -- each precision has its own
+        keys = [graph + ids[mask].tobytes() for ids, mask in zip(inputs["input_ids"], masks, strict=True)]
         if new_rows := [row for row, key in enumerate(keys) if key not in outputs_by_text]:
             vectors, states = run(session, names, {name: rows[new_rows] for name, rows in inputs.items()})
             for row, vector, state in zip(new_rows, vectors, states, strict=True):
@@ -89,6 +91,7 @@ class Texts:
         data = json.loads(path.read_bytes())
         self._messages: list[dict[str, Any]] = data["messages"]
         self._questions: list[str] = data["questions"]
+        self._short_questions: list[str] = [text for text in self._questions if len(text) <= _SHORT_CHARACTERS]
 
     def batch_messages(self, count: int) -> Iterator[list[dict[str, Any]]]:
         """Yield so many messages in conversations, from the start again when the data set ends."""
@@ -104,6 +107,10 @@ class Texts:
     def take_question(self) -> str:
         """Return a question that this process has not asked yet."""
         return self._questions.pop()
+
+    def take_short_question(self) -> str:
+        """Return one that is so short that it may continue an earlier turn. These are taken from the other end."""
+        return self._short_questions.pop(0)
 
     def take_reply(self) -> str:
         """Return a reply of a usual length that this process has not given yet."""
@@ -127,11 +134,10 @@ def time_searches(search: Callable[[str], Sequence[object]], texts: Texts, count
         for question in questions:
             assert len(search(question)) == _HITS
 
-    cost = time_call(search_all)
-    return {"cpu": (cost["cpu"] + cost["after"]) / count, "wall": cost["wall"] / count}
+    return {unit: cost / count for unit, cost in time_call(search_all).items()}
 
 
-class MnemologProbe:
+class Probe:
     """A folder with the default settings."""
 
     def __init__(self, folder: Path, texts: Texts) -> None:
@@ -178,23 +184,43 @@ class MnemologProbe:
         wait_until_idle()
         return self._time_message_search()
 
-    def time_warm_turns(self, _: int) -> Cost:
-        """Return the mean cost of a turn. The work in the pauses before and after each reply is counted as `after`."""
-        costs = []
-        for _turn in range(_TURNS):
-            costs += [time_call(self._begin_turn), time_call(self._finish_turn)]
-        return {unit: sum(cost[unit] for cost in costs) / _TURNS for unit in costs[0]}
+    def time_requests(self, round_: int) -> Cost:
+        """Return the mean cost of a turn that opens a conversation."""
+        return _average(
+            [self._time_turn(f"{round_}.{number}", self._texts.take_question()) for number in range(_TALKS)]
+        )
+
+    def time_replies(self, round_: int) -> Cost:
+        """Return the mean cost of two short turns in each of those conversations, which they continue."""
+        conversations = [f"{round_}.{number}" for number in range(_TALKS)] * 2
+        return _average([self._time_turn(name, self._texts.take_short_question()) for name in conversations])
+
+    def time_import(self, round_: int) -> Cost:
+        """Return the cost of each message of a new person's history, until all of it is embedded."""
+        user = f"new-{round_}"
+        (messages,) = islice(self._texts.batch_messages(_CONVERSATION_MESSAGES * (round_ + 1)), round_, None)
+
+        def add_and_embed() -> None:
+            self._memory.conversation("old", user=user).add_many(messages)
+            while self._memory.search_messages("dog", user=user).missing:
+                time.sleep(_PAUSE_SECONDS)
+
+        return {unit: cost / len(messages) for unit, cost in time_call(add_and_embed).items()}
 
     def time_first_turn(self, round_: int) -> float:
         """Take a turn, and return all CPU time of this process in ms."""
         self._texts.skip(round_)
-        self._begin_turn()
-        self._finish_turn()
+        self._begin_turn(f"new-{round_}", self._texts.take_question())
+        self._finish_turn(f"new-{round_}")
         return time.process_time() * 1e3
 
     def time_memory_searches(self, _: int) -> Cost:
         """Return the mean cost of a search of memories."""
         return time_searches(self._search_memories, self._texts)
+
+    def get_pid(self) -> int:
+        """Return the id of this process."""
+        return os.getpid()
 
     def close(self) -> None:
         """Close the folder."""
@@ -213,52 +239,32 @@ class MnemologProbe:
     def _time_message_search(self) -> Cost:
         return time_searches(self._search_messages, self._texts, 1)
 
-    def _begin_turn(self) -> None:
-        talk = self._memory.conversation("today", user=_USER)
-        question = self._texts.take_question()
+    def _time_turn(self, conversation: str, question: str) -> Cost:
+        """Return the cost of both halves of a turn. The model of the chat would write between them."""
+        begin = time_call(partial(self._begin_turn, conversation, question))
+        finish = time_call(partial(self._finish_turn, conversation))
+        return {unit: begin[unit] + finish[unit] for unit in begin}
+
+    def _begin_turn(self, conversation: str, question: str) -> None:
+        talk = self._memory.conversation(conversation, user=_USER)
         talk.add("user", question)
         self._context = talk.context(question)
         talk.messages(last=10)
 
-    def _finish_turn(self) -> None:
-        self._memory.conversation("today", user=_USER).add("assistant", self._texts.take_reply(), given=self._context)
+    def _finish_turn(self, conversation: str) -> None:
+        talk = self._memory.conversation(conversation, user=_USER)
+        talk.add("assistant", self._texts.take_reply(), given=self._context)
 
 
-class ChromaProbe:
-    """A collection of chromadb with one person's memories, so that it needs no filter."""
-
-    def __init__(self, folder: Path, texts: Texts) -> None:
-        from bench.systems import ChromaPeer
-        from mnemolog.providers.embedding_model import load_embedder
-        from mnemolog.settings.settings import Settings
-
-        self._texts = texts
-        self._peer = ChromaPeer(folder, load_embedder(Settings(data=folder)), filtered=False)
-
-    def fill_memories(self, count: int) -> None:
-        """Add the memories."""
-        for texts in self._texts.batch_memories(count):
-            self._peer.add_many(texts, _USER)
-
-    def use_own_embedder(self, models: str) -> None:
-        """Embed queries as chromadb does by default, with the files in this folder."""
-        self._peer.use_own_embedder(Path(models))
-
-    def time_memory_searches(self, _: int) -> Cost:
-        """Return the mean cost of a search."""
-        return time_searches(partial(self._peer.search, user=_USER), self._texts)
-
-    def close(self) -> None:
-        """Close the folder."""
-        self._peer.close()
+def _average(costs: Sequence[Cost]) -> Cost:
+    return {unit: sum(cost[unit] for cost in costs) / len(costs) for unit in costs[0]}
 
 
-def main(kind: str, folder: str, texts: str, model_cache: str | None = None) -> None:
+def main(folder: str, texts: str, model_cache: str | None = None) -> None:
     """Answer requests until the input ends. A `model_cache` is for filling, which is not measured."""
-    open_probe = ChromaProbe if kind == "chromadb" else MnemologProbe
     with (
         cache_model_runs(Path(model_cache)) if model_cache else nullcontext(),
-        closing(open_probe(Path(folder), Texts(Path(texts)))) as probe,
+        closing(Probe(Path(folder), Texts(Path(texts)))) as probe,
     ):
         for line in sys.stdin:
             method, *arguments = json.loads(line)

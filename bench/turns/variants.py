@@ -36,7 +36,11 @@ def write_texts(locomo: Path) -> None:
         for chat in chats
         for turn in chat.turns
     ]
-    questions = list(dict.fromkeys(question for question, _ in reversed(chats[0].questions + chats[1].questions)))
+    questions = list(
+        dict.fromkeys(
+            question for question, _ in reversed(chats[0].questions + chats[1].questions + chats[2].questions)
+        )
+    )
     CACHE.mkdir(parents=True, exist_ok=True)
     _TEXTS.write_text(json.dumps({"messages": messages, "questions": questions}), "utf-8")
 
@@ -65,17 +69,15 @@ def _digest_storage(source: Path) -> str:
 
 @dataclass(frozen=True)
 class Variant:
-    """`kind` is the probe's, `source` the mnemolog that it imports."""
+    """`source` is the mnemolog that its probes import."""
 
     name: str
     source: Path = ROOT
-    kind: str = "mnemolog"
-    python: Path = Path(sys.executable)
 
     def copy_folder(self, content: str, size: int, scratch: Path) -> Path:
         """Return a new folder with so many `messages` or `memories`. The first one is filled, and kept for copying."""
         folders = CACHE / "folders" / self.name
-        digest = _digest_storage(self.source) if self.kind == "mnemolog" else self.kind
+        digest = _digest_storage(self.source)
         for outdated in {*folders.glob("*")} - {folders / digest}:
             shutil.rmtree(outdated)
         filled = folders / digest / f"{content}-{size}"
@@ -84,7 +86,7 @@ class Variant:
             unfinished = filled.with_suffix(".part")
             shutil.rmtree(unfinished, ignore_errors=True)
             unfinished.mkdir(parents=True)
-            with self.start(unfinished, str(CACHE / "model-outputs.pickle")) as ask:
+            with self.start(unfinished, str(CACHE / f"{self.name}-outputs.pickle")) as ask:
                 ask(f"fill_{content}", size)
             unfinished.rename(filled)
         return Path(shutil.copytree(filled, tempfile.mkdtemp(dir=scratch), dirs_exist_ok=True))
@@ -99,7 +101,7 @@ class Variant:
         }
         environment |= {"PYTHONPATH": str(self.source), "PYTHONPYCACHEPREFIX": str(CACHE / "bytecode")}
         environment["ORT_DISABLE_TELEMETRY"] = "1"  # A probe may import ONNX Runtime before mnemolog sets this.
-        command = [str(self.python), "-P", str(_PROBE), self.kind, str(folder), str(_TEXTS), *options]
+        command = [sys.executable, "-P", str(_PROBE), str(folder), str(_TEXTS), *options]
         with subprocess.Popen(  # noqa: S603 -- our own
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, cwd=CACHE, text=True
         ) as process:
