@@ -17,7 +17,7 @@ import numpy as np
 
 from mnemolog.domain.ports.queries import date_memory
 from mnemolog.domain.ports.search import RankedMemory, SearchQuestion
-from mnemolog.domain.ports.storage import VectorHit, meets_threshold
+from mnemolog.domain.ports.storage import LEAST_COSINE_ACROSS_PRECISIONS, VectorHit, meets_threshold
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.memory_filter import MemoryFilter, filter_memories
 from mnemolog.projections.recall.query import fold_text, weigh_query
@@ -115,9 +115,11 @@ class MemoryRanking:
         """Return the nearest memories, and whether there are no others."""
         nearest_cosines, exhausted = await self._find_near(query.vector, count + 1, self._filter.eligible)
         cosines = list(nearest_cosines.values())
-        if len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]:  # only a tie needs the texts
+        is_tie = len(cosines) > 1 and cosines[0] - cosines[1] < _ROUNDING < cosines[0]
+        if is_tie or any(LEAST_COSINE_ACROSS_PRECISIONS <= cosine < 1 - _ROUNDING for cosine in cosines):
             await self._load_words()
             nearest_cosines |= await self._compare(query.vector, self._list_names(self._filter.identical[:count]))
+            nearest_cosines = self._round_up_identical(nearest_cosines)
         return [Candidate(name, cosine, cosine) for name, cosine in nearest_cosines.items()], exhausted
 
     async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
@@ -152,6 +154,7 @@ class MemoryRanking:
         cosines = dict(nearest_cosines) if vector is query.vector else {}
         compared = nearest_cosines if self._question.for_prompt else cosines
         cosines |= await self._compare(query.vector, [name for name in names if name not in compared])
+        cosines = self._round_up_identical(cosines)
         # For those found by words alone, the plain cosine stands in: that saves a third call of the index.
         farthest = min(nearest_cosines.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
@@ -204,6 +207,11 @@ class MemoryRanking:
 
     async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> Cosines:
         return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
+
+    def _round_up_identical(self, cosines: Cosines) -> Cosines:
+        """Give the query's own text the cosine 1, also if the model has made its vector in another precision."""
+        names = self._list_names(self._filter.identical)
+        return cosines | {name: 1.0 for name in names if cosines.get(name, 0) >= LEAST_COSINE_ACROSS_PRECISIONS}
 
     def _list_names(self, places: Sequence[int]) -> list[TextVersion]:
         return list(dict.fromkeys(self._words.names[place] for place in places))

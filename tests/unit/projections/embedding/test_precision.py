@@ -10,6 +10,7 @@ import shutil
 import numpy as np
 import pytest
 
+from mnemolog import Memory
 from mnemolog.domain.ports.storage import LEAST_COSINE_ACROSS_PRECISIONS
 from mnemolog.projections.embedding import integer_graph, precision
 from mnemolog.projections.embedding.encoding import encode
@@ -159,3 +160,16 @@ def test_a_read_only_folder_runs_in_integers_if_it_has_them(folder, integers, ex
     shutil.copy(folder_for(DEFAULT_MODEL, exported_models) / INTEGER_GRAPH, folder)
     assert runs_in_integers(folder)
     assert not list(folder.glob("trial-*"))
+
+
+def test_a_text_that_was_stored_in_floats_is_found_as_itself_in_integers(exported_models, tmp_path):
+    """Programs look for duplicates with a threshold near 1."""
+    text = "Ann prefers dark mode."
+    for setting in ("float32", "int8"):
+        settings = {"models": str(exported_models), "model_precision": setting}
+        with Memory(tmp_path / "memory", model=DEFAULT_MODEL, settings=settings) as memory:
+            if setting == "float32":
+                memory.add_many([{"text": text}, {"text": "Ann prefers the dark mode."}], user="ann")
+            memory.wait_indexed(user="ann")
+            for options in ({}, {"mode": "meaning"}):
+                assert [hit.text for hit in memory.search(text, user="ann", threshold=1, **options)] == [text]
