@@ -35,8 +35,7 @@ _SERVERS = (
 def update_tables(page: str, results: Mapping[str, Any]) -> str:
     """Return the page with new tables between its marks."""
     tables = {"peers": format_peers(results, "cpu"), "servers": _format_servers(results)}
-    if model := results.get("model"):
-        tables["model"] = _format_model(model["figures"])
+    tables["model"] = _format_model(results["model"]["figures"]) if "model" in results else ""
     if turns := results.get("turns"):
         tables["turns"] = f"{format_turns(turns['figures'])}\n{_describe_machine(turns['machine'])}"
     return re.sub(
