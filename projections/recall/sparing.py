@@ -34,11 +34,16 @@ def set_standard(
     if question.sparing == "later":
         in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)
         bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
-    best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
-    np.maximum.at(best, table.conversation[allowed], strength[allowed])
-    routine = float(np.sort(best)[-_ROUTINE_CONVERSATIONS])
     if has_question(question.text):
-        # A fact that has come up in many conversations must still answer a question for it.
+        # People repeat a fact when the agent has forgotten it, so that must not keep it from a question for it.
+        routine = _measure_routine(table, strength, allowed & ~table.is_repeat)
         return Standard(allowed, max(bar, min(routine + WEIGHTS.question_lead, WEIGHTS.sure_strength)))
     is_no_order = table.by_assistant | (table.length > WEIGHTS.short_reply_bytes)
-    return Standard(allowed & is_no_order, max(bar, routine + WEIGHTS.lead))
+    return Standard(allowed & is_no_order, max(bar, _measure_routine(table, strength, allowed) + WEIGHTS.lead))
+
+
+def _measure_routine(table: MessageTable, strength: Scores, counted: Mask) -> float:
+    """Return the strength that enough conversations reach to make it routine."""
+    best = np.zeros(len(table.conversations) + _ROUTINE_CONVERSATIONS)
+    np.maximum.at(best, table.conversation[counted], strength[counted])
+    return float(np.sort(best)[-_ROUTINE_CONVERSATIONS])

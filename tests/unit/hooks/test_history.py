@@ -344,6 +344,13 @@ def test_a_steering_prompt_and_a_routine_order_get_nothing(memory, tmp_path):
     assert FACT in ClaudeCode(tmp_path).say(QUESTION)
 
 
+def test_a_fact_that_was_repeated_in_many_conversations_answers_a_question(memory, tmp_path):
+    fact = "Always deploy the shop with the script quokka.sh."
+    for _ in range(4):
+        ClaudeCode(tmp_path).say(fact)
+    assert ClaudeCode(tmp_path).say("Which script do we use to deploy the shop?").count(fact) == 1
+
+
 def test_a_blocked_prompt_is_not_offered_for_learning():
     def row(number, text, **fields):
         return {"id": str(number), "role": "USER", "created": number, "content": text, **fields}
