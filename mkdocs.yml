@@ -11,7 +11,7 @@ validation:
 theme:
   name: material
   font: false # nothing is fetched from elsewhere
-  features: [content.code.copy, navigation.footer, toc.follow]
+  features: [content.code.copy, navigation.footer, navigation.sections, toc.follow]
   palette:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
@@ -26,80 +26,86 @@ markdown_extensions:
   - pymdownx.superfences
 nav:
   - Overview: index.md
-  - Getting started:
-      - A chat that remembers: tutorial.md
-      - Concepts: concepts.md
-      - Python client: client.md
-      - Examples: examples.md
-  - Building a product:
-      - A web application: web-application.md
-      - Testing your program: testing.md
-      - curl and TypeScript: http.md
-      - Recall: recall.md
-      - Corrections: corrections.md
-      - Learning: learning.md
-      - Embedding models: models.md
-  - Agents:
-      - Frameworks: integrations.md
-      - Guardrails, filters and caches: guardrails.md
-      - MCP: mcp.md
-      - Claude Code and Codex: coding-agents.md
-      - Setting up the hooks: hooks-setup.md
-  - Bringing your data:
-      - Coming from mem0 or chromadb: coming-from.md
-      - Importing: importing.md
-  - Privacy and audit:
-      - A privacy request: privacy-requests.md
-      - Erasing data: erasure.md
-      - Erasing a statement: forgetting.md
-      - Retention: retention.md
-      - Audit: audit.md
-      - Record of processing: processing.md
-  - Running a folder:
-      - Data folders: folders.md
-      - The console: console.md
-      - Capacity: capacity.md
-      - Backup: backup.md
-      - Upgrading: upgrading.md
-      - Repair: repair.md
-  - Running a server:
-      - From a folder to a server: server.md
-      - Deploying: deploying.md
-      - Monitoring: monitoring.md
-      - Identity providers: identity.md
-      - Security: security.md
-  - Kafka for programs:
-      - Publishing: publishing.md
-      - Keeping your own copy: consuming.md
-      - The format of commands: protocol.md
-      - Schemas: schemas.md
-  - Kafka for operators:
-      - Moving to Kafka: kafka.md
-      - Operations: operations.md
-      - Growing: growing.md
-      - Upgrading: kafka-upgrading.md
-      - Security: kafka-security.md
-      - Erasure: kafka-erasure.md
-      - Backup and audit: kafka-backup.md
-  - SAP and DataRobot:
-      - Their SDKs: sdks.md
-      - The life of sessions: sessions.md
+  - Read in an evening:
+      - Developers:
+          - A chat that remembers: tutorial.md
+          - Concepts: concepts.md
+          - Python client: client.md
+          - Recall: recall.md
+          - Corrections: corrections.md
+          - A web application: web-application.md
+          - Testing your program: testing.md
+      - Users of coding agents:
+          - Claude Code and Codex: coding-agents.md
+          - Setting up the hooks: hooks-setup.md
+          - MCP: mcp.md
+      - Platform teams:
+          - Data folders: folders.md
+          - From a folder to a server: server.md
+          - Deploying: deploying.md
+          - Backup: backup.md
+          - Monitoring: monitoring.md
+          - Security: security.md
+      - Platform teams with Kafka:
+          - Moving to Kafka: kafka.md
+          - Publishing: publishing.md
+          - Operations: operations.md
+      - Auditors and privacy officers:
+          - A privacy request: privacy-requests.md
+          - Erasing data: erasure.md
+          - Retention: retention.md
+          - Audit: audit.md
+          - Record of processing: processing.md
+  - When you need it:
+      - Building a product:
+          - Frameworks: integrations.md
+          - curl and TypeScript: http.md
+          - Learning: learning.md
+          - Embedding models: models.md
+          - The console: console.md
+          - Erasing a statement: forgetting.md
+          - Examples: examples.md
+      - Bringing your data:
+          - Coming from mem0 or chromadb: coming-from.md
+          - Importing: importing.md
+      - Keeping it running:
+          - Upgrading: upgrading.md
+          - Repair: repair.md
+          - Capacity: capacity.md
+          - Identity providers: identity.md
+      - On Kafka:
+          - Keeping your own copy: consuming.md
+          - Backup and audit: kafka-backup.md
+          - Security: kafka-security.md
+          - Erasure: kafka-erasure.md
+          - Growing: growing.md
+          - Upgrading: kafka-upgrading.md
+      - SAP and DataRobot:
+          - Their SDKs: sdks.md
+          - The life of sessions: sessions.md
   - Reference:
       - Python: python.md
       - Commands: cli.md
       - Settings: configuration.md
       - Routes: routes.md
-      - Metrics: metrics.md
-      - Alerts: alerts.md
       - Limits: limits.md
       - Speed: speed.md
-      - The format of proofs: audit-format.md
+      - Metrics: metrics.md
+      - Alerts: alerts.md
+      - Exact rules:
+          - A turn in detail: turns.md
+          - How recall chooses: ranking.md
+          - How echoes are found: echoes.md
+          - Guardrails, filters and caches: guardrails.md
+          - Guarantees: guarantees.md
+      - Formats:
+          - Proofs: audit-format.md
+          - Commands on Kafka: protocol.md
+          - Schemas: schemas.md
       - Glossary: glossary.md
       - Changes: changelog.md
-  - How it works:
+  - Working on mnemolog:
       - Design: flow.md
-      - Guarantees: guarantees.md
-      - How recall chooses: ranking.md
       - Decisions: adr/index.md
       - Benchmarks: benchmarks.md
       - Contributing: contributing.md
