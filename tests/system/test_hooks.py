@@ -275,10 +275,8 @@ def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
         rm $HOME/filler
         # The holder looks for room once a second. Each try is a new conversation, which is warned anew.
         for n in $(seq 300); do
-            {send("c'$n'", "Try it again now.")} | grep -q systemMessage || break
+            {send("c'$n'", RULE)} | grep -q systemMessage || break
         done
-        # A try may be stored despite its warning, and what three conversations say is routine, so this comes once.
-        {send("stored", RULE)} >/dev/null
         {send("d", QUESTION)}
         rm -rf $HOME/.local
     """
