@@ -28,7 +28,7 @@ def measure_model(_: Path) -> dict[str, float]:
     prepare(DEFAULT_MODEL, locate_model_cache())
     folder = folder_for(DEFAULT_MODEL, locate_model_cache())
     embedders = {name: OnnxEmbedder(folder, threads=1, integers=name == "int8") for name in PRECISIONS}
-    figures = {}
+    figures: dict[str, float] = {}
     for work, calls in CALLS.items():
         turns = {name: partial(_time_calls, embedder, calls) for name, embedder in embedders.items()}
         costs = run_rounds(turns, _ROUNDS, reference="int8")
