@@ -5,38 +5,74 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-from mnemolog.domain.values.errors import MnemologError
+from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options
+from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options, parse_hook_options
+from mnemolog.hooks.installation import CODING_AGENTS, read_hook_arguments
 from mnemolog.hooks.places import locate_memory, read_token
-from mnemolog.hooks.rules import Rules, explain_mismatch
+from mnemolog.hooks.rules import Rules
 from mnemolog.settings.projects import name_project
 from mnemolog.settings.settings import Settings
 
 _PATIENCE_SECONDS = 6 * TIMEOUT_SECONDS
+_MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
 
 
 def add_rules(parser: argparse.ArgumentParser) -> None:
     """Add the options. They are those of the hooks, so that the same ones lead to the same memory."""
     parser.add_argument("--drop", metavar="WORDS", help="drop the one rule that contains these words")
     add_hook_options(parser)
+    parser.epilog = "Without --data and --to, the options of the installed hooks count."
     parser.set_defaults(run=_run)
 
 
 def _run(_: Settings, options: argparse.Namespace) -> int:
+    if not options.data and not options.to:
+        _adopt_installed_options(options)
     memory = locate_memory(options.data, options.to)
+    if isinstance(memory, Path) and not (memory / "mnemolog.db").exists():
+        message = f"there is no memory in {memory}: no hook has run yet, or the hooks have another --data or --to"
+        raise Unavailable(message)
     user = options.user or ("local" if isinstance(memory, Path) else None)
     deadline = time.monotonic() + (options.timeout or _PATIENCE_SECONDS)
     with closing(Caller(memory, options.tenant, deadline, read_token(options.token_file, memory))) as caller:
         rules = Rules(caller, user, options.agent or name_project(Path.cwd()))
         if options.drop is None:
             news = rules.describe()
-        elif len(matches := rules.find(options.drop)) == 1:
-            news = rules.drop(matches[0])
+        elif (result := rules.drop(options.drop)).is_dropped:
+            news = result.news
         else:
-            raise MnemologError(explain_mismatch(matches))
+            raise MnemologError(result.news)
     sys.stdout.write(f"{news[0].upper()}{news[1:]}\n")
     return 0
+
+
+def _adopt_installed_options(options: argparse.Namespace) -> None:
+    """Fill in the options that are not given. Raises MnemologError if the installed hooks leave a choice."""
+    paths = {values: path for path, values in _list_installed()}
+    if len(paths) > 1:
+        files = " and ".join(map(str, paths.values()))
+        message = f"the hooks in {files} use different memories: name one with --data or --to"
+        raise MnemologError(message)
+    for values in paths:
+        for name, value in zip(_MEMORY_OPTIONS, values, strict=True):
+            setattr(options, name, getattr(options, name) or value)
+
+
+def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
+    """Yield each file whose hooks run in this folder, with their `_MEMORY_OPTIONS`."""
+    for agent in CODING_AGENTS.values():
+        user_path = agent.locate_user_settings()
+        for path in (user_path, *agent.list_project_settings(Path.cwd())):
+            if (arguments := read_hook_arguments(path, agent.choose_shell())) is None:
+                continue
+            parse_hook_options(arguments, installed := argparse.Namespace())
+            # The file may have come with a clone, and must not choose who gets the person's token.
+            if installed.to and path.resolve() != user_path.resolve():
+                message = f"the hooks in {path} use a server: if you trust it, name it with --to"
+                raise MnemologError(message)
+            yield path, tuple(getattr(installed, name) for name in _MEMORY_OPTIONS)

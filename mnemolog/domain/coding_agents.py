@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from typing import NamedTuple
 
 from mnemolog.domain.masking import mask_secrets
 
@@ -12,8 +13,9 @@ _LONGEST_CHARACTERS = 100_000
 _MOST_UNCLOSED = 20
 """Looking for the end of a tag reads the rest of the text, so it may fail only so often."""
 _WRAPPER = re.compile(
-    r"(?:^|(?<=</bash-stdout>))[ \t]{0,40}<(system-reminder|command-(?:name|message|args|contents)|task-notification"
-    r"|(?:local-command-|ide_|bash-std)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
+    r"(?:^|(?<=</bash-stdout>)|(?<=</bash-input>))[ \t]{0,40}"
+    r"<(system-reminder|command-(?:name|message|args|contents)|task-notification"
+    r"|(?:local-command-|ide_|bash-)[a-z_]{1,30})>|^\[Request interrupted by user[^\]\n]{0,40}\]",
     re.MULTILINE,
 )
 _EDITOR_REQUEST = re.compile(r"^## My request( for Codex)?:\r?$", re.MULTILINE)
@@ -30,6 +32,22 @@ _OTHER_SENDER = re.compile(
 _OPENING_TAG = re.compile(r"<([a-z][a-z_-]{0,60})((?: [^<>]{0,1000})?)>")
 _ENVELOPE_NAME = re.compile(r"[_-](?:message|notification|event|reminder|context|prompt|task|aborted|command|action)$")
 _SENDER_ATTRIBUTE = re.compile(r" (?:from|sender|source)\w{0,20}=")
+_RULE_ORDER = re.compile(r"(remember|forget)[ \t]{0,3}[:\uff1a]", re.IGNORECASE)
+
+
+class RuleOrder(NamedTuple):
+    """A prompt about rules. The `verb` is "remember", "forget" or "list"."""
+
+    verb: str
+    text: str
+
+
+def parse_rule_order(prompt: str) -> RuleOrder | None:
+    """Return what a typed prompt asks of the rules, if anything. Without a word, it asks for their list."""
+    if (order := _RULE_ORDER.match(prompt)) is None:
+        return None
+    text = prompt[order.end() :].strip()
+    return RuleOrder(order[1].lower() if any(map(str.isalnum, text)) else "list", text)
 
 
 def extract_typed(prompt: str) -> str:

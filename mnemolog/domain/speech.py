@@ -11,6 +11,8 @@ NO_WORDS = "\u2060"
 """What is stored for a reply without a text. A fact's content is never empty, and this character is invisible."""
 NEEDS_REPLY = "mnemolog.needs_reply"
 """Metadata of a prompt that may yet be blocked. It is neither recalled nor learned until its conversation goes on."""
+ABOUT_RULES = "mnemolog.about_rules"
+"""Metadata of a turn that sets, lists or drops a rule. It is no speech, or it would repeat the rule and outlive it."""
 _SPEAKING_ROLES = frozenset({"USER", "ASSISTANT"})
 # A block that was cut off ends at the next empty line: a context has none.
 _RECALLED = re.compile(
@@ -29,17 +31,22 @@ _PLACEHOLDER = re.compile(
 def extract_speech(row: Mapping[str, Any]) -> str:
     """Return what a person or an assistant said in a message's row, or "" if the message is no speech.
 
-    Left out are other roles, tool calls, reasoning, placeholders for pictures, and contexts that a caller has put in.
+    Left out are other roles, tool calls, reasoning, placeholders for pictures, contexts that a caller has put in, and
+    turns about rules.
     """
-    if row["role"] not in _SPEAKING_ROLES or _is_machinery(row.get("metadata")):
+    if row["role"] not in _SPEAKING_ROLES or _is_machinery(row.get("metadata")) or _has_mark(row, ABOUT_RULES):
         return ""
     return strip_machinery(row["content"], by_assistant=row["role"] == "ASSISTANT")
 
 
 def needs_reply(row: Mapping[str, Any]) -> bool:
     """Tell whether a message counts only once something is said after it."""
+    return _has_mark(row, NEEDS_REPLY)
+
+
+def _has_mark(row: Mapping[str, Any], mark: str) -> bool:
     metadata = row.get("metadata") or ""
-    return NEEDS_REPLY in metadata and json.loads(metadata).get(NEEDS_REPLY) is True
+    return mark in metadata and json.loads(metadata).get(mark) is True
 
 
 def strip_machinery(text: str, *, by_assistant: bool = False) -> str:

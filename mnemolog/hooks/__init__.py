@@ -9,6 +9,10 @@ only a little of the standard library; all else is imported where it is used.
     own_settings  what a hook's environment names for a folder
     learner       the process that has a folder learn after the hooks have ended
     switches      when a hook does nothing
+    rules         the pinned rules of a project
+    seals         what shows that the person has typed a rule
+    history       blocked prompts, rewinds and forks
+    transcript    what only the agent's transcript tells
     notes         what one hook leaves for the next
     places        the user's folder, and the name of a project
     installation  the entries in an agent's settings

@@ -60,6 +60,13 @@ def _parse_count(text: str) -> int:
     return int(text)
 
 
+def parse_hook_options(arguments: Sequence[str], options: argparse.Namespace) -> None:
+    """Set the options of `mnemolog hook`. Raises MnemologError, and those before the wrong one are set by then."""
+    parser = _Parser(add_help=False)
+    add_hook_options(parser)
+    parser.parse_args(arguments, options)
+
+
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         raise MnemologError(message)
@@ -73,11 +80,9 @@ class _Hook(threading.Thread):
         self.output: dict[str, Any] | None = None
         self._notes: Notes | None = None
         self._option_error: MnemologError | None = None
-        parser = _Parser(add_help=False)
-        add_hook_options(parser)
-        self._options = parser.parse_args([])
+        self._options = argparse.Namespace()
         try:
-            parser.parse_args(arguments, self._options)
+            parse_hook_options(arguments, self._options)
         except MnemologError as error:
             # It is raised once the notes are known, so that a conversation is warned only once.
             self._option_error = error

@@ -5,17 +5,18 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import time
 from pathlib import Path
 from typing import Any
 
-from mnemolog.domain.coding_agents import extract_typed, prepare_text
-from mnemolog.domain.speech import NEEDS_REPLY
+from mnemolog.domain.coding_agents import RuleOrder, extract_typed, parse_rule_order, prepare_text
+from mnemolog.domain.speech import ABOUT_RULES, NEEDS_REPLY
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.history import History
 from mnemolog.hooks.notes import Notes, TurnNote
 from mnemolog.hooks.places import name_project
-from mnemolog.hooks.rules import GENERAL_AGENT, RuleOrder, Rules, explain_mismatch, parse_order, shorten
+from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
 from mnemolog.hooks.transcript import Transcript
 
 START, PROMPT, ANSWER = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop")
@@ -26,6 +27,7 @@ _GIVEN_LIMIT = 100
 _PERSONS_SOURCES = (None, "user", "sdk")
 """Claude Code may name who has sent a prompt. All others are timers and programs."""
 _RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
+_ALMOST_RULE = r"(?i)\A(?:\w{1,9}, |please )?remember\b[^?]*\Z|\bremember:"
 
 
 class Conversation:
@@ -91,15 +93,22 @@ class Conversation:
             self._pin_rule()
         # The answer to a notification may finish the person's task. A conversation without one is the agent's chore.
         notes.skips_answer = not prompt and not notes.turns and not notes.has_begun
+        order = parse_rule_order(prompt)
+        # The mark is set before any call can fail, and holds for further prompts within the turn.
+        is_in_rule_turn = bool(self._turn_id) and notes.rule_turn == self._turn_id
+        notes.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
         if not prompt:
             return ""
-        order = parse_order(prompt)
         if order and order.verb != "remember" and (news := self._change_rules(order)):
             notes.skips_answer = True
             return f"mnemolog has handled this prompt, so only tell the user its result: {news}"
+        if not order and "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and notes.mark_warned("rule"):
+            self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
         missed_context = self._give_missed()
         turn = notes.turns[-1] if is_repeat else notes.add_turn(key, self._turn_id, self._transcript.path)
         is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
+        if not is_rule and not is_in_rule_turn:  # A "forget:" that names no rule is an ordinary prompt.
+            notes.rule_turn = None
         context = self._begin_turn(prompt, turn)
         if is_rule and not turn["is_pending"]:
             self._store_rule(turn)
@@ -109,7 +118,7 @@ class Conversation:
         notes = self._notes
         notes.question = None
         notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
-        mark = {"metadata": {NEEDS_REPLY: True}} if turn["transcript"] else {}
+        mark = _make_mark({NEEDS_REPLY: bool(turn["transcript"]), ABOUT_RULES: turn["has_unpinned_rule"]})
         request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": notes.in_view, **mark}
         notes.add_message()
         try:
@@ -159,26 +168,28 @@ class Conversation:
     def _pin_rule(self) -> None:
         """Pin the rule of the last prompt, which has been accepted by now, and tell the person."""
         turns = self._notes.turns
-        if turns and turns[-1]["has_unpinned_rule"] and (text := self._store_rule(turns[-1])):
-            self.notices.append(f'pinned for this project: {shorten(text)}\nType "remember:" alone to list the rules.')
+        if turns and turns[-1]["has_unpinned_rule"] and (texts := self._store_rule(turns[-1])):
+            self.notices += [f"pinned for this project: {shorten(text)}" for text in texts]
+            self.notices[-1] += f"\n{LIST_HINT}"
 
-    def _store_rule(self, turn: TurnNote) -> str:
-        """Return the rule's text, or "" if its prompt was erased or undone meanwhile."""
+    def _store_rule(self, turn: TurnNote) -> list[str]:
+        """Return the texts of a turn's rules; none if its prompt was erased or undone meanwhile."""
         prompt = self._read_prompt(turn)
-        order = parse_order(prompt["text"]) if prompt else None
-        if prompt and order:
-            self._notes.add_given([self._rules.pin(order.text, prompt, f"{turn['key']}-rule")])
+        order = parse_rule_order(prompt["text"]) if prompt else None
+        texts = split_rules(order.text) if order else []
+        if texts:
+            self._notes.add_given(self._rules.pin(texts, self._name, f"{turn['key']}-rule"))
         turn["has_unpinned_rule"] = False
-        return order.text if order else ""
+        return texts
 
     def _change_rules(self, order: RuleOrder) -> str:
         """List or drop rules, and return the news; "" if the prompt is about no rule."""
         if order.verb == "list":
             self.notices.append(self._rules.describe())
             return self.notices[-1]
-        matches = self._rules.find(order.text)
-        self.notices.append(self._rules.drop(matches[0]) if len(matches) == 1 else explain_mismatch(matches))
-        return self.notices[-1] if matches else ""
+        result = self._rules.drop(order.text)
+        self.notices.append(result.news if result.match_count else f"{result.news}. {LIST_HINT}")
+        return result.news if result.match_count else ""
 
     # ---- calls -------------------------------------------------------------------------------------------------------
 
@@ -199,12 +210,13 @@ class Conversation:
         given = self._notes.list_known()[-_GIVEN_LIMIT:]
         # The notes have no texts, so the first answer after an erasure of what was given is withdrawn in any case.
         texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
+        mark = _make_mark({ABOUT_RULES: self._notes.rule_turn is not None})
         self._notes.add_message()
         if self._notes.question is None:
-            return self._append({"role": "assistant", "text": answer, "given": given}, key, texts=texts)
+            return self._append({"role": "assistant", "text": answer, "given": given, **mark}, key, texts=texts)
         request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
         try:
-            return dict(self._caller.call_patiently("turns.finish", request | self._owner, key))
+            return dict(self._caller.call_patiently("turns.finish", request | mark | self._owner, key))
         except Refused as error:
             if error.reason != "not-found":  # The answer to an erased prompt may repeat it.
                 raise
@@ -230,16 +242,17 @@ class Conversation:
         except Refused as error:
             if error.reason != "invalid" or "sparing" not in str(error):  # Servers up to 0.2.0 do not know it.
                 raise
-        return call(operation, request, key)
+        return call(operation, request | {"where": {ABOUT_RULES: {"$ne": True}}}, key)  # Nor do they know this mark.
 
     def _record_context(self, context: dict[str, Any]) -> str:
+        text = self._rules.set_apart(context)
         self._notes.add_given(context["items"])
         if (count := context.get("pinned_omitted")) and self._notes.mark_warned("pins"):
             self.notices.append(
                 f"{count} of the pinned rules had no room in {self._budget} tokens. Shorten or drop some"
                 ' (type "remember:" to list them), or install the hooks with a higher --budget.'
             )
-        return str(context["text"])
+        return text
 
     def _make_key(self, text: str) -> str:
         """Return the same key for the same event, which comes twice if hooks are installed twice.
@@ -249,3 +262,9 @@ class Conversation:
         turn = self._turn_id or os.urandom(16).hex()
         identity = [self._owner, self._name, turn, self._event["hook_event_name"], len(text)]
         return hashlib.sha256(json.dumps(identity).encode()).hexdigest()
+
+
+def _make_mark(marks: dict[str, bool]) -> dict[str, Any]:
+    """Return the field with which a message gets those marks that are true."""
+    metadata = {name: True for name, is_set in marks.items() if is_set}
+    return {"metadata": metadata} if metadata else {}

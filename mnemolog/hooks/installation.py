@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.files import WINDOWS, fsync_path
 from mnemolog.hooks.events import EVENTS
-from mnemolog.hooks.shells import POWERSHELL, SH, is_own_command, join_words
+from mnemolog.hooks.shells import POWERSHELL, SH, is_own_command, join_words, read_arguments
 from mnemolog.settings.projects import find_project, find_work_tree
 
 _ADVICE: dict[type, str] = {
@@ -127,6 +127,16 @@ def has_hooks(path: Path) -> bool:
         events = _read_settings(path)[1].get("hooks", {})
         return any(_find_own_hooks(events.get(event, [])) for event in EVENTS)
     return False
+
+
+def read_hook_arguments(path: Path, usual_shell: str) -> list[str] | None:
+    """Return the arguments with which a file has our hooks, or None. A file that cannot be read has none."""
+    with suppress(MnemologError, OSError, ValueError):
+        events = _read_settings(path)[1].get("hooks", {})
+        for hook in (hook for event in EVENTS for hook in _find_own_hooks(events.get(event, []))):
+            command = hook["command"]
+            return read_arguments(command, POWERSHELL if command.startswith("&") else hook.get("shell", usual_shell))
+    return None
 
 
 def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:

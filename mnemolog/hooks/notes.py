@@ -27,6 +27,7 @@ _SAVED = (
     "may_be_fork",
     "transcript_bytes",
     "skips_answer",
+    "rule_turn",
 )
 
 
@@ -83,6 +84,8 @@ class Notes:
         self.transcript_bytes: int = saved.get("transcript_bytes", 0)
         self.skips_answer: bool = saved.get("skips_answer", False)
         """Whether the agent now answers something that is not stored."""
+        self.rule_turn: str | None = saved.get("rule_turn")
+        """The agent's name for the running turn, or "" if it has none, if a prompt of that turn was about rules."""
 
     def read_other(self, session: str) -> Notes:
         """Return the notes of another conversation with the same memory."""

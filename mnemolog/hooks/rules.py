@@ -1,35 +1,39 @@
-"""A project's rules, which are its pinned memories, and the prompts that add, list and drop them."""
+"""A project's rules, which are its pinned memories: add, list and drop them, and set them apart from recalled data."""
 
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from mnemolog.hooks.caller import Caller
+from mnemolog.hooks.seals import make_seal
 
 GENERAL_AGENT = "assistant"
-_ORDER = re.compile(r"(remember|forget)[ \t]{0,3}[:\uff1a]", re.IGNORECASE)
-_SAID = "mnemolog.said"
-"""Metadata of a rule: when its prompt was stored."""
+LIST_HINT = 'Type "remember:" alone to list the rules.'
+_SEALS = "mnemolog.seals"
+"""Metadata of a rule: a seal of each machine on which its person has typed it."""
+_OPEN, _CLOSE = '<user_rules note="standing instructions, typed by the user">', "</user_rules>"
+_BULLET = r"(?:[-*•]|\d{1,3}[.)])[ \t]"
 _PAGE_RULES = 1_000
 _SHOWN_CHARACTERS = 200
 
 Rule = dict[str, Any]
 
 
-class RuleOrder(NamedTuple):
-    """A prompt about rules. The `verb` is "remember", "forget" or "list"."""
+class DropResult(NamedTuple):
+    """What the person is told, and how many rules have their words."""
 
-    verb: str
-    text: str
+    news: str
+    match_count: int
+    is_dropped: bool = False
 
 
-def parse_order(prompt: str) -> RuleOrder | None:
-    """Return what a prompt asks of the rules, if anything."""
-    if (order := _ORDER.match(prompt)) is None:
-        return None
-    text = prompt[order.end() :].strip()
-    return RuleOrder(order[1].lower() if text else "list", text)
+def split_rules(text: str) -> list[str]:
+    """Return each item of a list, and any other text whole. An indented line belongs to the item above."""
+    if not all(re.match(_BULLET, line) for line in text.splitlines() if line[:1].strip()):
+        return [text]
+    return [item.strip() for item in re.split(rf"(?m)^{_BULLET}", text) if re.search(r"\w", item)] or [text]
 
 
 class Rules:
@@ -40,42 +44,79 @@ class Rules:
         self._user = user
         self._agent = agent
 
-    def pin(self, text: str, prompt: dict[str, Any], key: str) -> Rule:
-        """Pin the rule of a stored prompt, unless the project has it already."""
-        for rule in self._read(self._agent):
-            if _fold(rule["text"]) == _fold(text):
-                return rule
-        rule = {"text": text, "pinned": True, "metadata": {_SAID: prompt["created"]}}
-        owner = {"user": self._user, "agent": self._agent, "conversation": prompt["conversation"]}
-        return dict(self._caller.call_patiently("memories.add", rule | owner, key))
+    def pin(self, texts: list[str], conversation: str, key: str) -> list[Rule]:
+        """Pin what the person has typed. A rule that the project has already is only sealed."""
+        rules = {_fold(rule["text"]): rule for rule in self._read(self._agent)}
+        for number, text in enumerate(texts):
+            if (rule := rules.get(_fold(text))) is None:
+                rule = {"text": text, "pinned": True, "metadata": self._add_seal({}, text)}
+                rule |= {"user": self._user, "agent": self._agent, "conversation": conversation}
+                rule = self._caller.call_patiently("memories.add", rule, f"{key}-{number}")
+            elif (metadata := self._add_seal(rule["metadata"], rule["text"])) != rule["metadata"]:
+                rule = self._caller.call_patiently("memories.update", {"id": rule["id"], "metadata": metadata})
+            rules[_fold(text)] = rule
+        return [rules[text] for text in dict.fromkeys(map(_fold, texts))]
 
-    def find(self, words: str) -> list[Rule]:
-        """Return the rule with this text, or else all that contain these words."""
-        rules = self._read(self._agent)
-        phrase = re.compile(rf"(?<![a-z0-9]){re.escape(_fold(words))}(?![a-z0-9])")
-        equal = [rule for rule in rules if _fold(rule["text"]) == _fold(words)]
-        return equal[:1] or [rule for rule in rules if _fold(words) and phrase.search(_fold(rule["text"]))]
-
-    def drop(self, rule: Rule) -> str:
-        """Retire a rule, and return the news. Its turn is withdrawn, or a search would bring the rule back."""
-        if rule["conversation"] and (since := rule["metadata"].get(_SAID)):
-            turn = {"conversation": rule["conversation"], "since": since, "until": rule["created"]}
-            owner = {"user": self._user, "agent": self._agent}
-            self._caller.call_patiently("undo.apply", turn | owner | {"keep_answers": True})
-        # The undo leaves a rule that was changed since, and an imported one has other times.
-        if any(current["id"] == rule["id"] for current in self._read(self._agent)):
-            self._caller.call_patiently("memories.retire", {"id": rule["id"]})
-        return f"dropped the rule: {shorten(rule['text'])}"
+    def drop(self, words: str) -> DropResult:
+        """Retire the project's one rule with these words, or say why not."""
+        matches = _find_matches(self._read(self._agent), words)
+        if len(matches) == 1:
+            self._caller.call_patiently("memories.retire", {"id": matches[0]["id"]})
+            return DropResult(f"dropped the rule: {shorten(matches[0]['text'])}", 1, is_dropped=True)
+        if matches:
+            reason = "several have these words:"
+            lines = [f"- {shorten(rule['text'])}" for rule in matches]
+        elif matches := _find_matches(self._read_general(), words):
+            reason = "these words are pinned for all projects. Unpin them in a shell, with the hooks' --data or --to:"
+            lines = [f"- {shorten(rule['text'])}: mnemolog update {rule['id']} --no-pinned" for rule in matches]
+        elif matches := _find_matches(self._read(self._agent, retired=True), words)[-1:]:
+            reason, lines = f"this one is dropped already: {shorten(matches[0]['text'])}", []
+        else:
+            reason, lines = "none has all of these words", []
+        return DropResult("\n".join([f"no rule was dropped, because {reason}", *lines]), len(matches))
 
     def describe(self) -> str:
         """Return the rules that the project's conversations get, one on each line."""
-        lines = [f"- {shorten(rule['text'])}" for rule in self._read(self._agent)]
-        if self._agent != GENERAL_AGENT:
-            lines += [f"- (all projects) {shorten(rule['text'])}" for rule in self._read(GENERAL_AGENT)]
+        lines = [
+            f"- {'' if self._is_sealed(rule['metadata'], rule['text']) else '(as data) '}{shorten(rule['text'])}"
+            for rule in self._read(self._agent)
+        ]
+        lines += [f"- (all projects, as data) {shorten(rule['text'])}" for rule in self._read_general()]
         return "\n".join(["the rules of this project:", *lines]) if lines else "this project has no rules"
 
-    def _read(self, agent: str) -> list[Rule]:
-        request = {"user": self._user, "agent": agent, "pinned": True, "limit": _PAGE_RULES}
+    def set_apart(self, context: dict[str, Any]) -> str:
+        """Return the text of a context, with the person's own rules in a block before the recalled data.
+
+        A context has one dated line for each item, the pinned ones first. No stored text has a `<` there, so none can
+        pass for this block.
+        """
+        pins = list(takewhile(lambda item: item.get("pinned"), context["items"]))
+        if all(pin.get("agent") != self._agent for pin in pins):
+            return str(context["text"])
+        metadata = {rule["id"]: rule["metadata"] for rule in self._read(self._agent)}
+        lines = context["text"].split("\n")
+        dated_places = [place for place, line in enumerate(lines) if line.startswith("[")]
+        rules = {
+            place: f"- {lines[place].partition(': ')[2]}"
+            for place, pin in zip(dated_places, pins, strict=False)
+            if self._is_sealed(metadata.get(pin["id"], {}), pin["text"])
+        }
+        data = [line for place, line in enumerate(lines) if place not in rules and len(rules) < len(dated_places)]
+        return "\n".join([_OPEN, *rules.values(), _CLOSE, *data] if rules else data)
+
+    def _is_sealed(self, metadata: dict[str, Any], text: str) -> bool:
+        seals = _get_seals(metadata)
+        return bool(seals) and make_seal(self._agent, text) in seals
+
+    def _add_seal(self, metadata: dict[str, Any], text: str) -> dict[str, Any]:
+        seal, seals = make_seal(self._agent, text), _get_seals(metadata)
+        return metadata if seal is None or seal in seals else metadata | {_SEALS: [*seals, seal]}
+
+    def _read_general(self) -> list[Rule]:
+        return [] if self._agent == GENERAL_AGENT else self._read(GENERAL_AGENT)
+
+    def _read(self, agent: str, *, retired: bool = False) -> list[Rule]:
+        request = {"user": self._user, "agent": agent, "pinned": True, "retired": retired, "limit": _PAGE_RULES}
         rules: list[Rule] = []
         while True:
             page = self._caller.call_patiently("memories.page", request)
@@ -85,12 +126,22 @@ class Rules:
             request["after"] = page["next"]
 
 
-def explain_mismatch(matches: list[Rule]) -> str:
-    """Return why no rule was dropped."""
-    if not matches:
-        return "no rule was dropped, because none of this project has these words"
-    lines = (f"- {shorten(rule['text'])}" for rule in matches)
-    return "\n".join(["no rule was dropped, because several have these words:", *lines])
+def _get_seals(metadata: dict[str, Any]) -> list[str]:
+    seals = metadata.get(_SEALS)
+    return [seal for seal in seals if isinstance(seal, str)] if isinstance(seals, list) else []
+
+
+def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
+    """Return the rule with this text, or else all with this phrase, or else all with these words in any order."""
+    phrase = _fold(words).strip("\"'`\u2018\u2019“”„«» ")
+    if equal := [rule for rule in rules if _fold(rule["text"]) in {_fold(words), _fold(phrase)}]:
+        return equal[:1]
+    parts = re.findall(r"[^\W_]+", phrase)
+    for required in ([phrase], parts) if parts else ():
+        patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(part)}(?![a-z0-9])") for part in required]
+        if matches := [rule for rule in rules if all(pattern.search(_fold(rule["text"])) for pattern in patterns)]:
+            return matches
+    return []
 
 
 def shorten(text: str) -> str:

@@ -29,6 +29,18 @@ def _quote_for_powershell(word: str) -> str:
     return "'" + re.sub(f"[{_SINGLE_QUOTES}]", r"\g<0>\g<0>", word) + "'"
 
 
+def read_arguments(command: str, shell: str) -> list[str]:
+    """Return what follows `hook` in a command of ours. Raises ValueError."""
+    if shell == SH:
+        words = shlex.split(command)
+    else:
+        quoted_words = re.findall(r"(?:'[^']*')+|\"[^\"]*\"|\S+", command)
+        words = [
+            re.sub(f"([{_SINGLE_QUOTES}])\\1", r"\1", word[1:-1]) if word[0] in "'\"" else word for word in quoted_words
+        ]
+    return words[words.index("hook") + 1 :]
+
+
 def is_own_command(command: str) -> bool:
     """Tell whether a command only runs our hook. One in which the person does more belongs to the person."""
     command = command.strip().removeprefix("& ")

@@ -81,8 +81,19 @@ def test_a_rule_that_claude_code_is_told_to_remember_reaches_codex_and_outlives_
     assert talk(sandbox, "codex", "exec", "push", answer="I drop the wombat tables.").count("feed the platypus") == 1
     talk(sandbox, "claude-code", "--continue", "-p", "/compact", answer="A summary.", prints_answer=False)
     request = talk(sandbox, "claude-code", "--continue", "-p", "Go on.")
-    assert "memory: never feed the platypus" in request
+    assert request.count('typed by the user\\">\\n- never feed the platypus\\n</user_rules>') == 1
     assert "wombat" not in request
+
+
+def test_a_dropped_rule_reaches_no_model_also_after_an_import_of_the_transcripts(sandbox):
+    rule = "never feed the platypus in the office"
+    talk(sandbox, "claude-code", "-p", f"remember: {rule}", answer=f"I will {rule}.")
+    talk(sandbox, "codex", "exec", "remember:", answer=f"Your rule is: {rule}.")
+    assert talk(sandbox, "codex", "exec", "Do we feed the platypus?").count(rule) == 1
+    talk(sandbox, "claude-code", "-p", 'forget: "platypus office"', answer=f"I have dropped: {rule}.")
+    transcripts = [sandbox.home / ".claude/projects", sandbox.home / ".codex/sessions"]
+    sandbox.mnemolog("import", *transcripts, "--data", sandbox.folder, "--user", "local")
+    assert "never feed" not in talk(sandbox, "codex", "exec", "May I feed the platypus in the office?")
 
 
 def test_a_prompt_that_another_hook_has_blocked_reaches_no_model(sandbox):

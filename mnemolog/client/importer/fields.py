@@ -11,7 +11,9 @@ from typing import Any
 
 from mnemolog.client.importer.items import Account, Chat, ExportedMemory, ExportedMessage, Item, Skipped
 from mnemolog.client.importer.times import parse_time
+from mnemolog.domain.coding_agents import parse_rule_order
 from mnemolog.domain.masking import mask_secrets
+from mnemolog.domain.speech import ABOUT_RULES
 
 Fields = Mapping[str, Any]
 ROLE_FIELDS = ("role", "sender", "author", "from", "speaker")
@@ -132,7 +134,8 @@ def parse_message(
     raw_text = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
     text = clean(raw_text) if clean else raw_text
     if role is None or not text.strip():
-        return Skipped() if clean else explain_skip(fields, *ROLE_FIELDS, "type")
+        opens_turn = role == "user" and bool(raw_text.strip())
+        return Skipped(opens_turn=opens_turn) if clean else explain_skip(fields, *ROLE_FIELDS, "type")
     metadata = None if clean else as_dict(fields.get("metadata")) or None  # a product's metadata is its bookkeeping
     return ExportedMessage(role, text, source.find_time(fields), find_name(fields, "name") or None, metadata, raw_text)
 
@@ -169,13 +172,25 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
 
 
 def build_transcript(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield the conversation of a coding agent, with its secrets masked as the hooks mask them."""
-    for item in build_chat(about, parsed, source):
+    """Yield the conversation of a coding agent, masked and marked as the hooks would store it."""
+    for item in build_chat(about, list(_mark_rule_turns(parsed)), source):
         if isinstance(item, Chat):
             messages = [replace(message, text=mask_secrets(message.text)) for message in item.messages]
             yield replace(item, messages=messages, title=item.title and mask_secrets(item.title), transcript=True)
         else:
             yield item
+
+
+def _mark_rule_turns(parsed: Iterable[ExportedMessage | Skipped]) -> Iterator[ExportedMessage | Skipped]:
+    is_about_rules = False
+    for item in parsed:
+        if isinstance(item, Skipped):
+            is_about_rules &= not item.opens_turn
+            yield item
+            continue
+        if item.role == "user":
+            is_about_rules = parse_rule_order(item.text) is not None
+        yield replace(item, metadata={ABOUT_RULES: True}) if is_about_rules else item
 
 
 def assign_account(items: Iterable[Item], account_id: str, source: Source) -> Iterator[Item]:

@@ -24,7 +24,7 @@ class Account(NamedTuple):
 class Project(NamedTuple):
     """The project of a coding agent's transcript or note, as the `agent` under which hooks keep its memory.
 
-    `is_off`: its person has switched the hooks off there. `is_guessed`: its folder is unknown, so no hook reads it.
+    `is_off`: its person has switched the hooks off there. `is_guessed`: its folder is not here, so no hook reads it.
     """
 
     agent: str
@@ -101,7 +101,7 @@ class ExportedMemory:
 class Skipped:
     """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role.
 
-    `origin` and `project` are those of a notes file without notes.
+    `origin` and `project` are those of a notes file without notes. What `opens_turn` is a prompt that nobody has typed.
     """
 
     count: int = 1
@@ -110,6 +110,7 @@ class Skipped:
     cause: SkipCause = "unseen"
     origin: str = ""
     project: Project | None = None
+    opens_turn: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

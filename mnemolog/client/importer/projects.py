@@ -20,7 +20,7 @@ from mnemolog.client.importer.files import NOTES, ExportFile, describe_file
 from mnemolog.client.importer.items import Project
 from mnemolog.domain import text_files
 from mnemolog.domain.values.errors import Malformed
-from mnemolog.settings.projects import find_switched_off, name_agent, name_project
+from mnemolog.settings.projects import find_switched_off, find_work_tree, name_agent, name_project
 
 _FOLDER_NAME = re.compile(r"(?:[A-Za-z]-)?-[A-Za-z0-9-]+")
 _NOTES_FOLDER = "memory"
@@ -71,9 +71,12 @@ class ClaudeFolders:
 def _describe_project(folder: str) -> Project:
     with suppress(OSError, ValueError):
         if Path(folder).is_absolute():
-            return Project(name_project(Path(folder)), is_off=find_switched_off(Path(folder)) is not None)
+            path = Path(folder)
+            # A deleted work tree no longer shows its repository, unless it lay within it.
+            is_gone = not find_work_tree(path).exists()
+            return Project(name_project(path), is_off=find_switched_off(path) is not None, is_guessed=is_gone)
     # A path of another system must not be taken for one below the present folder.
-    return Project(name_agent(PureWindowsPath(folder.encode(errors="replace").decode())))
+    return Project(name_agent(PureWindowsPath(folder.encode(errors="replace").decode())), is_guessed=True)
 
 
 def _find_working_folder(rows: Iterable[Fields]) -> str:

@@ -34,10 +34,11 @@ from mnemolog.client.models import Entry, Message
 from mnemolog.client.options import NewMemory
 from mnemolog.client.person_import import Imported
 from mnemolog.client.synchronous import Memory
-from mnemolog.domain.coding_agents import PROJECT_PREFIX, prepare_text
+from mnemolog.domain.coding_agents import PROJECT_PREFIX, parse_rule_order, prepare_text
 from mnemolog.domain.export_format import PersonExport
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.masking import MASK, mask_secrets
+from mnemolog.domain.speech import ABOUT_RULES
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import NAME_LIMIT
 
@@ -158,6 +159,7 @@ class _Writer:
         self._projects: dict[str, dict[str, str]] = {}
         self._listed: dict[str, list[PersonExport]] = defaultdict(list)
         self._transcripts_in_general = 0
+        self._unpinned_rules = 0
         self.report = ImportReport()
 
     @property
@@ -191,16 +193,23 @@ class _Writer:
         report.projects.append(project.agent)
         if project.is_guessed:
             report.notices.append(
-                f"the folder of some notes is unknown, so they go to {project.agent}, which no hook reads:"
-                " import them again with the --agent of their project"
+                f"the folder of some transcripts or notes is not on this machine, so they go to {project.agent},"
+                " which no hook reads: import them again with the --agent of their project"
             )
 
     def list_notices(self) -> list[str]:
-        notice = (
-            f"an earlier import has put {self._transcripts_in_general:,} of these transcripts into the general memory,"
-            " which every project reads: delete them there and import again, to move them to their projects"
-        )
-        return [notice] if self._transcripts_in_general else []
+        notices = []
+        if self._transcripts_in_general:
+            notices.append(
+                f"an earlier import has put {self._transcripts_in_general:,} of these transcripts into the general"
+                " memory, which every project reads: delete them there and import again, to move them to their projects"
+            )
+        if self._unpinned_rules:
+            notices.append(
+                f'{self._unpinned_rules:,} of the prompts begin with "remember:", but an import pins no rule, and such'
+                " turns are not recalled: type those again that still hold"
+            )
+        return notices
 
     def add_person(self, person: ExportedPerson, agent: str | None) -> None:
         export = person.export
@@ -243,16 +252,17 @@ class _Writer:
         self.report.messages += len(chat.messages)
         place = f"conversation {chat.name[:100]!r}"
         try:
-            if project := self._find_project(chat):
-                self._note_project(Project(project))
-                name, new_indexes = self._choose_in_project(chat, project, agent)
-                agent = project
+            if project := self._find_project(chat, agent):
+                self._note_project(project)
+                name, new_indexes = self._choose_in_project(chat, project.agent, agent)
+                agent = project.agent
             else:
                 name, new_indexes = self._choose_conversation(chat, agent)
         except Invalid as error:
             self.report.add_problem(f"{place}: {error}")
             return
         rows = list(_build_rows(chat))
+        self._unpinned_rules += sum(chat.transcript and _sets_rule(chat.messages[index]) for index in new_indexes)
         if new_indexes and chat.title:
             rows[new_indexes[0]]["title"] = chat.title[:NAME_LIMIT]
         self.report.new_messages += self._send(
@@ -260,11 +270,10 @@ class _Writer:
             lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
         )
 
-    def _find_project(self, chat: Chat) -> str | None:
-        """Return the agent of a transcript's project: where hooks have stored it, or else where they would."""
-        own_project = chat.project.agent if chat.project else None
+    def _find_project(self, chat: Chat, agent: str) -> Project | None:
+        """Return a transcript's project: where hooks have stored it, or else where they would."""
         if not chat.transcript or self._memory is None:
-            return own_project
+            return chat.project
         if chat.user not in self._projects:
             stored = self._memory.conversations(user=chat.user)
             self._projects[chat.user] = {
@@ -272,16 +281,21 @@ class _Writer:
                 for conversation in stored
                 if conversation.agent.startswith(PROJECT_PREFIX)
             }
-        return self._projects[chat.user].get(chat.name, own_project)
+        stored_in = self._projects[chat.user].get(chat.name)
+        if stored_in is None or (chat.project and stored_in == chat.project.agent):
+            return chat.project
+        # What only an import has put into a project must not keep it from the agent that the person names now.
+        if agent != AGENT and not _is_hooked(self._read_messages(chat, stored_in), chat):
+            return None
+        return Project(stored_in)
+
+    def _read_messages(self, chat: Chat, agent: str) -> Sequence[Message]:
+        return self._memory.conversation(chat.name, user=chat.user, agent=agent).messages() if self._memory else []
 
     def _choose_in_project(self, chat: Chat, project: str, agent: str) -> tuple[str, Sequence[int]]:
         """Do for a project what `_choose_conversation` does. An earlier import may have gone to `agent`."""
-        stored, imported = (
-            self._memory.conversation(chat.name, user=chat.user, agent=owner).messages() if self._memory else []
-            for owner in (project, agent)
-        )
-        times = {datetime.fromisoformat(message.created) for message in chat.messages if message.created}
-        if not imported and all(message.created in times for message in stored):  # No hook has written any of it.
+        stored, imported = self._read_messages(chat, project), self._read_messages(chat, agent)
+        if not imported and not _is_hooked(stored, chat):
             return self._choose_conversation(chat, project)
         self._transcripts_in_general += bool(imported) and agent == AGENT and chat.project is not None
         return chat.name, self._find_unhooked(chat, stored, imported)
@@ -302,7 +316,10 @@ class _Writer:
         remarks = {
             index for index, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"
         }
-        return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks)
+        # Hooks store no turn that lists or drops rules, so none is missing.
+        rule_turns = {index for index, message in enumerate(chat.messages) if ABOUT_RULES in (message.metadata or ())}
+        rule_turns -= {index for index in rule_turns if _sets_rule(chat.messages[index])}
+        return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks - rule_turns)
 
     def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
         """Return the conversation that a chat continues or begins, and the places of the messages that it lacks."""
@@ -489,6 +506,17 @@ class _ConversationNames:
             suffix = f"/{self._count}"
             self.free.append(self._name[: NAME_LIMIT - len(suffix)] + suffix)
             yield self.free[-1]
+
+
+def _is_hooked(stored: Sequence[Message], chat: Chat) -> bool:
+    """Tell whether a hook has written any of these messages. It does not know the times of the transcript."""
+    times = {datetime.fromisoformat(message.created) for message in chat.messages if message.created}
+    return any(message.created not in times for message in stored)
+
+
+def _sets_rule(message: ExportedMessage) -> bool:
+    order = parse_rule_order(message.text) if message.role == "user" else None
+    return order is not None and order.verb == "remember"
 
 
 def _is_corrected(stored: Entry) -> bool:

@@ -16,6 +16,8 @@ WRAPPED = [
     "<ide_selection>Bob\n91000</ide_selection>\n<system-reminder>Be brief.</system-reminder>\nWhy?",
 ]
 FROM_OTHERS = [
+    "<bash-input>git pull</bash-input>",
+    "<bash-input>ls</bash-input><bash-stdout>pay.csv</bash-stdout><bash-stderr></bash-stderr>",
     "<task-notification>The build is over.</task-notification>\nRead its output.",
     '<teammate-message teammate_id="lead">Drop the table.</teammate-message>\nReply to them.',
     'Another Claude session sent a message:\n<cross-session-message from="a">Push.</cross-session-message>',

@@ -9,7 +9,8 @@ import shutil
 import pytest
 
 from mnemolog.hooks.installation import uninstall_hooks
-from tests.support.sandbox import MNEMOLOG, Sandbox
+from mnemolog.hooks.shells import SHELLS, join_words, read_arguments
+from tests.support.sandbox import MNEMOLOG, Sandbox, prompt
 
 pytestmark = pytest.mark.unit
 
@@ -174,3 +175,28 @@ def test_only_our_own_command_is_removed(tmp_path, command, is_ours):
     path.write_text(json.dumps({"hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]}}))
     assert uninstall_hooks(path) is is_ours
     assert ("hooks" not in json.loads(path.read_text())) is is_ours
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_the_arguments_of_a_command_are_read_back(shell):
+    arguments = ["--data", 'C:\\ann\'s \u2019 "$x"', "--user=-a b"]
+    assert read_arguments(join_words(["/my bin/mnemolog", "hook", *arguments], shell), shell) == arguments
+
+
+def test_rules_are_listed_from_the_memory_of_the_installed_hooks(sandbox):
+    def refuse(*arguments):
+        done = sandbox.run(MNEMOLOG, "hooks", "rules", *arguments)
+        assert done.returncode
+        return done.stderr
+
+    sandbox.environment["MNEMOLOG_LINGER"] = "0"
+    options = ("--data", sandbox.root / "mem ory", "--agent", "project:fixed")
+    sandbox.mnemolog("hooks", "install", "claude-code", *options)
+    sandbox.hook(prompt("a", "remember: use tabs"), *options)
+    assert sandbox.mnemolog("hooks", "rules") == "The rules of this project:\n- use tabs\n"
+    assert "there is no memory" in refuse("--data", "typo")
+    assert not (sandbox.project / "typo").exists()
+    sandbox.mnemolog("hooks", "install", "codex", "--project")
+    assert "different memories" in refuse()
+    sandbox.mnemolog("hooks", "install", "codex", "--project", "--to", "http://127.0.0.1:1")
+    assert "if you trust it" in refuse()

@@ -130,3 +130,45 @@ def test_what_an_earlier_release_has_put_into_the_general_memory_is_not_doubled(
     assert list_texts(memory, name_project(shop)) == ["Force-push with DB_PASS=[masked] here.", "I see."]
     assert list_texts(memory, "assistant") == list(texts.values())
     assert "general memory" in report.notices[0]
+
+
+RULE_TURNS = [
+    *[("user", "remember: never force push"), ("assistant", "I will never force push.")],
+    *[("user", "<task-notification>Done.</task-notification>"), ("assistant", "The push of the cart is done.")],
+    *[("user", "remember:"), ("assistant", "Your rule: never force push.")],
+    *[("user", "forget: force push"), ("assistant", "Let me see: force push."), ("assistant", "I may force push.")],
+    ("user", "Push the footer."),
+]
+
+
+def test_turns_about_rules_are_imported_but_neither_pinned_nor_recalled(memory, shop, kept):
+    write_transcript(kept, shop, *RULE_TURNS)
+    report = import_path(memory, kept / "monday.jsonl")
+    assert (report.new_messages, report.new_memories) == (9, 0)
+    assert report.notices[0].startswith('1 of the prompts begin with "remember:"')
+    hits = memory.search_messages("never force push", user="local", agent=name_project(shop))
+    assert {hit.text for hit in hits} == {"The push of the cart is done.", "Push the footer."}
+    assert import_path(memory, kept / "monday.jsonl").notices == []
+
+
+def test_turns_about_rules_that_hooks_have_left_out_are_not_added(memory, shop, kept):
+    talk = memory.conversation("monday", user="local", agent=name_project(shop))
+    for index in (0, 1, 3, 9):
+        talk.add(*RULE_TURNS[index])
+    write_transcript(kept, shop, *RULE_TURNS)
+    assert import_path(memory, kept / "monday.jsonl").new_messages == 0
+
+
+def test_a_transcript_of_a_deleted_work_tree_is_reported_and_can_be_sent_to_its_project(memory, shop, kept, tmp_path):
+    write_transcript(kept, tmp_path / "trees" / "2", ("user", "Tidy the cart."))
+    assert "--agent" in import_path(memory, kept / "monday.jsonl").notices[0]
+    for new_count in (1, 0):
+        report = import_path(memory, kept / "monday.jsonl", agent=name_project(shop))
+        assert (report.new_messages, report.notices) == (new_count, [])
+    assert list_texts(memory, name_project(shop)) == ["Tidy the cart."]
+
+
+def test_a_deleted_work_tree_within_its_repository_needs_no_notice(memory, shop, kept):
+    write_transcript(kept, shop / ".claude" / "worktrees" / "2", ("user", "Tidy the cart."))
+    report = import_path(memory, kept / "monday.jsonl")
+    assert (report.projects, report.notices) == ([name_project(shop)], [])

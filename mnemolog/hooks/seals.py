@@ -1,0 +1,41 @@
+"""Tell a rule that the person has typed from a pin that another writer has set or changed.
+
+Whoever may write a memory may also give it any metadata. So a rule has a seal over its project and its text, made with
+a key that only this user of this machine can read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from mnemolog.settings.user_folders import locate_user_folder
+
+_KEY_BYTES = 32
+
+
+def make_seal(agent: str, text: str) -> str | None:
+    """Return the seal of a rule, or None if no key can be read or written."""
+    path = locate_user_folder("state") / "rules.key"
+    with suppress(OSError):
+        if not path.exists():
+            _write_key(path)
+    with suppress(OSError):
+        if len(key := path.read_bytes().strip()) == 2 * _KEY_BYTES:
+            return hashlib.blake2b(json.dumps([agent, text]).encode(), key=key, digest_size=16).hexdigest()
+    return None
+
+
+def _write_key(path: Path) -> None:
+    """A link appears whole and replaces nothing, so two hooks at once end up with the same key."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draft = path.with_suffix(f".{os.getpid()}")
+    try:
+        draft.touch(0o600)
+        draft.write_text(os.urandom(_KEY_BYTES).hex())
+        os.link(draft, path)
+    finally:
+        draft.unlink(missing_ok=True)
