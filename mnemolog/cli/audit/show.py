@@ -40,7 +40,7 @@ async def show(settings: Settings, options: argparse.Namespace) -> int:
 
 def _require_one_subject(options: argparse.Namespace) -> None:
     owner = (options.tenant, options.agent, options.invoker)
-    names_owner = any(part is not None for part in owner)
+    names_owner = options.agent is not None or options.invoker is not None
     if sum([options.stream is not None, names_owner, options.command is not None]) != 1:
         message = "name one thing: a stream or an id, --command, or --user with --agent"
         raise BadConfiguration(message)

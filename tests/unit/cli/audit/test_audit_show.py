@@ -35,6 +35,16 @@ def test_a_stream_is_shown_by_name_and_by_id(run: Run, memory: str) -> None:
     assert run("audit", "show", memory[:-1] + "x") == (1, "", "the log has no facts about this\n")
 
 
+def test_a_tenant_may_be_named_beside_an_id(run: Run, memory: str) -> None:
+    """It then limits the answer to that tenant's facts."""
+    run("clients", "create", "--tenant", "other")
+    assert run("audit", "show", memory, "--tenant", "acme") == run("audit", "show", memory)
+    for name in (memory, f"acme/memory/{memory}"):
+        elsewhere = run("audit", "show", name, "--tenant", "other")
+        assert elsewhere.code != 0
+        assert not elsewhere.out
+
+
 def test_json_has_an_entry_a_line(run: Run, memory: str) -> None:
     """For programs: the same, with every value whole."""
     first, second = map(json.loads, run("audit", "show", memory, "--json").out.splitlines())
