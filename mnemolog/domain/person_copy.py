@@ -5,7 +5,7 @@ Both are made from the document that `StorePeople.copy` returns.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any
@@ -47,8 +47,8 @@ def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
     if "hold" in copy:
         yield "A legal hold keeps all of this from being deleted."
         yield ""
-    yield from _format_by_agent("What agents remember", copy["memories"])
-    yield from _format_by_agent("Messages", copy["messages"])
+    yield from _format_memories(copy["memories"])
+    yield from _format_messages(copy["messages"])
     if copy["spaces"]:
         yield from _format_heading("Memory spaces")
         yield from (
@@ -81,17 +81,39 @@ def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _format_by_agent(title: str, rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    for agent, agent_rows in groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent")):
-        yield from _format_heading(f"{title}: {agent}")
-        for row in agent_rows:
-            speaker = f"{row['role'].lower()}: " if "role" in row else ""
-            state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
-            text = f"renamed to “{row['title']}”" if "role" in row and is_renaming(row) else row["content"]
-            yield f"- {_format_day(row)}  {speaker}{text}" + (f" ({state})" if state else "")
-            for old in _list_earlier_values(row, "content"):
-                yield f"  until {_format_day(old, 'until')}: {old['content']}"
+def _format_memories(memories: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for agent, rows in _group_by_agent(memories):
+        yield from _format_heading(f"What agents remember: {agent}")
+        yield from _format_rows(rows)
+
+
+def _format_messages(messages: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for agent, rows in _group_by_agent(messages):
+        yield from _format_heading(f"Messages: {agent}")
+        conversations: dict[str, list[Mapping[str, Any]]] = {}
+        for row in rows:
+            conversations.setdefault(row["group"], []).append(row)
+        for conversation in conversations.values():
+            yield f"Conversation of {_format_day(conversation[0])}"
+            yield from _format_rows(conversation)
+    if any(row.get("withdrawn") for row in messages):
+        yield "A withdrawn message is still stored, but no agent is reminded of it."
         yield ""
+
+
+def _group_by_agent(rows: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, Iterator[Mapping[str, Any]]]]:
+    return groupby(sorted(rows, key=itemgetter("agent")), key=itemgetter("agent"))
+
+
+def _format_rows(rows: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    for row in rows:
+        speaker = f"{row['role'].lower()}: " if "role" in row else ""
+        state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
+        text = f"renamed to “{row['title']}”" if "role" in row and is_renaming(row) else row["content"]
+        yield f"- {_format_day(row)}  {speaker}{text}" + (f" ({state})" if state else "")
+        for old in _list_earlier_values(row, "content"):
+            yield f"  until {_format_day(old, 'until')}: {old['content']}"
+    yield ""
 
 
 def _format_heading(title: str) -> Iterator[str]:

@@ -97,6 +97,7 @@ def test_a_person_is_listed_shown_copied_and_held(run: Run, year: Path, tmp_path
     decided(run)
     page = run("people", "export", NAME, *ACME, "--text").out
     assert "What agents remember: cook" in page
+    assert len(re.findall(rf"Conversation of [-0-9]+\n- [-0-9]+  user: {SECRET}\?\n\n", page)) == 48
     assert re.search(f"takes tablets\n  until [-0-9]+: {SECRET}", page)
     assert run("people", "hold", NAME, *ACME, "--reason", "case 17").code == 0
     assert "held since" in run("people", "show", NAME, *ACME).out
