@@ -42,7 +42,8 @@ _AFTER_SERVER = (
         "On Kafka",
         "These matter only with [Kafka, Redis and Qdrant](kafka.md).",
         _select("runtime", "kafka", "redis", "qdrant", "partitions", "topic_", "session_", "handover_", "health_")
-        | _select("signed_", "authorit", "grant_", "command_hours", "search_exact", "accept_lost_", "skip_facts"),
+        | _select("signed_", "authorit", "grant_", "command_hours", "search_exact", "accept_lost_", "skip_facts")
+        | {"token_key"},
     ),
 )
 

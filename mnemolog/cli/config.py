@@ -27,6 +27,8 @@ def hints(settings: Settings) -> Iterator[str]:
     """Yield a sentence for each hint."""
     if settings.runtime == "kafka" and not settings.token_key:
         yield "MNEMOLOG_TOKEN_KEY is not set: each gateway signs with a key of its own, and no other knows its tokens"
+    if settings.runtime != "kafka" and settings.token_key:
+        yield "MNEMOLOG_TOKEN_KEY does nothing on a data folder: its server signs with the folder's file token.key"
     if settings.signed_tenants and not settings.authority_key:
         yield "MNEMOLOG_AUTHORITY_KEY is not set: gateways and workers cannot sign with this, audits can check"
     if settings.host not in LOOPBACK:

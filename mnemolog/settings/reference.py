@@ -35,8 +35,8 @@ The first source that names a setting counts:
 4. for grace and retention, the value that the [data folder keeps](folders.md#settings);
 5. the default.
 
-A setting of the type *secret* can be read from a file: `MNEMOLOG_TOKEN_KEY_FILE=/run/secrets/token-key` replaces
-`MNEMOLOG_TOKEN_KEY`.
+A setting of the type *secret* can be read from a file: `MNEMOLOG_EXTRACT_KEY_FILE=/run/secrets/model` replaces
+`MNEMOLOG_EXTRACT_KEY`.
 
 ## Mistakes
 

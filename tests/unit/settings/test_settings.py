@@ -238,6 +238,16 @@ def test_the_check_tells_mistakes_and_what_may_not_be_meant(
     assert "OTEL_TRACES_EXPORTER must be otlp, console or none" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("runtime", "is_ignored"), [("embedded", True), ("kafka", False)])
+def test_config_check_says_that_a_folder_ignores_the_token_key(monkeypatch, capsys, runtime, is_ignored):
+    monkeypatch.setenv("MNEMOLOG_RUNTIME", runtime)
+    if runtime == "kafka":
+        monkeypatch.setenv("MNEMOLOG_KAFKA", "kafka:9092")
+    monkeypatch.setenv("MNEMOLOG_TOKEN_KEY", "5e" * 32)
+    assert main(["config", "check"]) == 0
+    assert ("note: MNEMOLOG_TOKEN_KEY does nothing" in capsys.readouterr().out) == is_ignored
+
+
 def test_every_secret_is_a_setting_that_is_not_printed() -> None:
     """Also not by a trace that shows the settings."""
     known = {f.name: f for f in fields(Settings)}
