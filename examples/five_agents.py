@@ -27,7 +27,7 @@ from mnemolog.integrations.google_adk import MnemologMemoryService
 from mnemolog.integrations.langgraph import MnemologStore
 from mnemolog.integrations.strands import MnemologMemoryStore
 
-TENANT, USER, AGENT = "default", "ann", "assistant"
+USER, AGENT = "ann", "assistant"
 
 
 async def openai_agents(server: str, token: str) -> None:
@@ -72,7 +72,7 @@ async def main(server: str, data: str) -> None:
     """Let each agent say something, ask as one of them what all know, and show who said it."""
     names = {}
     for agent in (openai_agents, langgraph, google_adk, strands, claude):
-        made = json.loads(mnemolog("tokens", "create", "--tenant", TENANT, "--user", USER, "--json", "--data", data))
+        made = json.loads(mnemolog("tokens", "create", "--user", USER, "--json", "--data", data))
         names[made["id"]] = agent.__name__
         await agent(server, made["token"])
 
@@ -86,7 +86,7 @@ async def main(server: str, data: str) -> None:
                 print(f"  {names.get(version.actor.rpartition('/')[2], version.actor):14} {version.text}")
 
     print("\nThe same, from the log itself: mnemolog audit show")
-    print(mnemolog("audit", "show", "--tenant", TENANT, "--agent", AGENT, "--invoker", USER, "--data", data))
+    print(mnemolog("audit", "show", "--agent", AGENT, "--user", USER, "--data", data))
 
 
 def mnemolog(*arguments: str) -> str:

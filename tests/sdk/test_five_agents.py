@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess
 from tests.support.examples import run_example
 
@@ -16,12 +17,16 @@ pytestmark = pytest.mark.sdk
 
 
 def test_five_agents_share_one_memory(tmp_path: Path) -> None:
-    """Each finds what the others have said."""
+    """Each finds what the others have said. The folder is a program's, and gets no second tenant."""
+    with Memory(tmp_path / "data") as memory:
+        memory.add("Bob likes tea.", user="bob")
     server = ServerProcess(tmp_path / "data").wait_ready()
     try:
         said = run_example("five_agents.py", "--server", server.url, "--data", str(tmp_path / "data"))
     finally:
         server.stop()
+    with Memory(tmp_path / "data") as memory:
+        assert [person.user for person in memory.people()] == ["ann", "bob"]
     found, _, rest = said.partition("Who said it:\n")
     who, _, log = rest.partition("The same, from the log")
     assert found.count("  Ann ") == 5
