@@ -42,14 +42,18 @@ nav:
       - Platform teams:
           - Data folders: folders.md
           - From a folder to a server: server.md
-          - Deploying: deploying.md
+          - Hosting a server: hosting.md
           - Backup: backup.md
           - Monitoring: monitoring.md
           - Security: security.md
       - Platform teams with Kafka:
           - Moving to Kafka: kafka.md
+          - Deploying: deploying.md
           - Publishing: publishing.md
           - Operations: operations.md
+          - Backup and audit: kafka-backup.md
+          - Security: kafka-security.md
+          - Erasure: kafka-erasure.md
       - Auditors and privacy officers:
           - A privacy request: privacy-requests.md
           - Erasing data: erasure.md
@@ -75,9 +79,6 @@ nav:
           - Identity providers: identity.md
       - On Kafka:
           - Keeping your own copy: consuming.md
-          - Backup and audit: kafka-backup.md
-          - Security: kafka-security.md
-          - Erasure: kafka-erasure.md
           - Growing: growing.md
           - Upgrading: kafka-upgrading.md
       - SAP and DataRobot:

@@ -25,6 +25,8 @@ A *person's name* is whatever your application uses to tell people apart, such a
 of your programs. A *tenant* is one organisation whose data is kept apart from that of all others. Texts are
 free-form, so they may contain special categories of data under Article 9. Each change is stored with its time and
 with the credential that made it.
+
+Programs that use another vendor's SDK may store [two more kinds of data](sessions.md#for-your-record-of-processing).
 """
 _CONCLUSION = """
 ## Usage log
@@ -45,8 +47,8 @@ All data is in the file `mnemolog.db` of the data folder. The search index in `v
 each text, which is computed from the text and so is personal data, too. That index has the tenant's name, but in
 place of the names of person and agent only a hash of them. Whoever guesses the names can compute that hash.
 
-If you run mnemolog on Kafka, the data is in Kafka and in Redis instead, and the search index is in Qdrant or on each
-server. Kafka also keeps each request for about a week. Backups and exports are further copies.
+Backups and exports are further copies. If your platform team runs mnemolog without a data folder, the data is in
+[other places](kafka-erasure.md#for-your-record-of-processing).
 
 mnemolog does not encrypt what it stores. Whoever operates the machines can read everything.
 
@@ -93,6 +95,8 @@ class _Category(NamedTuple):
     kept: str
     remark: str = ""
     """What the personal fields do not say."""
+    needs_sdk: bool = False
+    """Whether only DataRobot's SDK stores it. Then it is described on that SDK's page."""
 
 
 _BY_POLICY = "as long as the tenant's retention policy says, by default for ever, or until it is erased"
@@ -120,16 +124,18 @@ _CATEGORIES = (
         " the person's name.",
     ),
     _Category(
-        "Memory spaces (only with DataRobot's SDK)",
+        "Memory spaces",
         ("space.",),
         ("Memory spaces", "Spaces"),
         "until it is deleted, and for a grace period after that, by default 30 days",
+        needs_sdk=True,
     ),
     _Category(
-        "Sessions (only with DataRobot's SDK)",
+        "Sessions",
         ("session.",),
         ("Sessions", "Events"),
         "180 days unless your application sets another time, and for the grace period after that",
+        needs_sdk=True,
     ),
 )
 _IMPERSONAL_FACTS = ("policy.", "budget.")
@@ -138,25 +144,34 @@ _IMPERSONAL_FACTS = ("policy.", "budget.")
 
 def page() -> str:
     """Return the page. Raises ValueError for a fact or a personal field that it cannot describe."""
+    sections = (f"\n## {kind.name}\n\n{text}\n" for kind, text in _describe_categories().items() if not kind.needs_sdk)
+    return _INTRODUCTION + "".join(sections) + _CONCLUSION
+
+
+def render_sdk_sections() -> str:
+    """Return the sections on the data that only DataRobot's SDK stores."""
+    return "\n\n".join(f"### {kind.name}\n\n{text}" for kind, text in _describe_categories().items() if kind.needs_sdk)
+
+
+def _describe_categories() -> dict[_Category, str]:
     unassigned = {
         name: CUSTODY[fact].personal.split()
         for name, fact in FACTS.items()
         if not issubclass(fact, Erased) and not name.startswith(_IMPERSONAL_FACTS)
     }
-    sections = []
+    descriptions = {}
     for category in _CATEGORIES:
         fact_names = [name for name in unassigned if name.startswith(category.facts)]
         fields = {field for name in fact_names for field in unassigned.pop(name)}
-        sections.append(
-            f"\n## {category.name}\n\n"
+        descriptions[category] = (
             f"- **Data:** {_describe_data(fields, category.remark)}\n"
             f"- **Kept:** {category.kept}.\n"
-            f"- **Read by:** {_describe_readers(category.tags)}.\n"
+            f"- **Read by:** {_describe_readers(category.tags)}."
         )
     if unassigned:
         message = f"no category of the record of processing has {', '.join(sorted(unassigned))}"
         raise ValueError(message)
-    return _INTRODUCTION + "".join(sections) + _CONCLUSION
+    return descriptions
 
 
 def _describe_data(fields: set[str], remark: str) -> str:

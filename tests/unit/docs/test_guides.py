@@ -41,7 +41,7 @@ RUN_ELSEWHERE = {
 }
 """The pages with a test of their own, mostly because they need a server or a language model."""
 NOT_RUN = re.compile(
-    r"^(pip|make|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
+    r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
     r"|mnemolog models get"  # test_readme.py
     r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair)"  # system/test_guides_in_a_shell.py
     r"|--runtime kafka"  # system/test_kafka_pages.py
