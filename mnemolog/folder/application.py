@@ -228,7 +228,7 @@ class EmbeddedApplication:
             raise Unavailable(trouble)
         run_blocking(self._people.resume_erasures())
         end = self.core.finish_erasures()
-        run_blocking(scrub_vectors(self._folder, end, self.index.loading.purge if indexing else None))
+        run_blocking(scrub_vectors(self._folder, end, self.index.loading if indexing else None))
 
     def __enter__(self) -> Self:
         """Start all parts, and wait until everything in the log is decided. Raises what prevents it."""

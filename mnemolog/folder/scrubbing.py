@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.streams import kind_of, own_id
 from mnemolog.process.full_disk import DISK_ERRORS
+from mnemolog.providers.embedding_model import LazyIndex
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite import SqliteLog
@@ -25,8 +26,6 @@ LONG_WAIT_SECONDS = 2.0
 _PATIENCE_SECONDS = 5.0
 """Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
 _PAUSE_SECONDS = 0.02
-PurgeOpenIndex = Callable[[Sequence[str]], Awaitable[bool]]
-"""Removes memories from the folder's index if this process has it open; returns whether it has."""
 
 
 def announce_wait(folder: FolderFiles, activity: str) -> None:
@@ -77,26 +76,31 @@ async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
         is_scrubbed = await log.cut_off()
 
 
-async def scrub_vectors(folder: FolderFiles, end: int, purge_open: PurgeOpenIndex | None = None) -> None:
-    """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable."""
+async def scrub_vectors(folder: FolderFiles, end: int, own_index: LazyIndex | None = None) -> None:
+    """Remove the memories erased below a fact offset from all indexes, without a model. Raises Unavailable.
+
+    `own_index` is the folder's index as this process has it open, or will once its model is loaded.
+    """
     with closing(folder.connection()) as database:
         streams = {key.rpartition("@")[0] for key in sqlite_scrub.list_unscrubbed(database, sqlite_scrub.VECTORS)}
         if erased_ids := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
             from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
-            await _purge_index(folder.vectors, erased_ids, purge_open)
+            # If the model arrives meanwhile, its thread must wait, or it would take us for another process.
+            with own_index.opening if own_index else nullcontext():
+                await _purge_index(folder.vectors, erased_ids, own_index)
             for path in list_pending_indexes(folder.vectors):
                 await _purge_index(path, erased_ids, None)
         if streams:
             sqlite_scrub.write_mark(database, sqlite_scrub.VECTORS, end)
 
 
-async def _purge_index(path: Path, erased_ids: Sequence[str], purge_open: PurgeOpenIndex | None) -> None:
+async def _purge_index(path: Path, erased_ids: Sequence[str], own_index: LazyIndex | None) -> None:
     from mnemolog.projections.qdrant_edge_index.folder import identity_in
     from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    while (identity := identity_in(path)) and not (purge_open and await purge_open(erased_ids)):
+    while (identity := identity_in(path)) and not (own_index and await own_index.purge(erased_ids)):
         try:
             index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
         except Unavailable:

@@ -195,6 +195,8 @@ class LazyIndex:
         self._open_index = open_index
         self._embedder: Embedder | None = None
         self._vectors: Vectors | None = None
+        self.opening = threading.Lock()
+        """Held while the index is being opened, and by whoever in this process may open its files in the meantime."""
         self.failed: str | None = None
         self.trouble = ""
         """Why the model's endpoint is still waited for."""
@@ -231,7 +233,8 @@ class LazyIndex:
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""
-        self._vectors = self._open_index(self._require_model())
+        with self.opening:
+            self._vectors = self._open_index(self._require_model())
         _log.info("search is ready", extra={"printed": True})
 
     @property

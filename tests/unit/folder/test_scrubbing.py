@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sqlite3
+import threading
 from contextlib import closing
 
 import numpy as np
@@ -14,6 +15,8 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.folder import scrubbing
 from mnemolog.integrations.langgraph import MnemologStore
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
+from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
+from mnemolog.server import index_thread
 from mnemolog.service.erasure import person as person_erasure
 from tests.support.erasure.judge import search_files
 
@@ -59,6 +62,39 @@ def test_guarantee_7_closing_finishes_an_erasure(folder, model, monkeypatch):
     assert search_files(folder, NEEDLES) == {}
     with Memory(folder) as memory:
         assert [hit.text for hit in memory.search("stays", user="bob", mode="meaning")] == ["stays"]
+
+
+def test_a_model_that_arrives_during_an_erasure_waits_for_the_index(folder, monkeypatch, caplog):
+    purging, refused = threading.Event(), threading.Event()
+    purge, open_index = EdgeVectors.purge, index_thread.open_folder_index
+
+    def load_late(*_):
+        assert purging.wait(30)
+        return HashingEmbedder()
+
+    async def purge_slowly(index, gone):
+        purging.set()
+        refused.wait(0.3)
+        await purge(index, gone)
+
+    def open_and_note_refusal(*arguments):
+        try:
+            return open_index(*arguments)
+        except Unavailable:
+            refused.set()
+            raise
+
+    monkeypatch.setattr(index_thread, "load_for", load_late)
+    monkeypatch.setattr(index_thread, "open_folder_index", open_and_note_refusal)
+    monkeypatch.setattr(EdgeVectors, "purge", purge_slowly)
+    with Memory(folder) as memory:
+        with Memory(folder) as erasing:
+            erasing.forget(user=NAME)
+        assert purging.is_set()
+        assert [hit.text for hit in memory.search("stays", user="bob", mode="meaning")] == ["stays"]
+    assert not refused.is_set()
+    assert "another process" not in caplog.text
+    assert search_files(folder, NEEDLES) == {}
 
 
 def test_guarantee_7_a_command_exports_previews_and_erases_across_frameworks(folder, run, monkeypatch):
