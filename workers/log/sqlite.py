@@ -63,7 +63,8 @@ FORMAT = 4
 """1 had no packed rows. 2 had no blocks of words, so its releases would leave them behind in an erasure. 3 did not
 pack what an answer was given.
 
-A file is marked at the first write, so that only reading it locks no earlier release out.
+A file is marked when a command is appended or a sequencer takes it. So any program that opens the folder marks it,
+even for a search, which may store blocks. Only what reads the file without a sequencer, such as a backup, does not.
 """
 _FOLD_AT_PAGES = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""

@@ -64,6 +64,22 @@ def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder)
     assert main(["audit", "verify", "--data", str(folder)]) == 0
 
 
+def test_the_file_itself_is_smaller_for_answers_of_mixed_lengths(tmp_path, monkeypatch):
+    """A smaller row saves nothing as long as it still takes a page, so this counts the file's bytes."""
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    lengths = range(100, 3_100, 75)
+
+    def measure_file(name, given_count):
+        with Memory(tmp_path / name) as memory:
+            entries = memory.add_many([{"text": f"Note {number}"} for number in range(20)], user="ann")
+            for length in lengths:
+                memory.conversation("chat", user="ann").add("assistant", "a" * length, given=entries[:given_count])
+        return (tmp_path / name / "mnemolog.db").stat().st_size
+
+    plain_bytes = len(lengths) * 3 * 20 * len(ENTRY)
+    assert measure_file("given", 20) - measure_file("bare", 0) < plain_bytes * 0.6
+
+
 @pytest.mark.parametrize("lost_tables", [["view_rows"], ["facts", "view_rows"], ["facts", "commands"]])
 def test_a_repair_recovers_the_list_from_any_one_copy(folder, lost_tables):
     before = export_answer(folder)
