@@ -34,7 +34,8 @@ def configure(level: str, form: str) -> None:
     """Start logging to stderr."""
     logging.basicConfig(level=level.upper(), format=_LINE_FORMAT, stream=sys.stderr)
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it logs each URL, which may name a person
-    logging.getLogger("aiokafka").setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
+    for library in ("aiokafka", "faust"):
+        logging.getLogger(library).setLevel(logging.NOTSET if level in {"debug", "error"} else logging.WARNING)
     formatter = JsonFormatter() if form == "json" else Text(_LINE_FORMAT)
     for handler in logging.getLogger().handlers:
         handler.setFormatter(formatter)

@@ -13,11 +13,12 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(90)]
 _PATIENCE = 60
 
 HOSTED = """
-import asyncio, logging, sys
+import asyncio, sys
 from pathlib import Path
+from mnemolog.monitoring import logs
 from mnemolog.workers.hosting.faust_host import host
 
-logging.basicConfig(level=logging.INFO)
+logs.configure("info", "text")
 ended = asyncio.Event()
 
 
@@ -33,7 +34,12 @@ class Working:
 
 class Failing(Working):
     async def run(self):
-        raise RuntimeError("a disk has died")
+        raise OSError("a disk has died")
+
+
+class Quoting(Working):
+    async def run(self):
+        raise KeyError("Ann has asthma")
 
 
 class Deaf(Working):
@@ -74,7 +80,15 @@ def test_one_that_fails_ends_the_process_and_the_others_hand_over(tmp_path: Path
     assert code == 1
     assert "handed over" in said
     assert "Failing failed; the process ends" in logged
-    assert "a disk has died" in logged
+    assert logged.count("a disk has died") == 1
+    assert "a disk has died" in "".join(logged.splitlines()[-3:])
+
+
+def test_a_failure_that_may_quote_a_caller_is_logged_without_its_message(tmp_path: Path) -> None:
+    code, _, logged = ended(started(tmp_path, "Quoting"))
+    assert code == 1
+    assert "KeyError" in logged
+    assert "asthma" not in logged
 
 
 @pytest.mark.parametrize("asked", [signal.SIGTERM, signal.SIGINT])
@@ -83,8 +97,9 @@ def test_a_signal_ends_the_process_in_good_order(tmp_path: Path, asked: signal.S
     process = started(tmp_path, "Working")
     begun(process)
     process.send_signal(asked)
-    code, said, _ = ended(process)
+    code, said, logged = ended(process)
     assert code == 0
+    assert [line.rpartition(": ")[2] for line in logged.splitlines()] == ["the worker test starts", "the worker stops"]
     assert "handed over" in said
 
 

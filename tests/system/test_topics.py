@@ -108,8 +108,8 @@ def test_no_worker_starts_on_topics_that_lose_what_is_written(
 
 
 def test_no_worker_starts_without_its_topics(kafka: Kafka, prefix: str) -> None:
-    """It says which command makes them, and does not have Kafka make them."""
-    with pytest.raises(Unavailable, match=f"no topic {prefix}memory.facts.*mnemolog topics create"):
+    """It says once which command makes them, and does not have Kafka make them."""
+    with pytest.raises(Unavailable, match=f"^[^;]*no topic [^;]*{prefix}memory.facts[^;]*mnemolog topics create[^;]*$"):
         asyncio.run(KafkaLog(Cluster(kafka.servers, 2, prefix)).start())
 
 

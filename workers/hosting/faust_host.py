@@ -7,6 +7,7 @@ switched off (ADR 0023).
 2. If a service raises, the process ends with exit code 1. SIGTERM and SIGINT stop the services, with exit code 0.
 3. If a service does not stop in time, the process ends with 1 without waiting for it. Otherwise a supervisor would take
    a process that neither works nor ends for a running worker.
+4. A failure is logged once, here. Faust would repeat it with the error's message, which may quote a caller's text.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from faust.app.base import BootStrategy
 from mode import Service
 
 _log = logging.getLogger(__name__)
+_muted_log = logging.getLogger(f"{__name__}.services")
+_muted_log.disabled = True
 PATIENCE_SECONDS = 45.0
 """Seconds that stopping may take. The supervisors in `deploy` wait longer before they kill."""
 
@@ -50,10 +53,16 @@ class _NoKafka(BootStrategy):
 
 class _App(faust.App):
     BootStrategy = _NoKafka
+    logger = logging.getLogger("faust.app")
 
 
 class _Worker(faust.Worker):
     """Faust's worker without its logging and banner: the process has configured its own logging."""
+
+    async def on_stop(self) -> None:
+        """Say that the process stops."""
+        _log.info("the worker stops")
+        await super().on_stop()
 
     def _setup_logging(self) -> None:
         """Keep the logging configuration."""
@@ -87,6 +96,7 @@ class _HostedService(Service):
     """One hosted object as a supervised service."""
 
     abstract = False
+    logger = _muted_log
 
     def __init__(self, hosted: WorkerService, watchdog: _ExitWatchdog, **options: Any) -> None:
         self._hosted = hosted
@@ -121,4 +131,5 @@ def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float
         app, *(_HostedService(service, watchdog) for service in hosted), redirect_stdouts=False, quiet=True
     )
     worker.spinner = None  # it would write control characters to the log
+    _log.info("the worker %s starts", name)
     worker.execute_from_commandline()

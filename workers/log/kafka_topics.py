@@ -92,16 +92,13 @@ def list_topic_problems(
     cluster: Cluster, needed: frozenset[str], existing_topics: Mapping[str, ExistingTopic]
 ) -> list[str]:
     """Return the reasons why these topics cannot be used, as sentences that tell the operator what to do."""
-    problems = []
+    problems, missing = [], []
     for topic in TOPICS:
         name = cluster.topic(topic.name)
         if topic.name not in needed:
             continue
         if name not in existing_topics:
-            problems.append(
-                f"Kafka at {cluster.servers} has no topic {name}, or this user may not see it:"
-                " mnemolog topics create creates it, and docs/kafka-security.md lists the rights of each role"
-            )
+            missing.append(name)
             continue
         existing = existing_topics[name]
         if existing.partitions != cluster.partitions and topic.name != INBOX:
@@ -110,6 +107,11 @@ def list_topic_problems(
             )
         if topic.name in _LOSSLESS_TOPICS:
             problems += explain_lossy_settings(name, topic.kept_by, existing)
+    if missing:
+        problems.append(
+            f"Kafka at {cluster.servers} has no topic {' or '.join(missing)}, or this user may not see it:"
+            " mnemolog topics create creates it, and docs/kafka-security.md lists the rights of each role"
+        )
     return problems
 
 
