@@ -67,7 +67,8 @@ class RouterRole(WorkerRole):
 @asynccontextmanager
 async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
     kafka, encode = cluster(settings, "router").for_followers(), Signatory(settings).encode
-    log = KafkaLog(kafka)  # The role's own log closes a partition's readers when the inbox's of that number is revoked.
+    # The role's own log closes a partition's readers when the inbox's of that number is revoked.
+    log = KafkaLog(cluster(settings, "router"))
 
     async def work(condition: PartitionHealth) -> None:
         while True:

@@ -5,9 +5,11 @@ import logging
 import time
 
 import pytest
+from aiokafka.consumer.fetcher import Fetcher
 
 from mnemolog.cluster.sequencing import create_role
 from mnemolog.domain.codec import encode_command
+from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import page
 from mnemolog.settings.settings import Settings
@@ -84,8 +86,16 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
     assert "stops before" not in caplog.text
 
 
-def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_path, caplog):
+def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_path, caplog, monkeypatch):
     cluster, watch = kafka.topics(2), Instrumentation()
+    fetch, waits_ms = Fetcher._proc_fetch_request, {}
+
+    def note_wait(fetcher, assignment, *request):
+        for topic, _ in assignment.tps:
+            waits_ms[topic] = max(waits_ms.get(topic, 0), fetcher._fetch_max_wait_ms)
+        return fetch(fetcher, assignment, *request)
+
+    monkeypatch.setattr(Fetcher, "_proc_fetch_request", note_wait)
     caplog.set_level(logging.INFO, "mnemolog")
     shared = {"kafka": cluster.servers, "partitions": 2, "topic_prefix": cluster.prefix}
     failing = create_role(Settings(data=tmp_path / "failing", **shared), Instrumentation())
@@ -113,3 +123,5 @@ def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_
         await log.close()
 
     asyncio.run(run())
+    # A read that goes back in the facts waits for the previous fetch, and writes wait with it.
+    assert waits_ms[cluster.topic(FACTS)] <= 200 < waits_ms[cluster.topic(COMMANDS)]

@@ -50,9 +50,10 @@ _LETTERS_AT_ONCE = 2_000
 class KafkaLog:
     """The log on a cluster. Call all coroutines on the event loop that called `start`."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        """Remember the cluster; `start` connects."""
+    def __init__(self, cluster: Cluster, for_facts: Cluster | None = None) -> None:
+        """Remember the cluster, and its settings for reading facts if they differ; `start` connects."""
         self._cluster = cluster
+        self._for_facts = for_facts or cluster
         self._offset_consumer: AIOKafkaConsumer | None = None
         self._appending: AIOKafkaProducer | None = None
         self._opening = asyncio.Lock()
@@ -246,7 +247,8 @@ class KafkaLog:
         reader = self._readers.get((topic, partition))
         if reader is None:
             admit = partial(self._admit_fact, partition) if topic == FACTS else None
-            reader = self._readers[topic, partition] = PartitionReader(self._cluster, topic, partition, admit)
+            cluster = self._for_facts if topic == FACTS else self._cluster
+            reader = self._readers[topic, partition] = PartitionReader(cluster, topic, partition, admit)
         return await reader.read(start, limit, self._ends.get((topic, partition), 0))
 
     async def _get_consumer(self) -> AIOKafkaConsumer:
