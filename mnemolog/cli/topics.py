@@ -1,7 +1,8 @@
 """`mnemolog topics create|check|show`: compare Kafka's topics with the declared ones, and create missing ones.
 
 1. `create` creates missing topics. It never changes an existing one, but reports differences, with exit code 1.
-2. `check` compares the number of partitions and all declared settings with the effective ones, including defaults.
+2. `check` compares the number of partitions and all declared settings with the effective ones, including defaults. It
+   also reports facts that Kafka has deleted, which stay lost when the settings are put back.
 3. A managed service may not allow us to choose a setting. `--accept` names it: then it is not requested, and a
    difference is reported, but is no error unless records could be lost.
 4. All topics but the inbox have the same number of partitions, because related records share a partition number.
@@ -23,6 +24,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from aiokafka import TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.errors import KafkaError, for_code
 
@@ -34,12 +36,12 @@ from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.times import to_text
-from mnemolog.domain.values.topics import DEAD_LETTERS
+from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster
+from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_records import decode_dead_letter
 from mnemolog.workers.log.kafka_tail import tail_topic
 from mnemolog.workers.log.kafka_topics import ExistingTopic, describe_topics, inspect
@@ -67,7 +69,8 @@ async def run(settings: Settings, options: argparse.Namespace, write: Callable[[
             case "create":
                 return await _create(admin, declared, existing, write)
             case "check":
-                return _check(declared, existing, write, as_json=options.json)
+                losses = await _explain_lost_facts(kafka, existing.get(kafka.topic(FACTS)))
+                return _check(declared, existing, losses, write, as_json=options.json)
             case _:
                 return _show(declared, existing, write, as_json=options.json)
     except KafkaError as error:
@@ -132,14 +135,29 @@ def _make_new_topic(topic: TopicSpec) -> NewTopic:
     return NewTopic(topic.name, topic.partitions, topic.replication or -1, replicas, dict(topic.asked))
 
 
+async def _explain_lost_facts(kafka: Cluster, facts: ExistingTopic | None) -> list[str]:
+    """Return a sentence for each partition of the facts that has lost its beginning."""
+    if facts is None:
+        return []
+    partitions = [TopicPartition(facts.name, number) for number in range(facts.partitions)]
+    consumer = await kafka.start_client(kafka.consumer())
+    try:
+        first_offsets = await consumer.beginning_offsets(partitions)
+    finally:
+        await let_go(consumer.stop)
+    return [loss for tp in partitions if (loss := kafka.explain_lost_facts(tp.partition, first_offsets[tp]))]
+
+
 def _check(
     declared: Sequence[TopicSpec],
     existing: Mapping[str, ExistingTopic],
+    losses: Sequence[str],
     write: Callable[[str], object],
     *,
     as_json: bool,
 ) -> int:
     mismatches = [line for topic in declared for line in differences(topic, existing.get(topic.name))]
+    mismatches += losses
     suggestions = [line for topic in declared for line in advice(topic, existing.get(topic.name))]
     if as_json:
         write(json.dumps({"differences": mismatches, "advice": suggestions}, indent=2) + "\n")

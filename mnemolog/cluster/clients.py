@@ -31,8 +31,13 @@ def cluster(settings: Settings, role: str = OPERATOR) -> Cluster:
         options=kafka_options(settings),
         session=settings.session_seconds,
         client_id=f"mnemolog-{role}",
-        skipped=frozenset((int(match[1]), int(match[2])) for match in re.finditer(r"(\d+)@(\d+)", settings.skip_facts)),
+        skipped=parse_skipped(settings),
     )
+
+
+def parse_skipped(settings: Settings) -> frozenset[tuple[int, int]]:
+    """Return the partition and offset of each fact that the operator has set aside."""
+    return frozenset((int(match[1]), int(match[2])) for match in re.finditer(r"(\d+)@(\d+)", settings.skip_facts))
 
 
 def store(
@@ -45,7 +50,9 @@ def store(
     Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`). Whoever answers reads passes
     `find_end`, which returns the end of a partition's log.
     """
-    return RedisStore(redis(settings), app=app_name(settings), dropping=dropping, find_end=find_end)
+    return RedisStore(
+        redis(settings), app=app_name(settings), dropping=dropping, find_end=find_end, skipped=parse_skipped(settings)
+    )
 
 
 def redis_files(settings: Settings) -> RedisFiles:

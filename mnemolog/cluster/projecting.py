@@ -13,7 +13,7 @@ from functools import partial
 
 from mnemolog.cluster.clients import open_earlier_views, redis_files, store
 from mnemolog.cluster.role import MonitoredWork, WorkerRole
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
@@ -48,9 +48,12 @@ async def project(
     projector = Projector(log, views, partition, applied=partial(watch.record_batch, "projector", condition))
     first_end: int | None = None
     known_views: tuple[int, str] | None = None
+    views_have_changed = False
     strays = len(log.list_strays(partition))
     while True:
         try:
+            if known_views is None or views_have_changed:
+                await _refuse_deleted_facts(log, views, partition)
             if first_end is None:
                 first_end = await log.end(partition)
             if not (records := await projector.step()):
@@ -60,9 +63,10 @@ async def project(
             if condition.at + 1 < first_end:  # The log ends with a marker.
                 condition.report_blocked(f"fills the views: at offset {condition.at} of {first_end}")
             current_views = await views.identify_views(partition)
+            views_have_changed = current_views != known_views
             if projector.has_backlog:
                 keeper.suspend(partition)
-            elif records or (condition.at and current_views != known_views):
+            elif records or (condition.at and views_have_changed):
                 # Rebuilt or restored views have a queue of their own. Those of an empty log have none to read.
                 keeper.request(partition)
             known_views = current_views
@@ -75,6 +79,21 @@ async def project(
             _log.warning("partition %d: the record at offset %d of %s is passed over", partition, offset, FACTS)
             watch.metrics.strays.inc()
             strays += 1
+
+
+async def _refuse_deleted_facts(log: KafkaLog, views: RedisStore, partition: int) -> None:
+    """Raise Corrupt if the views are from before the operator gave up the beginning of the log.
+
+    An erasure takes what the log has, so it would leave these rows, and be reported as done. They are not dropped
+    unasked, because they may be the last copy.
+    """
+    later_skips = await views.list_later_skips(partition)
+    if later_skips and (await log.bounds(partition, FACTS))[0] - 1 in later_skips:
+        message = (
+            "the views in Redis still show the facts that Kafka has deleted, and no erasure would reach them: export"
+            " what you need, then run mnemolog projections rebuild --accept (docs/operations.md)"
+        )
+        raise Corrupt(message)
 
 
 async def drop_earlier_views(settings: Settings) -> int:

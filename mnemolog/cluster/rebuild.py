@@ -9,7 +9,7 @@ import asyncio
 import sys
 from functools import partial
 
-from mnemolog.cluster.clients import app_name, cluster, redis
+from mnemolog.cluster.clients import app_name, cluster, parse_skipped, redis
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.process import pool
 from mnemolog.process.progress_bar import ProgressBar
@@ -33,7 +33,7 @@ async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bo
         rebuilder = Rebuild(
             log,
             versions,
-            lambda version: RedisStore(client, app=app, version=version),
+            lambda version: RedisStore(client, app=app, version=version, skipped=parse_skipped(settings)),
             settings.partitions,
             bar.update,
             filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if is_parallel else None,
@@ -64,7 +64,7 @@ def fill_in_process(settings: Settings, rebuild: str, version: str, partition: i
 
     async def fill_it() -> None:
         log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
-        views = RedisStore(client, app=app, version=version)
+        views = RedisStore(client, app=app, version=version, skipped=parse_skipped(settings))
         try:
             await log.start()
             async with RedisVersions(RedisTransport(client), app, rebuild).lock_rebuild():

@@ -145,7 +145,8 @@ class Metrics:
         )
         self.open_erasures = Gauge(
             "mnemolog_erasures_waiting",
-            "Erasures that are not finished, such as those that wait for the inbox or a legal hold.",
+            "Erasures that are not finished, such as those that wait for the inbox or a legal hold."
+            " On Kafka, only the retention worker counts them.",
             registry=registry,
         )
         self.used = Counter("mnemolog_usage_recorded", "Reads counted in the usage log.", registry=registry)

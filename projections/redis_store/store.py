@@ -19,9 +19,8 @@ Reads are short scripts (`scripts.py`). A long one is split into steps of limite
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Literal
 
@@ -43,7 +42,14 @@ from mnemolog.projections.redis_store.scripts import (
     ROTATE_QUEUE,
     ROWS,
 )
-from mnemolog.projections.redis_store.versions import VersionTracker, parse_checkpoint, parse_filling, text_of
+from mnemolog.projections.redis_store.versions import (
+    VersionTracker,
+    name_filling,
+    parse_checkpoint,
+    parse_filling,
+    parse_skips,
+    text_of,
+)
 from mnemolog.projections.stores.matching import fits, trace
 
 _STEP_ROWS = 500
@@ -70,11 +76,12 @@ class RedisStore:
         version: str | None = None,
         dropping: Callable[[], Awaitable[None]] | None = None,
         find_end: Callable[[int], Awaitable[int]] | None = None,
+        skipped: Collection[tuple[int, int]] = (),
     ) -> None:
         """`app` is the deployment's name. With `version`, the store uses only that version.
 
         `dropping` is called before and after rows are dropped (`files.py`). `find_end` asks the log for the end of a
-        partition.
+        partition. `skipped` are the partitions and offsets of the facts that readers pass over.
         """
         self._wire = RedisTransport(client, confirms_server=find_end is not None)
         self._versions = VersionTracker(self._wire, app, version)
@@ -83,6 +90,7 @@ class RedisStore:
         self._dropping = dropping
         self._client = client
         self._find_end = find_end
+        self._skipped = skipped
         self._origins: dict[int, tuple[int, str]] = {}
         """By partition, the server and the filling for which the log's end was asked."""
         self._log_end_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -94,6 +102,17 @@ class RedisStore:
     async def identify_views(self, partition: int) -> tuple[int, str]:
         """Return a value that changes once a call has met another server or version. Redis is asked only once."""
         return self._client.servers_met, (await self._versions.names(partition)).version
+
+    async def list_later_skips(self, partition: int) -> set[int]:
+        """Return the skipped offsets that were not yet skipped when the views of a partition got their first batch."""
+        offsets = self._list_skips(partition)
+        if not offsets or await self.checkpoint(partition) is None:
+            return set()
+        (text,) = await self._wire.ask(("GET", (await self._versions.names(partition)).checkpoint))
+        return offsets - parse_skips(parse_filling(text))
+
+    def _list_skips(self, partition: int) -> set[int]:
+        return {offset for number, offset in self._skipped if number == partition}
 
     # ---- writes ------------------------------------------------------------------------------------------------------
 
@@ -134,8 +153,8 @@ class RedisStore:
                 )
                 if outcome == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
-                    checkpoint_text = text_of(checkpoint, parse_filling(text) or secrets.token_hex(4))
-                    if await _write(link, redis_keys, ops, start, checkpoint_text):
+                    filling = parse_filling(text) or name_filling(self._list_skips(partition))
+                    if await _write(link, redis_keys, ops, start, text_of(checkpoint, filling)):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue

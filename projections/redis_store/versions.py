@@ -19,7 +19,8 @@ Discarded views (`discard`, `remove`) are refused at once, and deleted by the pr
 2. The first new batch is written after the last old key is deleted, even if a projector was interrupted in between.
 3. Keys are deleted in transactions that watch the checkpoint, so a late process never deletes new data.
 4. A checkpoint names the `VERSION` of the views, and their *filling*: a random name that they get with their first
-   batch. By it, readers notice views that were emptied and are being filled again.
+   batch. By it, readers notice views that were emptied and are being filled again. The name ends with the offsets of
+   the facts that were skipped then.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import secrets
 import uuid
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -99,6 +101,16 @@ def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
     """Return a checkpoint as it is stored."""
     separator = " " if checkpoint == DISCARDED else f"{CURRENT}{filling} "
     return f"{checkpoint.offset}{separator}{checkpoint.position}"
+
+
+def name_filling(skipped_offsets: Iterable[int]) -> str:
+    """Return a new name for a filling that passes over these facts."""
+    return "@".join([secrets.token_hex(4), *map(str, sorted(skipped_offsets))])
+
+
+def parse_skips(filling: str) -> set[int]:
+    """Return the offsets that a filling has passed over from its start."""
+    return set(map(int, filling.split("@")[1:]))
 
 
 def parse_filling(text: bytes | None) -> str:

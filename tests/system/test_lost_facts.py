@@ -47,6 +47,16 @@ async def put_off_compaction(cluster):
         await admin.close()
 
 
+async def restore_settings(cluster):
+    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == FACTS]
+    admin = cluster.admin()
+    await admin.start()
+    try:
+        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, cluster.topic(FACTS), settings)])
+    finally:
+        await admin.close()
+
+
 def count_changed_settings(worker, role="projector"):
     page = worker.http.get("/metrics", headers={"authorization": "Bearer figures"}).text
     return float(page.partition(f'mnemolog_topic_settings_changed{{role="{role}"}} ')[2].split()[0])
@@ -75,3 +85,34 @@ def test_a_partition_that_has_lost_its_first_facts_stops_and_serves_no_partial_a
             until(lambda: keys.exists(whole), pause=0.5)
             assert not keys.exists(lost)
         assert http.get("/memories", params={"user": ANN}).status_code == 503
+
+
+def test_after_deleted_facts_are_given_up_no_erasure_leaves_their_rows(kafka, redis, tmp_path):
+    cluster = kafka.topics(2)
+    skip = {"skip_facts": "0@0"}
+    with Stack(cluster, redis.url, tmp_path, write_wait=60) as stack:
+        worker, gateway = stack.start("worker", "all"), stack.start("serve", "--no-auth", **skip)
+        worker.wait_ready()
+        http = gateway.wait_ready().http
+        for user, text in ((ANN, "has a nut allergy"), (ANN, "likes tea"), (BOB, "likes coffee")):
+            http.post("/memories", json={"user": user, "text": text}).raise_for_status()
+        worker.stop()
+        asyncio.run(delete_first_fact(cluster))
+        asyncio.run(restore_settings(cluster))
+        assert "MNEMOLOG_SKIP_FACTS=0@0" in stack.run("topics", "check", code=1)
+        assert "deleted" not in stack.run("topics", "check", **skip)
+
+        def list_texts():
+            return {item["text"] for item in http.get("/memories", params={"user": ANN}).json()["items"]}
+
+        worker = stack.start("worker", "projector", **skip)
+        until(lambda: "no erasure would reach them" in str(worker.read_health()), pause=0.3)
+        until(lambda: worker.read_health()["projector"]["1"] == "works", pause=0.3)
+        assert "has a nut allergy" in stack.run("people", "export", ANN, "--tenant", "local", **skip)  # the last copy
+        worker.stop()
+
+        stack.run("projections", "rebuild", "--accept", **skip)
+        stack.start("worker", "all", **skip).wait_ready()
+        assert list_texts() == {"likes tea"}
+        http.post("/memories", json={"user": ANN, "text": "likes rain"}).raise_for_status()
+        assert list_texts() == {"likes tea", "likes rain"}
