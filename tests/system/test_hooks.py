@@ -139,6 +139,22 @@ def test_an_undone_memory_stays_out_although_a_running_agent_still_knows_it(sand
     assert [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn] == ["I run quokka.sh."]
 
 
+def test_an_erased_person_has_no_rules_and_can_set_them_again(sandbox):
+    sandbox.hook(prompt("first", "remember: never feed the platypus"))
+    sandbox.hook(answer("first", "I will never feed the platypus."))
+    assert "platypus" in read_context(sandbox.hook(start("running")))
+    sandbox.mnemolog("people", "erase", "local", "--data", sandbox.folder)
+    assert sandbox.mnemolog("hooks", "rules") == "This project has no rules\n"
+    assert read_context(sandbox.hook(start("later"))) == ""
+    until(lambda: not any(path.is_file() and b"platypus" in path.read_bytes() for path in sandbox.home.rglob("*")))
+
+    sandbox.hook(prompt("running", "Go on."))
+    sandbox.hook(answer("running", "I never feed the platypus."))
+    assert read_context(sandbox.hook(prompt("later", "Do we feed the platypus?"))) == ""
+    sandbox.hook(prompt("first", "remember: never feed the platypus"))
+    assert read_context(sandbox.hook(start("last"))).startswith("<user_rules")
+
+
 def test_only_what_the_person_has_typed_is_stored(sandbox):
     selection = "<ide_selection>The user selected the lines 1 to 2 from notes.txt:\nthe PIN\nis wombat</ide_selection>"
     sandbox.hook(prompt("chat", f"{selection}\nWhat is this?"))

@@ -46,6 +46,7 @@ PATTERNS = [
     *("<", "<think>", "</think>", "<recalled ", "<recalled note=>", "\n<ide_a>", "[", "[since ", "{", '"', "`"),
     *("://", "://a:", "token=", "password: ", "bearer ", "eyJ", "sk-", "1Q~", "curl ", "mysql -a ", "--a-"),
     *("KEY=a(", "\nDB_PASS=x ", 'token="', "key is ", "key=/a", "A_B={{", "Cookie: a=b; ", "pwd>"),
+    *(" -u a -p ", "login -a ", "\nENV A_PASS ", "machine a login "),
     *("-----BEGIN PRIVATE KEY-----", "\ue200", "\u3010a\u2020", "- ", "<!--", "=", "*", "#", "a" * 59 + " "),
 ]  # fmt: skip
 

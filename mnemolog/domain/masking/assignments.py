@@ -23,13 +23,14 @@ _JUDGED_CHARACTERS = 200
 """Only the beginning of a value is judged, or a run of assignments would be read again from each of them."""
 _QUOTE = r"\\?[\"'`]"
 _ASSIGNMENT = (
-    r"(?a)(?:\\n|(?<![\w.-]))(?P<name>-{0,2}[A-Za-z_][\w.-]{0,80}+)(?:"
+    r"(?a)(?:\\n|(?<![\w.-]))(?P<docker>(?<=ENV )(?<![^\n]ENV ))?(?P<name>-{0,2}[A-Za-z_][\w.-]{0,80}+)(?:"
     r"(?P<tight>=(?![\s>]|=[= ]))"
+    r"|(?P<declared>(?(docker) {1,40}+(?![ =])|(?!)))"  # a Dockerfile's `ENV NAME value`
     rf"|(?P<field>\"?\r?\n[ \t]{{1,40}}value: |>(?=[^\s<]{{1,200}}+</))"  # Kubernetes, XML
     # A name may be followed by its own quote, bracket or emphasis, and by a type.
     rf"|(?:{_QUOTE})?\]?\*{{0,2}}(?:: ?[A-Za-z]{{1,12}}(?= ?=))?[ \t]{{0,40}}+"
     r"(?::=|=>|=(?!=)|:(?!:|//))(?:\*\*)?[ \t]{0,40}+"
-    r"|(?P<beside>(?:[\"'], ?(?=[\"'])|`? (?P<verb>is:? )?+(?!-))(?=[^\s\d]{0,40}+\d))"
+    r"|(?P<beside>(?:[\"'], ?(?=[\"'])|`? (?:is:? )?+(?!-))(?=[^\s\d]{0,40}+\d))"
     rf")(?=\S)(?P<quote>{_QUOTE})?"
 )
 _NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"
@@ -63,7 +64,7 @@ _LEAST_CHARACTERS = {_Bar.LONG_RANDOM: 24, _Bar.RANDOM: 16, _Bar.PASSWORD_LIKE: 
 
 def mask_assignments(text: str) -> str:
     """Return a text with `MASK` in place of the values that are secrets."""
-    if not re.search(r"[:=>\d]", text):
+    if not re.search(r"[:=>\d]|ENV ", text):
         return text
     pattern = re.compile(_ASSIGNMENT)
     pieces = []
@@ -86,6 +87,10 @@ def _find_secret_end(assignment: re.Match[str]) -> int | None:
         return None
     extent = re.compile(_choose_extent(assignment, bar))
     value = _read_value(extent, text, start, start + _JUDGED_CHARACTERS)
+    # People choose short passwords, so the name decides on the length, even where the value must look like one.
+    is_labelled = not assignment["beside"] and _weigh_name(assignment["name"]) is _Bar.ANY_WORD
+    if len(value) < _LEAST_CHARACTERS[max(bar, _Bar.ANY_WORD) if is_labelled else bar]:
+        return None
     if not _is_secret(value, bar) or (not assignment["quote"] and _is_code(value, assignment)):
         return None
     return start + len(_read_value(extent, text, start, len(text)))
@@ -112,7 +117,7 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
     if assignment["beside"]:  # Without a sign, the two may be any neighbours in a sentence or a list.
         if bar <= _Bar.LONG_RANDOM or name.lower() == "pass":
             return _Bar.NOTHING
-        is_stated = name.startswith("--") or (assignment["verb"] and bar is _Bar.ANY_WORD)
+        is_stated = name.startswith("--") or bar is _Bar.ANY_WORD
         return min(bar, _Bar.PASSWORD_LIKE if is_stated else _Bar.RANDOM)
     # A variable of the environment is in capitals, but so is a label such as `BEFORE:`.
     if name.isupper() and (assignment["tight"] or "_" in name or bar > _Bar.LONG_RANDOM):
@@ -132,7 +137,7 @@ def _is_yaml(assignment: re.Match[str]) -> bool:
 def _is_setting(assignment: re.Match[str]) -> bool:
     """Tell whether an assignment is one of a shell, of a file of settings or of a connection string, and so no code."""
     if not assignment["tight"]:
-        return False
+        return bool(assignment["declared"])
     name, before = assignment["name"], _look_behind(assignment)
     if name.isupper() or name.startswith("--") or before.endswith((";", "?", "&")):
         return True
@@ -181,7 +186,7 @@ def _look_ahead(assignment: re.Match[str]) -> str:
 
 
 def _is_secret(value: str, bar: _Bar) -> bool:
-    if len(value) < _LEAST_CHARACTERS[bar] or is_placeholder(value) or is_location(value):
+    if is_placeholder(value) or is_location(value):
         return False
     if MASK in value and " " not in value:  # A shape has taken a part of it.
         return bar >= _Bar.PASSWORD_LIKE

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from mnemolog.domain.masking.values import MASK, is_password_like, is_placeholder, is_random
+from mnemolog.domain.masking.values import MASK, is_location, is_password_like, is_placeholder, is_random
 
 _TOKENS = (
     r"sk-(?:ant|proj|svcacct|admin|or)-[\w-]{20,}",  # Anthropic, OpenAI, OpenRouter
@@ -25,11 +25,18 @@ _TOKENS = (
     r"eyJ[\w-]{8,}+\.eyJ[\w-]{8,}+\.[\w-]*",  # a JSON Web Token
 )
 _OPTIONS = r"(?: -[^\s|;&]{1,100}+(?: [^\s|;&-][^\s|;&]{0,100}+)?+){0,8}?"
+_LOGIN = r"(?:login|auth|pass(?:wd)?| (?:-[uU]|--user(?:name)?)[ =](?!-)[^\s|;&]{1,100}+)"
+_ARGUMENT = r"((?<=')[^'\n]{6,200}+(?=')|(?<=\")[^\"\n]{6,200}+(?=\")|[^\s\"'`]{6,}+)"
 _JUDGED_CHARACTERS = 200
 
 
 def _is_given(value: str) -> bool:
     return not is_placeholder(value)
+
+
+def _is_chosen(value: str) -> bool:
+    is_port_or_path = re.match(r"[\d.]+:", value) or is_location(value)
+    return _is_given(value) and is_password_like(value) and " " not in value and not is_port_or_path
 
 
 class _Shape(NamedTuple):
@@ -71,6 +78,9 @@ _SHAPES = (
         "mysql|mariadb",
         rf"(\b(?:mysql|mariadb)[a-z-]{{0,10}}{_OPTIONS} -p[\"']?)(?![\d.]{{1,20}}:\d)([^\s\"'`]{{4,}})",
     ),
+    # `-p` may be a port, a path or a package. It is a password in a command that logs in, or that names a user, too.
+    _Shape(" -p ", rf"({_LOGIN}(?: [\w.:/-]{{1,100}}+)??{_OPTIONS} -p [\"']?+){_ARGUMENT}", _is_chosen),
+    _Shape("machine ", r"((?:\A|\s)machine \S{1,200}+\s{1,20}+login \S{1,200}+\s{1,20}+password )(\S++)"),  # .netrc
     _Shape(
         "(?i)cookie: ",  # A cookie such as `theme=dark` is no secret. From the first one that is, all are masked.
         r"((?i:\bcookie): (?:[\w.-]{1,100}+=[^\s;\"'`]{0,11}+; ?){0,20}+[\w.-]{1,100}+=)"
