@@ -204,15 +204,22 @@ def collection(model: str, dimension: int) -> Collection:
     return Collection(f"test-{uuid.uuid4().hex}", model, dimension)
 
 
-async def versions(client: AsyncQdrantClient, where: Collection) -> dict[str, int]:
+async def versions(client: AsyncQdrantClient, where: Collection, page_size: int = 50_000) -> dict[str, int]:
     """Return the ids and versions of all memories in a collection; of none where it is away, or there is none yet."""
     named = models.Filter(must_not=[models.IsEmptyCondition(is_empty=models.PayloadField(key="owner"))])
-    try:
-        with translate_errors():
-            records, _ = await client.scroll(where.name, scroll_filter=named, limit=100_000, with_payload=["version"])
-    except Unavailable:
-        return {}
-    return {str(record.id): (record.payload or {})["version"] for record in records}
+    versions_by_id: dict[str, int] = {}
+    offset = None
+    while True:
+        try:
+            with translate_errors():
+                records, offset = await client.scroll(
+                    where.name, scroll_filter=named, limit=page_size, offset=offset, with_payload=["version"]
+                )
+        except Unavailable:
+            return {}
+        versions_by_id |= {str(record.id): (record.payload or {})["version"] for record in records}
+        if offset is None:
+            return versions_by_id
 
 
 class OwnLoop:
