@@ -12,6 +12,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from mnemolog.files import fsync_path
 from mnemolog.settings.user_folders import locate_user_folder
 
 _KEY_BYTES = 32
@@ -36,6 +37,7 @@ def _write_key(path: Path) -> None:
     try:
         draft.touch(0o600)
         draft.write_text(os.urandom(_KEY_BYTES).hex())
+        fsync_path(draft)  # An empty key after a power cut would never be replaced.
         os.link(draft, path)
     finally:
         draft.unlink(missing_ok=True)
