@@ -18,15 +18,18 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 ANN, BOB = (next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2))
 
 
+def describe_settings(cluster, topic, changes):
+    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == topic]
+    return ConfigResource(ConfigResourceType.TOPIC, cluster.topic(topic), settings | changes)
+
+
 async def delete_first_fact(cluster):
     """Allow deletion, and delete as Kafka's retention would."""
     topic = cluster.topic(FACTS)
-    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == FACTS]
     admin = cluster.admin()
     await admin.start()
     try:
-        changed = settings | {"cleanup.policy": "compact,delete"}
-        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, changed)])
+        await admin.alter_configs([describe_settings(cluster, FACTS, {"cleanup.policy": "compact,delete"})])
         resource = ConfigResource(ConfigResourceType.TOPIC, topic, {"cleanup.policy": None})
         while "compact,delete" not in str(await admin.describe_configs([resource])):  # noqa: ASYNC110 -- Kafka tells nobody
             await asyncio.sleep(0.1)
@@ -35,26 +38,19 @@ async def delete_first_fact(cluster):
         await admin.close()
 
 
+async def set_settings(cluster, topic, changes):
+    """Give a topic its declared settings, with these changes."""
+    admin = cluster.admin()
+    await admin.start()
+    try:
+        await admin.alter_configs([describe_settings(cluster, topic, changes)])
+    finally:
+        await admin.close()
+
+
 async def put_off_compaction(cluster):
     """Let erased usage records stay for a month."""
-    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == USAGE]
-    changed = settings | {"max.compaction.lag.ms": str(30 * 86_400_000)}
-    admin = cluster.admin()
-    await admin.start()
-    try:
-        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, cluster.topic(USAGE), changed)])
-    finally:
-        await admin.close()
-
-
-async def restore_settings(cluster):
-    (settings,) = [{**declared.advised, **declared.settings} for declared in TOPICS if declared.name == FACTS]
-    admin = cluster.admin()
-    await admin.start()
-    try:
-        await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, cluster.topic(FACTS), settings)])
-    finally:
-        await admin.close()
+    await set_settings(cluster, USAGE, {"max.compaction.lag.ms": str(30 * 86_400_000)})
 
 
 def count_changed_settings(worker, role="projector"):
@@ -98,7 +94,7 @@ def test_after_deleted_facts_are_given_up_no_erasure_leaves_their_rows(kafka, re
             http.post("/memories", json={"user": user, "text": text}).raise_for_status()
         worker.stop()
         asyncio.run(delete_first_fact(cluster))
-        asyncio.run(restore_settings(cluster))
+        asyncio.run(set_settings(cluster, FACTS, {}))
         assert "MNEMOLOG_SKIP_FACTS=0@0" in stack.run("topics", "check", code=1)
         assert "deleted" not in stack.run("topics", "check", **skip)
 
