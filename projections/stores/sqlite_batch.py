@@ -125,7 +125,7 @@ class Batch:
     def _open_indexes(self, names: set[str]) -> None:
         """Look up the ids of indexes, and create those that are missing."""
         self._indexes.update(select_in(self._db, "SELECT name, id FROM view_indexes WHERE name IN", names))
-        for name in names - self._indexes.keys():
+        for name in sorted(names - self._indexes.keys()):  # Their ids must not depend on the process.
             index_id = self._db.execute("INSERT INTO view_indexes (name, size) VALUES (?, 0)", (name,)).lastrowid or 0
             self._indexes[name] = index_id
             self._new_index_ids.append(index_id)
