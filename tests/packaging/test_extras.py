@@ -145,7 +145,7 @@ def test_the_embedded_server_searches_without_pytorch(installed: Callable[[str],
     for command in ("log", "vectors", "retention", "audit", "backup", "publish"):
         assert "usage" in said(f"{commands}/mnemolog {command} --help", tmp_path)
     with serving(commands, tmp_path) as url:
-        made = json.loads(said(f"{commands}/mnemolog clients create --tenant acme --data memory --json", tmp_path))
+        made = json.loads(said(f"{commands}/mnemolog clients create --data memory --json", tmp_path))
         os.environ["OAUTHLIB_INSECURE_TRANSPORT"] = "1"
         config = AgentMemoryConfig(
             base_url=url, token_url=f"{url}/oauth/token", client_id=made["id"], client_secret=made["secret"]
