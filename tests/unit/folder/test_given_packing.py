@@ -1,9 +1,7 @@
 """A folder stores what an answer was given in less room, and every reader gets the same bytes back."""
 
 import json
-import random
 import sqlite3
-import uuid
 from contextlib import closing
 
 import pytest
@@ -14,13 +12,11 @@ from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.domain.values.given_packing import pack_given, unpack_given
 from tests.support.files import find_files
-from tests.support.given import NOON
 
 pytestmark = pytest.mark.unit
 ENTRY = b'{"id":"01a2b918-2659-84a1-b820-f6bdeaae3d21","version":1}'
 PLAIN = b'{"given":[%s,%s]}' % (ENTRY, ENTRY)
 PACKED = b'{"given":\x01Q6hINEqyNLTQNTIztdS1MEk01E2yMDLQTTNLSklNTEw1TjHCaQapOmMB;}'
-SEED = 2
 ANSWER = "An answer about zebras."
 
 
@@ -71,22 +67,18 @@ def test_each_copy_is_smaller_than_its_ids_alone_and_the_folder_verifies(folder)
 def test_the_file_itself_is_smaller_for_answers_of_mixed_lengths(tmp_path, monkeypatch):
     """A smaller row saves nothing as long as it still takes a page, so this counts the file's bytes."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    monkeypatch.setattr("mnemolog.process.clock._clock.now", lambda: NOON)
-    lengths = range(100, 3_100, 75)
 
-    def measure_file(name, given_count):
-        # Ids decide where pages split. The bound has no margin: other seeds can take a page more, and miss it.
-        secret_source, key_source = random.Random(SEED), random.Random(1)
-        monkeypatch.setattr("secrets.token_bytes", secret_source.randbytes)
-        monkeypatch.setattr("uuid.uuid4", lambda: uuid.UUID(bytes=key_source.randbytes(16), version=4))
+    def measure_file(name):
         with Memory(tmp_path / name) as memory:
             entries = memory.add_many([{"text": f"Note {number}"} for number in range(20)], user="ann")
-            for length in lengths:
-                memory.conversation("chat", user="ann").add("assistant", "a" * length, given=entries[:given_count])
+            for length in range(100, 3_100, 75):
+                memory.conversation("chat", user="ann").add("assistant", "a" * length, given=entries)
         return (tmp_path / name / "mnemolog.db").stat().st_size
 
-    plain_bytes = len(lengths) * 3 * 20 * len(ENTRY)
-    assert measure_file("given", 20) - measure_file("bare", 0) < plain_bytes * 0.6
+    packed_bytes = measure_file("packed")
+    monkeypatch.setattr("mnemolog.domain.values.given_packing._pack_list", lambda match: match[0])
+    # It is about 0.87, give or take a page or two, since random ids decide where pages split.
+    assert packed_bytes / measure_file("plain") < 0.92
 
 
 @pytest.mark.parametrize("lost_tables", [["view_rows"], ["facts", "view_rows"], ["facts", "commands"]])
