@@ -19,7 +19,7 @@ from mnemolog.domain.ports.search import (
 )
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
 from mnemolog.domain.values.ids import partition_of, slot_of
-from mnemolog.projections.embedding.encoding import encode
+from mnemolog.projections.embedding.encoding import Encoding, encode
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
 from mnemolog.projections.memory_search import HybridSearch
 from mnemolog.projections.recall.indexed_vectors import IndexedVectors
@@ -27,6 +27,7 @@ from mnemolog.projections.recall.message_search import MessageSearch
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.recent_queries import RecentQueries
 from mnemolog.projections.recall.small_talk import SmallTalk
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
@@ -93,19 +94,19 @@ class ScopedSearch:
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
         partition = self._find_partition(scope)
-        query = self._encode(keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS))
-        topic = await self._messages.read_topic(partition, scope, question)
+        topic, recent = await self._messages.read_question(partition, scope, question)
+        query = self._encode_once(question.text, recent)
         return await self._messages.find(partition, scope, question, topic, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
         partition = self._find_partition(scope)
-        text = keep_ends(question.text, _EMBEDDED_QUERY_CHARACTERS)
-        query = LazyEncoding(self._small_talk.encode_turn, text, self._wait)
         if "messages" not in question.include:
+            query = self._encode_turn(question.text, RecentQueries())
             of_memories = _ask_for_memories(question, read_topic(question, MessageTable()))
             return await self._memories.find(partition, scope, of_memories, query), MessageAnswer([])
-        topic = await self._messages.read_topic(partition, scope, question)
+        topic, recent = await self._messages.read_question(partition, scope, question)
+        query = self._encode_turn(question.text, recent)
         messages = self._messages.find(partition, scope, question, topic, query)
         if "memories" not in question.include:
             return SearchAnswer([]), await messages
@@ -150,6 +151,17 @@ class ScopedSearch:
 
     def _encode(self, text: str) -> LazyEncoding:
         return LazyEncoding(self._queries.encode, text, self._wait)
+
+    def _encode_once(self, text: str, recent: RecentQueries) -> LazyEncoding:
+        return recent.share(self._encode(keep_ends(text, _EMBEDDED_QUERY_CHARACTERS)))
+
+    def _encode_turn(self, text: str, recent: RecentQueries) -> LazyEncoding:
+        query = self._encode_once(text, recent)
+
+        async def encode_with_level(embedded_text: str) -> Encoding:
+            return await self._small_talk.add_level(embedded_text, await query.get())
+
+        return LazyEncoding(encode_with_level, query.text, self._wait)
 
 
 def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion:

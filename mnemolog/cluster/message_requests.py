@@ -9,7 +9,7 @@ from typing import cast
 
 from mnemolog.domain.ports.storage import Scope
 from mnemolog.domain.values.errors import MnemologError, Unavailable
-from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.qdrant_index.requests import RequestQueue
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexer
@@ -28,7 +28,7 @@ class RemoteIndexing:
         self._index = index
         self._trouble = ""
 
-    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
         """Send a request. Raises Unavailable."""
         del known
         queue = _open_queue(self._index)

@@ -112,11 +112,17 @@ class LazyEncoding:
         self._encode_query = encode_query
         self._seconds = seconds
         self._lock = asyncio.Lock()
-        self._encoding: Encoding | None = None
+        self.encoding: Encoding | None = None
+        """None until a search has got it."""
 
     async def get(self) -> Encoding:
         """Return the encoding. Raises TimeoutError after `seconds`, and what the model raises."""
         async with asyncio.timeout(self._seconds), self._lock:
-            if self._encoding is None:
-                self._encoding = await self._encode_query(self.text)
-        return self._encoding
+            if self.encoding is None:
+                self.encoding = await self._encode_query(self.text)
+        return self.encoding
+
+    async def peek(self) -> Encoding | None:
+        """Return the encoding if a search has got it or is getting it. This never starts the model."""
+        async with self._lock:
+            return self.encoding

@@ -106,7 +106,8 @@ def attach_exchanges(
     copies = np.flatnonzero(np.isin(numbers[questions], numbers[shown]) & ~np.isin(questions, shown))
     copy_places = questions[copies]
     copy_chats, shown_chats = table.conversation[copy_places], table.conversation[shown]
-    for place, chat in zip(shown.tolist(), shown_chats.tolist(), strict=True):
+    has_copy = np.isin(shown_chats, copy_chats)
+    for place, chat in zip(shown[has_copy].tolist(), shown_chats[has_copy].tolist(), strict=True):
         end = shown[(shown_chats == chat) & (shown > place)].min(initial=len(table))
         following = copies[(copy_chats == chat) & (copy_places > place) & (copy_places < end)]
         following = following[numbers[questions[following]] != numbers[place]]

@@ -14,9 +14,9 @@ from contextlib import asynccontextmanager
 import numpy as np
 
 from mnemolog.domain.ports.storage import Scope, Span, Store
-from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.recall.message_table import MessageTable, make_block_fields
 from mnemolog.projections.recall.message_vectors import MessageVectors
+from mnemolog.projections.recall.recent_queries import RecentQueries
 from mnemolog.projections.recall.withdrawals import Withdrawals
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest, MessageIndexing
 from mnemolog.projections.views import keys
@@ -45,7 +45,8 @@ class MessageIndex:
         self._count = 0
         """How many rows were read, also those that are not searched."""
         self._count_at_load = 0
-        self._last_queries: dict[str, Encoding] = {}
+        self.queries = RecentQueries()
+        """They go with the table, since a query may repeat a message that was erased."""
 
     def _set_table(self, table: MessageTable, spans: Mapping[Span, slice]) -> None:
         self._table = table
@@ -56,9 +57,7 @@ class MessageIndex:
     @property
     def size(self) -> int:
         """The number of bytes in memory, about."""
-        queries = self._last_queries.values()
-        query_bytes = sum(query.tokens.vectors.nbytes for query in queries if query.tokens)
-        return self._table.size + self.vectors.size + query_bytes
+        return self._table.size + self.vectors.size + self.queries.size
 
     async def is_valid(self) -> bool:
         """Forget what was erased; return whether anything is left to keep."""
@@ -125,19 +124,10 @@ class MessageIndex:
         tenant, agent, invoker = self.scope
         return (await erased_owners(self._store, [self._partition], tenant)).get((agent, invoker), 0)
 
-    def remember_query(self, text: str, encoding: Encoding) -> None:
-        """Keep a query's encoding for the message with its text, which callers store before or after the search.
-
-        Only the models with token vectors are known to encode a query like a stored text. The three queries before
-        it are kept, too: the last turn may have made three searches, and its message may be embedded only now.
-        """
-        if encoding.tokens is not None:
-            self._last_queries = dict([*self._last_queries.items()][-3:]) | {text: encoding}
-
     async def request_vectors(self, indexing: MessageIndexing) -> None:
         """Ask for the vectors that the open table lacks. Raises Unavailable."""
         unembedded = np.flatnonzero(~self._table.embedded)
         if len(unembedded):
             oldest_id = self._table.ids[unembedded[0]]
             request = EmbeddingRequest(self._partition, self.scope.tenant, oldest_id, len(unembedded))
-            await indexing.request(request, self._last_queries)
+            await indexing.request(request, self.queries.copy_by_text())

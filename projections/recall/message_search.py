@@ -32,6 +32,7 @@ from mnemolog.projections.recall.message_ranking import MessageRanking
 from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors, TableVectors
 from mnemolog.projections.recall.prepared_query import prepare_query
+from mnemolog.projections.recall.recent_queries import RecentQueries
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.vectors.message_indexer import MessageIndexing
@@ -75,10 +76,12 @@ class MessageSearch:
             await wait_for_model()
             return await self._wait_for_vectors(index, _INDEXING_WAIT_SECONDS)
 
-    async def read_topic(self, partition: int, scope: Scope, question: MessageQuestion) -> Topic:
-        """Return what a question is about, among an owner's messages. This needs no model."""
+    async def read_question(
+        self, partition: int, scope: Scope, question: MessageQuestion
+    ) -> tuple[Topic, RecentQueries]:
+        """Return what a question is about among an owner's messages, and the queries before it. This needs no model."""
         async with self._use_index(partition, scope) as index, index.open_table() as table:
-            return read_topic(question, table)
+            return read_topic(question, table), index.queries
 
     async def find(
         self, partition: int, scope: Scope, question: MessageQuestion, topic: Topic, query: LazyEncoding
@@ -132,7 +135,6 @@ class MessageSearch:
                 return None
             unembedded_count = _count_missing(table, question)
         encoding = await query.get()
-        index.remember_query(query.text, encoding)
         if unembedded_count:
             with suppress(Unavailable):  # The vectors that there are still serve.
                 await self._wait_for_vectors(index, self._wait, question)

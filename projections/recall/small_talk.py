@@ -28,9 +28,8 @@ class SmallTalk:
         self._lock = asyncio.Lock()
         self._centres: NDArray[np.float64] | None = None
 
-    async def encode_turn(self, text: str) -> Encoding:
-        """Return the encoding of a turn, with its level of small talk. Raises what the model raises."""
-        encoding = await self._batcher.encode(text)
+    async def add_level(self, text: str, encoding: Encoding) -> Encoding:
+        """Return the encoding of a turn with its level of small talk. Raises what the model raises."""
         scale = find_traits(self._embedder.model).small_talk
         # A question has no level, since "Who am I?" is as near to a greeting as many greetings are.
         if scale is None or has_question(text):

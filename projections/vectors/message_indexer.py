@@ -23,6 +23,7 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.packing import take_within
 from mnemolog.domain.values.records import FactRecord
 from mnemolog.projections.embedding.encoding import Encoding, advance, encode, encode_in_steps, report_unembedded
+from mnemolog.projections.embedding.query_batcher import LazyEncoding
 from mnemolog.projections.recall.message_vectors import MessageVectors, cut_for_model
 from mnemolog.projections.recall.token_vectors import pack_tokens
 from mnemolog.projections.views import keys
@@ -47,8 +48,8 @@ class EmbeddingRequest(NamedTuple):
 class MessageIndexing(Protocol):
     """How a search has messages embedded: by an indexer in its own process, or by a worker."""
 
-    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
-        """Have messages embedded. `known` are texts that need not go through the model again. Raises Unavailable."""
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
+        """Have messages embedded. `known` queries need not go through the model again. Raises Unavailable."""
 
     async def wait(self, scope: Scope, seconds: float) -> None:
         """Wait until it is worth looking for an owner's vectors again. Raises what has stopped the work."""
@@ -77,7 +78,7 @@ class _Backlog:
     newest_time: int
     sweeps: list[_Sweep] = field(default_factory=list)
     missing: int = 0
-    known: Mapping[str, Encoding] = field(default_factory=dict)
+    known: Mapping[str, LazyEncoding] = field(default_factory=dict)
     ended: asyncio.Future[None] = field(default_factory=asyncio.Future)
 
     def reach(self, time: int) -> None:
@@ -105,7 +106,7 @@ class MessageIndexer:
         self._is_ending = False
         self._trouble = ""
 
-    async def request(self, request: EmbeddingRequest, known: Mapping[str, Encoding]) -> None:
+    async def request(self, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
         """Begin to embed. If the named message is erased by now, the next search names another."""
         (row,) = await self._store.rows(request.partition, [keys.message(request.tenant, request.oldest_id)])
         if row is None:
@@ -232,10 +233,15 @@ class MessageIndexer:
         if len(lot) < len(page) and page[len(lot)][0] < sweep.until:
             backlog.sweeps.remove(sweep)
 
-    async def _encode(self, texts: Mapping[str, str], known: Mapping[str, Encoding]) -> dict[str, Encoding]:
+    async def _encode(self, texts: Mapping[str, str], known: Mapping[str, LazyEncoding]) -> dict[str, Encoding]:
         """Return the encoding of each text. They are made together; if that fails, one by one."""
-        new = {text: identifier for identifier, text in texts.items() if text not in known}
-        encodings = dict(known)
+        # Only the models with token vectors are known to encode a query like a stored text.
+        encodings = {
+            text: encoding
+            for text in texts.values()
+            if text in known and (encoding := await known[text].peek()) and encoding.tokens
+        }
+        new = {text: identifier for identifier, text in texts.items() if text not in encodings}
         steps = encode_in_steps(self._embedder, list(new))
         outcome: Sequence[Encoding] | Exception | None = None if new else []
         while outcome is None:

@@ -279,6 +279,47 @@ def test_a_query_that_is_stored_as_a_message_goes_through_the_model_once(history
     assert history.model.texts.count("which tea") == 1
 
 
+def ask_for_contexts(history, *texts):
+    async def ask():
+        questions = [MessageQuestion(text, for_prompt=True) for text in texts]
+        return await asyncio.gather(*(history.search.find_both(ANN, question) for question in questions))
+
+    return [[hit.message["content"] for hit in messages.hits] for _, messages in history.run(ask())]
+
+
+def test_the_turns_of_a_thread_go_through_the_model_once(history):
+    history.say("green tea")
+    history.say("plan a tea party")
+    ask_for_contexts(history, "plan a tea party")
+    history.say("evening")
+    _, of_request = ask_for_contexts(history, "evening", "plan a tea party")
+    assert "green tea" in of_request
+    assert history.ask("evening").waiting == 0
+    assert Counter(history.model.texts) == {"green tea": 1, "plan a tea party": 1, "evening": 1}
+
+
+def test_no_query_is_kept_beyond_an_erasure_or_for_another_person(history):
+    bob = ANN._replace(invoker="bob")
+    history.say("green tea")
+    history.say("green tea", bob)
+    erased = history.say("black tea")
+    history.find("which tea")
+    history.run(history.search.find_messages(bob, MessageQuestion("which tea")))
+    assert history.model.texts.count("which tea") == 2
+    history.erase(erased)
+    history.find("which tea")
+    assert history.model.texts.count("which tea") == 3
+
+
+def test_a_query_that_the_model_failed_on_is_tried_again(history):
+    history.say("green tea")
+    history.find("tea")
+    history.model.away = True
+    assert history.ask("which tea").waiting == 1
+    history.model.away = False
+    assert history.ask("which tea").waiting == 0
+
+
 def test_an_idle_cache_reads_one_checkpoint_however_many_owners_it_has(history, monkeypatch):
     monkeypatch.setattr("mnemolog.projections.owner_cache._CHECK_SECONDS", 0.01)
     owners = [ANN._replace(invoker=str(number)) for number in range(5)]

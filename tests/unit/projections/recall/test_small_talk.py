@@ -27,8 +27,10 @@ class Embedder:
 
 def measure_levels(embedder, *turns):
     async def encode():
-        small_talk = SmallTalk(embedder, QueryBatcher(embedder))
-        return await asyncio.gather(*map(small_talk.encode_turn, turns))
+        batcher = QueryBatcher(embedder)
+        small_talk = SmallTalk(embedder, batcher)
+        encodings = await asyncio.gather(*map(batcher.encode, turns))
+        return await asyncio.gather(*map(small_talk.add_level, turns, encodings))
 
     return [encoding.small_talk_level for encoding in asyncio.run(encode())]
 
