@@ -1,4 +1,4 @@
-"""One owner's last queries, so that a text goes through the model once.
+"""One owner's last queries, so that a text goes through a model with token vectors once.
 
 Callers store a turn before or after they search with it, and the turns that continue it search with it again.
 """
@@ -26,6 +26,10 @@ class RecentQueries:
 
     def share(self, query: LazyEncoding) -> LazyEncoding:
         """Return the recent query with the same text, or else this one, which is kept."""
+        # An endpoint's encoding has no tokens and is not reused, since it may be the void one of a refused query.
+        self._queries = {
+            text: kept for text, kept in self._queries.items() if kept.encoding is None or kept.encoding.tokens
+        }
         query = self._queries.pop(query.text, query)
         self._queries[query.text] = query
         if len(self._queries) > _MOST_QUERIES:

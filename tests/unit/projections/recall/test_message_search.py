@@ -12,7 +12,7 @@ from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import from_text
 from mnemolog.domain.values.view_ops import Drop
 from mnemolog.projections.embedding.batching import pack_batches
-from mnemolog.projections.embedding.encoding import Tokens
+from mnemolog.projections.embedding.encoding import Encoding, Tokens
 from mnemolog.projections.recall import message_table
 from mnemolog.projections.recall.token_vectors import match_tokens, pack_tokens
 from mnemolog.projections.vectors.message_indexer import EmbeddingRequest
@@ -318,6 +318,23 @@ def test_a_query_that_the_model_failed_on_is_tried_again(history):
     assert history.ask("which tea").waiting == 1
     history.model.away = False
     assert history.ask("which tea").waiting == 0
+
+
+def test_a_query_that_an_endpoint_has_refused_is_sent_again(history, monkeypatch):
+    """An endpoint has no token vectors, and a query that it refuses gets a void vector."""
+    history.say("green tea")
+    history.find("tea")
+    sent = []
+
+    def refuse(texts):
+        yield
+        sent.extend(texts)
+        return [Encoding(np.zeros(history.model.dimension, np.float32)) for _ in texts]
+
+    monkeypatch.setattr(history.model, "encode_in_steps", refuse)
+    history.ask("which tea")
+    history.ask("which tea")
+    assert sent == ["which tea"] * 2
 
 
 def test_an_idle_cache_reads_one_checkpoint_however_many_owners_it_has(history, monkeypatch):
