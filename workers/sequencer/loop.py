@@ -25,7 +25,7 @@ from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
 _SAVE_AT = 100
-"""Changes after which the state is saved to a file that it shares with the log. A user's command may wait for that."""
+"""Changes that are worth a save. A file shared with the log is saved that often, since a user may wait for it."""
 _UNSAVED_LIMIT = 40_000
 """Changes that all partitions together keep in memory, at about 1 kB each. It also bounds the replay after a crash."""
 _SAVE_SECONDS = 30.0
@@ -170,11 +170,14 @@ class SequencerLoop:
             self.state.save()
 
 
-def save_if_due(state: State, partitions: int) -> bool:
-    """Save the state of one of so many partitions if that is due; return False if it is, but has to wait."""
+def save_if_due(state: State, partitions: int, *, is_idle: bool = False) -> bool:
+    """Save the state of one of so many partitions if that is due; return False if it is, but has to wait.
+
+    If it `is_idle`, it does not wait for more changes to share the pages.
+    """
     if not state.has_own_file:
         is_due = state.unsaved > _SAVE_AT
-    elif state.unsaved > max(_UNSAVED_LIMIT // partitions, _SAVE_AT):
+    elif state.unsaved > (_SAVE_AT if is_idle else max(_UNSAVED_LIMIT // partitions, _SAVE_AT)):
         is_due = True
     elif state.keeps_erased:
         is_due = time.monotonic() - state.saved_at > _SAVE_ERASURE_SECONDS

@@ -73,6 +73,8 @@ async def _fold_to_end(log: Log, partition: int, state: State, on_page: Callable
     """Fold the facts up to the present end; return their number."""
     end = await log.end(partition)
     record_count = 0
+    # Writes wait for this replay, so the changes that a standby has handed over are no reason for a save.
+    unsaved_limit = state.unsaved + _SAVE_EVERY
     on_page(state.offset, end)
     while state.offset < end:
         records = await log.facts(partition, state.offset, _PAGE_FACTS)
@@ -82,7 +84,7 @@ async def _fold_to_end(log: Log, partition: int, state: State, on_page: Callable
             fold(state, record)
         record_count += len(records)
         on_page(state.offset, end)
-        if state.unsaved > _SAVE_EVERY:
+        if state.unsaved > unsaved_limit:
             state.save()
     state.offset = max(state.offset, end)
     on_page(state.offset, state.offset)

@@ -4,11 +4,14 @@
 2. Each read begins with the record that the previous one ended with. If that is gone, the log may have lost its end and
    grown again, so the state is made anew.
 3. It saves as often as an owner, so an erasure reaches its snapshot as soon.
+4. It also saves when the facts stop coming. If the owner has failed, that save is done while the group finds out, and
+   does not fall due during the take-over.
 """
 
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Sequence
 
 from mnemolog.domain.ports.storage import Log
@@ -21,6 +24,8 @@ _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _ROUND_PAGES = 20
 """A round ends after so many pages. A standby that has not reached the end by then is behind."""
+_IDLE_SECONDS = 2.0
+"""Seconds without facts before a save: more than a planned handover takes, and less than a failed owner's session."""
 
 
 class Standby:
@@ -43,6 +48,7 @@ class Standby:
         self._state: State | None = None
         self._last_record: FactRecord | None = None
         self._reached_end = -1
+        self._folded_at = time.monotonic()
         self.has_failed_to_save = False
 
     async def catch_up(self) -> bool:
@@ -50,12 +56,14 @@ class Standby:
         self._save_if_due()  # An erasure must reach the file even if the log is quiet or away.
         end = await self._log.end(self._partition)
         if end == self._reached_end:
+            self._save_if_due(is_idle=time.monotonic() - self._folded_at > _IDLE_SECONDS)
             return True
         for _ in range(_ROUND_PAGES):
             state, records = await self._read_page()
             for record in records:
                 fold(state, record)
-                self._last_record = record
+            if records:
+                self._last_record, self._folded_at = records[-1], time.monotonic()
             self._save_if_due()
             if not records or state.offset >= end - 1:  # A transaction's marker may take the last offset.
                 self._reached_end = end if not records or state.offset >= end else -1
@@ -69,8 +77,8 @@ class Standby:
         if self._state and (self._state.unsaved or self._state.keeps_erased):
             self._state.save()
 
-    def _save_if_due(self) -> None:
-        if self._state and not save_if_due(self._state, self._partitions):
+    def _save_if_due(self, *, is_idle: bool = False) -> None:
+        if self._state and not save_if_due(self._state, self._partitions, is_idle=is_idle):
             self.has_failed_to_save = True
 
     async def hand_over(self) -> State:

@@ -14,7 +14,8 @@ from mnemolog.domain.codec import Envelope, decode_fact, encode_command
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.rules import Rules
 from mnemolog.workers.log.sqlite import connect
-from mnemolog.workers.sequencer import loop, state
+from mnemolog.workers.sequencer import loop, replay, state
+from mnemolog.workers.sequencer import standby as standby_module
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.standby import Standby
@@ -64,7 +65,7 @@ class Partition:
 def partition(tmp_path, monkeypatch):
     with closing(connect(tmp_path / "0.db", durable=False, alone=True)) as database:
         partition = Partition(tmp_path, database)
-        for module in (loop, state):
+        for module in (loop, standby_module, state):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: partition.seconds))
         yield partition
 
@@ -126,6 +127,44 @@ def test_a_standby_takes_over_with_its_unsaved_state(partition):
         assert (await heir.start(standby.hand_over), partition.saved_offset) == (0, 0)
         transaction = await partition.decide(heir, *messages(1))
         assert decode_fact(transaction.facts[0]).payload.number == 5
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("missed_count", "saved_offset"), [(3, 0), (30, 80)])
+def test_a_take_over_waits_for_a_save_only_after_a_long_replay(partition, monkeypatch, missed_count, saved_offset):
+    monkeypatch.setattr(replay, "_SAVE_EVERY", 20)
+
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        await partition.decide(owner, *messages(50))
+        standby = partition.create_standby()
+        await standby.catch_up()
+        await partition.decide(owner, *messages(missed_count))
+        assert await partition.create_loop().start(standby.hand_over) == missed_count
+        assert partition.saved_offset == saved_offset
+
+    asyncio.run(story())
+
+
+def test_a_standby_saves_when_the_facts_stop_and_not_while_they_come(partition):
+    """So the save is done before the session of a failed owner ends."""
+
+    async def story():
+        owner = SequencerLoop(partition.log, lambda: MemorySnapshot(bytes(32)), Rules())
+        await owner.start()
+        standby = partition.create_standby()
+        for _ in range(3):
+            partition.seconds += 3
+            await partition.decide(owner, *messages(150))
+            await standby.catch_up()
+            partition.seconds += 1
+            await standby.catch_up()
+        assert partition.saved_offset == 0
+        partition.seconds += 1.5
+        await standby.catch_up()
+        assert partition.saved_offset == 450
 
     asyncio.run(story())
 
