@@ -1,7 +1,8 @@
 """What a message costs the workers on Kafka: `python -m bench.kafka_events`. It starts Kafka and Redis (Linux).
 
 `speed` compares the CPU time of sequencing and projecting with quix-streams and a bare loop (`kafka_peers.py`).
-`writes` counts the bytes that a sequencer writes once it has a history. bench/README.md has the method.
+`writes` counts the bytes that a sequencer writes once it has a history.
+`takeover` compares a standby's take-over after a short and a long history. bench/README.md has the methods.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import asyncio
 import json
 import os
 import random
+import re
 import subprocess
 import sys
 import tempfile
@@ -23,6 +25,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import httpx
 import redis
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
@@ -44,6 +47,7 @@ _ROOT = Path(__file__).resolve().parents[1]
 _PEER_PACKAGES = ("quixstreams==3.28.1", "redis[hiredis]")
 _ROLES = ("sequencer", "projector")
 _TENANT, _AGENT = "acme", "assistant"
+_METRICS_TOKEN = uuid.uuid4().hex
 _PARTITIONS = 4
 _PEOPLE, _MANY_PEOPLE = 1_000, 20_000
 _FEW_MESSAGES = 100
@@ -72,6 +76,32 @@ class Servers:
     kafka: str
     redis_url: str
     folder: Path
+
+
+class Worker(NamedTuple):
+    """A worker's process, and the port of its metrics."""
+
+    process: subprocess.Popen[bytes]
+    port: int
+
+    def read_proc(self, file: str, name: str) -> int:
+        """Return a number that Linux keeps about the process."""
+        lines = Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith(name))
+
+    def read_cpu_ms(self) -> float:
+        """Return the CPU time of its threads. The process's own counter is too coarse, with its steps of 10 ms."""
+        threads = Path(f"/proc/{self.process.pid}/task").glob("*/schedstat")
+        return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e6
+
+    def count_ready_standbys(self) -> int:
+        """Return for how many partitions it has caught up as a standby."""
+        headers = {"authorization": f"Bearer {_METRICS_TOKEN}"}
+        try:
+            metrics = httpx.get(f"http://127.0.0.1:{self.port}/metrics", headers=headers, trust_env=False)
+        except httpx.TransportError:
+            return 0
+        return len(re.findall(r"^mnemolog_standby_ready\S* 1", metrics.raise_for_status().text, re.MULTILINE))
 
 
 class Deployment:
@@ -123,34 +153,36 @@ class Deployment:
         return sum(self._redis.zcard(index) for index in self._redis.keys(self._system.indexes))
 
     @contextmanager
-    def run_worker(self, role: str) -> Iterator[subprocess.Popen[bytes]]:
-        """Run a role, and stop it with SIGTERM."""
+    def run_worker(self, role: str) -> Iterator[Worker]:
+        """Run a role in a new folder, and stop it with SIGTERM."""
+        port = free_port()
         settings = {
             "RUNTIME": "kafka",
             "KAFKA": self._servers.kafka,
             "REDIS": self._servers.redis_url,
             "TOPIC_PREFIX": self._prefix,
             "PARTITIONS": self._partitions,
-            "DATA": self.folder / role,
-            "HEALTH_PORT": free_port(),
+            "DATA": self.folder / f"{role}-{port}",
+            "HEALTH_PORT": port,
+            "METRICS_TOKEN": _METRICS_TOKEN,
         }
         environment = {name: value for name, value in os.environ.items() if not name.startswith("MNEMOLOG_")}
         environment |= {f"MNEMOLOG_{name}": str(value) for name, value in settings.items()}
         environment["PYTHONPATH"] = str(self._system.checkout)
         with (self.folder / "log").open("ab") as log:
             command = [*self._system.command, role]
-            worker = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)  # noqa: S603 -- our own
+            process = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)  # noqa: S603 -- our own
         try:
-            yield worker
+            yield Worker(process, port)
         finally:
-            worker.terminate()
-            worker.wait()
+            process.terminate()
+            process.wait()
 
-    def wait_for(self, worker: subprocess.Popen[bytes], count_done: Callable[[], int], count: int) -> None:
-        """Wait until a worker has done so many messages. Raises RuntimeError."""
+    def wait_for(self, worker: Worker, count_done: Callable[[], int], count: int) -> None:
+        """Wait until a count of what a worker has done is reached. Raises RuntimeError."""
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while count_done() < count:
-            if worker.poll() is not None or time.monotonic() > deadline:
+            if worker.process.poll() is not None or time.monotonic() > deadline:
                 message = f"a worker has not finished:\n{(self.folder / 'log').read_text()}"
                 raise RuntimeError(message)
             time.sleep(_PAUSE_SECONDS)
@@ -202,11 +234,6 @@ def compare_speed(servers: Servers, options: argparse.Namespace) -> str:
     return format_table(["µs of CPU for a message", "Sequence", "Project", "Both", f"Ratio to {OURS}"], rows)
 
 
-def _read_proc(pid: int, file: str, name: str) -> int:
-    lines = Path(f"/proc/{pid}/{file}").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(name))
-
-
 def count_writes(servers: Servers, options: argparse.Namespace) -> str:
     """Return what a sequencer of one partition writes and keeps, after a history."""
     system = _describe_mnemolog(options.release.resolve() if options.release else _ROOT)
@@ -215,11 +242,11 @@ def count_writes(servers: Servers, options: argparse.Namespace) -> str:
         with deployment.run_worker("sequencer") as worker:
             deployment.publish(options.history, _MANY_PEOPLE)
             deployment.wait_for(worker, deployment.count_facts, options.history)
-            before = _read_proc(worker.pid, "io", "wchar")
+            before = worker.read_proc("io", "wchar")
             deployment.publish(options.messages, _MANY_PEOPLE)
             deployment.wait_for(worker, deployment.count_facts, total)
-            written_bytes = _read_proc(worker.pid, "io", "wchar") - before
-            peak_kib = _read_proc(worker.pid, "status", "VmHWM")
+            written_bytes = worker.read_proc("io", "wchar") - before
+            peak_kib = worker.read_proc("status", "VmHWM")
         snapshot_bytes = sum(file.stat().st_size for file in deployment.folder.rglob("*.db"))
     figures = {
         "bytes written for a message": written_bytes // options.messages,
@@ -229,10 +256,39 @@ def count_writes(servers: Servers, options: argparse.Namespace) -> str:
     return json.dumps(figures, indent=2) + "\n"
 
 
+def _time_takeover(servers: Servers, options: argparse.Namespace, history: int, round_: int) -> Cost:
+    """Return the standby's CPU ms and the seconds from its owner's kill to the next fact. Round 0 only warms up."""
+    history = history if round_ else _FEW_MESSAGES
+    system = _describe_mnemolog(options.release.resolve() if options.release else _ROOT)
+    with closing(Deployment(servers, system, 1)) as deployment, deployment.run_worker("sequencer") as owner:
+        deployment.publish(1, _MANY_PEOPLE)
+        deployment.wait_for(owner, deployment.count_facts, 1)
+        with deployment.run_worker("sequencer") as standby:
+            deployment.wait_for(standby, standby.count_ready_standbys, 1)
+            deployment.publish(history - 1, _MANY_PEOPLE)
+            deployment.wait_for(owner, deployment.count_facts, history)
+            time.sleep(options.pause)
+            cpu_ms, killed_at = standby.read_cpu_ms(), time.monotonic()
+            owner.process.kill()
+            deployment.publish(1, _MANY_PEOPLE)
+            deployment.wait_for(standby, deployment.count_facts, history + 1)
+            return {"cpu": standby.read_cpu_ms() - cpu_ms, "seconds": time.monotonic() - killed_at}
+
+
+def compare_takeovers(servers: Servers, options: argparse.Namespace) -> str:
+    """Return a table of a take-over's cost after each history."""
+    turns = {f"{history:,}": partial(_time_takeover, servers, options, history) for history in options.histories}
+    rows = [
+        [name, f"{cost['cpu']:.0f}", f"{cost.get('cpu ratio', 1):.2f}", f"{cost['seconds']:.1f}"]
+        for name, cost in run_rounds(turns, options.rounds, next(iter(turns))).items()
+    ]
+    return format_table(["Facts", "CPU ms of the standby", "Ratio", "Seconds without writes"], rows)
+
+
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     verbs = parser.add_subparsers(required=True)
-    speed, writes = verbs.add_parser("speed"), verbs.add_parser("writes")
+    speed, writes, takeover = map(verbs.add_parser, ("speed", "writes", "takeover"))
     speed.set_defaults(measure=compare_speed)
     speed.add_argument("--messages", type=int, default=40_000, help="in each backlog")
     speed.add_argument("--rounds", type=int, default=3)
@@ -240,7 +296,12 @@ def _parse_options() -> argparse.Namespace:
     writes.set_defaults(measure=count_writes)
     writes.add_argument("--history", type=int, default=320_000, help="messages before those that are measured")
     writes.add_argument("--messages", type=int, default=80_000, help="enough for several saves")
-    writes.add_argument("--release", type=Path, metavar="CHECKOUT", help="another version, to measure instead")
+    takeover.set_defaults(measure=compare_takeovers)
+    takeover.add_argument("--histories", type=int, nargs="+", default=[40_000, 320_000], metavar="FACTS")
+    takeover.add_argument("--pause", type=float, default=15, help="seconds between the last write and the kill")
+    takeover.add_argument("--rounds", type=int, default=3)
+    for verb in (writes, takeover):
+        verb.add_argument("--release", type=Path, metavar="CHECKOUT", help="another version, to measure instead")
     return parser.parse_args()
 
 
