@@ -9,7 +9,10 @@ _INTRODUCTION = """\
 
 This page is generated from the code, and has a line for each route. [HTTP](http.md) shows the common ones at work.
 A running server describes their fields at `/docs`, and as OpenAPI at `/openapi.json`.
-[Security](../SECURITY.md#credentials-and-rights) says which right each route needs.
+
+A credential needs one of the [rights](../SECURITY.md#credentials-and-rights) in a row, and `person` reaches only that
+person's data. At `/v1/admin/erasures` only an `eraser` may erase the whole tenant, and at `/commands` only an `admin`
+may set the retention policy.
 """
 _SDK_TITLES = {"/v1/": "For SAP's SDK", "/api/v2/": "For DataRobot's SDK"}
 """These routes come last, because only the users of those SDKs need them."""
@@ -25,9 +28,10 @@ def render_page() -> str:
     for operation in operations():
         sdk_title = _find_sdk_title(operation.path)
         rows = sdk_sections[sdk_title] if sdk_title else sections[operation.tag]
-        rows.append(f"| `{operation.method} {operation.path}` | {operation.summary} |\n")
+        rights = "none" if operation.entrance == "open" else ", ".join(operation.rights) or "any"
+        rows.append(f"| `{operation.method} {operation.path}` | {operation.summary} | {rights} |\n")
     return _INTRODUCTION + "".join(
-        f"\n## {title}\n\n| Route | What it does |\n|---|---|\n{''.join(rows)}"
+        f"\n## {title}\n\n| Route | What it does | Rights |\n|---|---|---|\n{''.join(rows)}"
         for title, rows in (sections | sdk_sections).items()
     )
 

@@ -28,7 +28,6 @@ def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     """A document that says something else fails the check, and writing mends it."""
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs" / "flow.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
-    (tmp_path / "SECURITY.md").write_text("")
     for page in ("README.md", "docs/recall.md", "docs/sessions.md", "docs/speed.md"):
         shutil.copyfile(ROOT / page, tmp_path / page)
     assert main(tmp_path, check=True, say=len) == 1
