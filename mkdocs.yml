@@ -97,6 +97,7 @@ nav:
           - A turn in detail: turns.md
           - How recall chooses: ranking.md
           - How echoes are found: echoes.md
+          - Hooks in detail: hooks.md
           - Guardrails, filters and caches: guardrails.md
           - Guarantees: guarantees.md
       - Formats:
