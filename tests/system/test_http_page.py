@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support import models
 from tests.support.examples import fill_in, read_programs
@@ -45,6 +46,19 @@ def test_the_requests_work_as_typed(run_script, tmp_path):
     repeated = json.loads((tmp_path / "turn.json").read_text())
     assert re.match(r"Be brief\.\n\n<recalled .*Ann likes tea\.", repeated["messages"][0]["content"], re.DOTALL)
     assert (repeated["answer"]["text"], len(repeated["answer"]["given"])) == ("Try an Assam.", 1)
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("jq")), reason="curl or jq is not on the path")
+def test_the_turn_as_typed_brings_back_nothing_that_was_erased_meanwhile(run_script, tmp_path):
+    begin, finish = [script for script in CURL if "turn.json" in script]
+    run_script("true")  # The server is ready, and its tenant exists.
+    with Memory(tmp_path / "data", model="hashing") as memory:
+        secret = memory.add("The code of the tea shop is Quokka 99817.", user="ann")
+        run_script(begin)
+        memory.delete(secret.id)
+        run_script(fill_in(finish, {"Try an Assam.": "It is Quokka 99817."}))
+        assert "Quokka" not in memory.context("Quokka 99817?", user="ann").text
+        assert memory.conversation("tuesday", user="ann").messages()[-1].withdrawn
 
 
 @pytest.mark.skipif("TEST_TYPESCRIPT" not in os.environ, reason="TEST_TYPESCRIPT names no folder with the npm packages")
