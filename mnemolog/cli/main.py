@@ -123,6 +123,7 @@ def _run_command(argv: Sequence[str]) -> int:
     try:
         settings = _load_settings(options)
         logs.configure(settings.log_level, settings.log_format)
+        _warn_of_unused_folder(settings, options)
         _warn_of_unknown_tenant(settings, options)
         if getattr(options, "needs_tenant", False) and options.tenant is None:
             options.tenant = find_only_tenant(settings)
@@ -180,6 +181,17 @@ def _load_settings(options: argparse.Namespace) -> Settings:
     if options.command_name == "repair":  # the folder's own settings may be what is damaged
         return check_settings(options.named)
     return apply_kept(check_settings(options.named), except_for=options.named)
+
+
+def _warn_of_unused_folder(settings: Settings, options: argparse.Namespace) -> None:
+    """Say so if a command names a folder that has a log, but a setting sends the command to Kafka."""
+    follows_runtime = hasattr(options, "runtime") or options.command_name in {"tokens", "clients"}
+    inherits_kafka = follows_runtime and settings.runtime == "kafka" and not getattr(options, "runtime", None)
+    if inherits_kafka and getattr(options, "data", None) and (settings.data / "mnemolog.db").exists():
+        sys.stderr.write(
+            f"mnemolog: the setting MNEMOLOG_RUNTIME makes this command work on Kafka, and not on the data in"
+            f" {settings.data}; for that, set it to embedded\n"
+        )
 
 
 def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> None:

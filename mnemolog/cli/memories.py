@@ -71,4 +71,5 @@ def print_row(*cells: object) -> None:
 def warn_of_missing(count: int) -> None:
     """Say that the newest texts could not be searched by meaning yet."""
     if count:
-        sys.stderr.write(f"mnemolog: not yet indexed by meaning: {count:,}; `mnemolog index` finishes that\n")
+        remedy = "`mnemolog index` finishes that, unless the model or the index is unavailable"
+        sys.stderr.write(f"mnemolog: not yet indexed by meaning: {count:,}; {remedy}\n")

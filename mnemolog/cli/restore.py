@@ -26,7 +26,8 @@ def restore(settings: Settings, options: argparse.Namespace) -> int:
     erasures = None if options.erasures is None else read(options.erasures)
     manifest, changes = restore_backup(settings, options.backup, erasures, force=options.force, named=options.named)
     erasure_remark = (
-        f"; {changes.erased:,} things that were erased since are erased again"
+        f"; {changes.erased:,} things that were erased since are erased again,"
+        f" but nothing that was erased after the list of {erasures.created}"
         if erasures
         else ", including data that was erased since, and without later legal holds, undos and retirements"
     )

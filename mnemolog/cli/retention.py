@@ -32,6 +32,7 @@ _PLACE_DESCRIPTIONS = {
     "facts": "erased values that Kafka's cleaner has not removed yet",
     "commands": "commands, which contain their data, even if it was erased, until the topic's retention deletes them",
 }
+_QDRANT_DESCRIPTIONS = {unpurged.VECTORS: "erased points that stay in Qdrant until a `vectors` worker removes them"}
 
 
 async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json: bool) -> int:
@@ -48,6 +49,8 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
         return 0
     if not any(row["tenant"] for row in rows):
         sys.stdout.write("nothing is hidden and waits for erasure\n")
+    has_qdrant = settings.runtime == "kafka" and settings.qdrant
+    descriptions = _PLACE_DESCRIPTIONS | (_QDRANT_DESCRIPTIONS if has_qdrant else {})
     for row in rows:
         since = f", the oldest since {row['since']}" if row["since"] else ""
         if row["kind"] == OPEN_ERASURE:
@@ -55,7 +58,7 @@ async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json:
         elif row["tenant"]:
             sys.stdout.write(f"{row['tenant']}: {row['count']} {row['kind']}, the oldest hidden since {row['since']}\n")
         else:
-            sys.stdout.write(f"{row['kind']}: {row['count']} {_PLACE_DESCRIPTIONS[row['kind']]}{since}\n")
+            sys.stdout.write(f"{row['kind']}: {row['count']} {descriptions[row['kind']]}{since}\n")
     return 0
 
 

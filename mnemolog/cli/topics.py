@@ -270,7 +270,7 @@ def add_topics(parser: argparse.ArgumentParser) -> None:
     """Add the verbs of `mnemolog topics`."""
     group = add_verbs(parser)
     create = add_subcommand(group, "create", "create missing topics; existing ones are never changed")
-    check = add_subcommand(group, "check", "compare the cluster with the declaration; exit code 1 if anything differs")
+    check = add_subcommand(group, "check", "compare the cluster with the declaration; exit code 1 if it must change")
     show = add_subcommand(group, "show", "print the topics in the cluster, with their effective settings")
     letters = add_subcommand(
         group, "dead-letters", "print the newest records that were refused: their place and the reason"

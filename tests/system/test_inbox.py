@@ -364,7 +364,8 @@ def test_an_inbox_that_is_made_again_is_read_from_its_start(kafka, tmp_path, old
     assert [fact["content"] for fact in facts] == ["old", "old", "old", "new"]
 
 
-def test_without_an_inbox_there_is_nothing_to_wait_for(kafka):
+def test_without_an_inbox_there_is_nothing_to_wait_for(kafka, caplog):
     cluster = replace(kafka.topics(1), prefix="none.")
     asyncio.run(wait_forwarded(cluster, 0))
+    assert "none.memory.inbox does not exist, or this user may not see it" in caplog.text
     assert asyncio.run(forwarded_offsets(cluster)) == {}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -24,6 +25,7 @@ from mnemolog.domain.values.topics import INBOX
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
+_log = logging.getLogger(__name__)
 GROUP = "inbox"
 """It has no members, so that a commit never fails because the routers' own group is rebalancing."""
 _PAUSE_SECONDS = 0.05
@@ -64,6 +66,10 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
     """
     async with _open_admin(cluster) as admin:
         if cluster.topic(INBOX) not in await admin.list_topics():
+            _log.warning(
+                "%s does not exist, or this user may not see it: an erasure misses the events that wait there",
+                cluster.topic(INBOX),
+            )
             return {}
         waiting = {number: offsets for number, offsets in enumerate(await fetch_ranges(cluster, INBOX)) if offsets}
         deadline = asyncio.get_running_loop().time() + seconds

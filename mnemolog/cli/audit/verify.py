@@ -132,8 +132,8 @@ async def verify(settings: Settings, options: argparse.Namespace) -> int:
         differences = Differences()
         for partition in sorted(reports):
             differences.add(reports[partition].found)
-        if any(report.rows is None for report in reports.values()):
-            vectors = "not compared: the log itself differs"
+        if skipped := [partition for partition in sorted(reports) if reports[partition].rows is None]:
+            vectors = f"not compared: the log itself differs, so the rows of partitions {skipped} are left out, too"
         else:
             vectors = await _verify_vectors(settings, options, memories_by_partition, partitions, differences)
     if options.resume is not None:

@@ -137,3 +137,15 @@ def test_the_settings_are_shown_as_they_hold(run: Run, data: Path, monkeypatch: 
     assert (told["port"], told["data"]) == (1234, str(data))
     assert "MNEMOLOG_PORT" in run("config", "show").out
     assert not data.exists()
+
+
+def test_a_command_says_when_a_setting_sends_it_past_its_folder(run, monkeypatch, tmp_path):
+    assert run("tokens", "create").code == 0
+    assert "on Kafka" not in run("config", "show").err
+    monkeypatch.setenv("MNEMOLOG_RUNTIME", "kafka")
+    monkeypatch.setenv("MNEMOLOG_KAFKA", "127.0.0.1:9092")  # The command does not connect.
+    monkeypatch.setenv("MNEMOLOG_REDIS", "redis://127.0.0.1:6379")
+    assert "work on Kafka, and not on the data in" in run("config", "show").err
+    for runtime in ("kafka", "embedded"):
+        assert "on Kafka" not in run("config", "show", "--runtime", runtime).err
+    assert "on Kafka" not in run("config", "show", where=tmp_path / "gateway").err

@@ -97,7 +97,9 @@ def test_undos_retirements_and_withdrawals_are_repeated(run: Run, data: Path) ->
         plan.apply()
         memory.retire(old.id)
         memory.restore(paused.id)
-    assert "repeated: 5" in restore(run).out
+    report = restore(run).out
+    assert "repeated: 5" in report
+    assert f"after the list of {json.loads(Path('list').read_text().splitlines()[0])['created']}" in report
     assert "Mallory" not in Path("list").read_text()
     assert list_texts("restored") == ["Plays chess.", "The bank is Alpha."]
     with Memory("restored") as memory:

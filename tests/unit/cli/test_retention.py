@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
+from mnemolog.cli.retention import status
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.erasure.ranges import Erased
+from mnemolog.service.erasure.retention import describe_unerased
+from mnemolog.settings.settings import Settings
 from tests.support import sample_commands
 from tests.support.command_line import Run, bring, cut_short, facts, made
 from tests.support.files import read_files
@@ -150,3 +155,12 @@ def test_something_is_erased_by_its_id(filled: Path, run: Run) -> None:
     assert run("erase", "space", space, "--tenant", "other").code == 1
     assert run("erase", "space", space, "--tenant", "acme").code == 0
     assert run("erase", "memory", "no id of ours", "--tenant", "acme").code == 1
+
+
+@pytest.mark.parametrize(("runtime", "meaning"), [("kafka", "erased points"), ("embedded", "index whose own log")])
+def test_the_status_says_what_it_has_counted_of_the_vectors(capsys, runtime, meaning):
+    calls = AsyncMock()
+    calls.fetch.return_value.items = [describe_unerased(None, "vectors", 1, None, 0)]
+    settings = Settings(runtime=runtime, qdrant="http://127.0.0.1:6333")
+    asyncio.run(status(calls, settings, scan=False, as_json=False))
+    assert f"vectors: 1 {meaning}" in capsys.readouterr().out

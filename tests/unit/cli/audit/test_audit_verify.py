@@ -131,7 +131,7 @@ def test_of_a_log_that_differs_that_is_all_that_is_said(
     assert said.code == 1
     differences = [line for line in said.out.splitlines() if line.startswith("DIFFERS")]
     assert differences == [f"DIFFERS  the chain of stream acme/memory/{memories[0]} breaks at version 1"]
-    assert "vectors: not compared: the log itself differs" in said.out
+    assert "vectors: not compared: the log itself differs, so the rows of partitions [0] are left out" in said.out
 
 
 def test_a_process_that_is_killed_is_a_clear_error(
