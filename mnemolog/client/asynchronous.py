@@ -121,8 +121,8 @@ class AsyncMemory:
         - `expires` is the time at which the memory retires by itself.
         - `conversation` names the conversation that led to this write. An undo of that conversation takes the write
           back.
-        - `pinned=True` puts the memory into every context.
-        - `idempotency_key` makes the call safe to repeat. For a day, a call with the same value adds nothing.
+        - `pinned=True` puts the memory into every context, as far as the budget allows.
+        - `idempotency_key` makes the call safe to repeat. For a day, the same call with this value adds nothing.
 
         Raises Conflict or Invalid.
         """
@@ -300,7 +300,10 @@ class AsyncMemory:
         return await self.send(requests.restore(id))
 
     async def delete(self, id: Name) -> None:  # noqa: A002
-        """Erase a memory for good, with its history and the memories that it has replaced. Raises NotFound."""
+        """Erase a memory for good, with its history and the memories that it has replaced.
+
+        Raises NotFound, or Conflict under a legal hold.
+        """
         await self.send(requests.delete(id))
 
     async def history(self, id: Name) -> builtins.list[Version]:  # noqa: A002
@@ -335,7 +338,7 @@ class AsyncMemory:
         - `of` is the id of an earlier undo. The plan then reverses that undo.
         - `keep_answers=True` spares the answers that repeat what is taken back. By default, they are withdrawn.
 
-        Raises Invalid or NotAllowed.
+        Raises Invalid, NotAllowed, or NotFound if `of` names no undo.
         """
         user = self._name_user(user)  # A pickled plan may be applied by a client that reaches everybody.
         preview = corrections.preview_undo(
@@ -787,7 +790,7 @@ class AsyncConversation:
         - `budget` is the most tokens that the context may have.
         - `recent` is the number of earlier messages of this conversation that the model gets.
         - `name` is the speaker's name. `name` and `metadata` are stored with the question.
-        - `idempotency_key` makes the turn safe to repeat. For a day, a turn with the same value stores neither the
+        - `idempotency_key` makes the turn safe to repeat. For a day, the same turn with this value stores neither the
           question nor the answer again, and has the stored answer in `turn.answer`.
 
         The other arguments are those of `Memory.context`.
@@ -896,7 +899,7 @@ class AsyncConversation:
         - `given` is the context, or the search results, that an answer was written with. The answer keeps their ids.
         - `metadata` is a JSON object, by which `where=` can select the message later.
         - `created` is the time at which the message was said, if that was earlier than now.
-        - `idempotency_key` makes the call safe to repeat. For a day, a call with the same value adds nothing.
+        - `idempotency_key` makes the call safe to repeat. For a day, the same call with this value adds nothing.
         """
         fields = {"name": name, "title": title, "given": given, "metadata": metadata, "created": created}
         messages = [{"role": role, "text": text, **fields}]
@@ -1029,13 +1032,13 @@ class AsyncConversation:
         return await self._send(learning.estimate(self.name, self._owner, failed=failed, instructions=instructions))
 
     async def delete(self) -> None:
-        """Erase the conversation and what was learned from it. Raises NotFound if there is none."""
+        """Erase the conversation and what was learned from it. Raises NotFound, or Conflict under a legal hold."""
         await self._send(requests.end(self.name, self._owner))
 
     async def delete_message(self, id: Name) -> None:  # noqa: A002
         """Erase a message of this conversation, together with the memories that were learned from it.
 
-        Raises NotFound, also for a message of another conversation.
+        Raises NotFound, also for a message of another conversation, or Conflict under a legal hold.
         """
         try:
             await self._send(requests.delete_message_in(self.name, self._owner, id))

@@ -215,10 +215,11 @@ class Settings:
         bool, "let a sequencer start although Kafka has deleted commands before they were decided"
     ] = False
     skip_facts: Annotated[
-        str, "damaged facts in Kafka that all readers pass over, each as PARTITION@OFFSET, separated by commas"
+        str,
+        "damaged or deleted facts in Kafka that all readers pass over, each as PARTITION@OFFSET, separated by commas",
     ] = ""
     audit_key: Annotated[
-        str, "the file of the auditor's Ed25519 key, which the log's operator must not be able to read"
+        str, "the file of the Ed25519 key that signs heads and receipts; keep the key of heads from the log's operator"
     ] = ""
     audit_heads: Annotated[
         str, "the folder for signed heads, to which the log's operator must not be able to write"

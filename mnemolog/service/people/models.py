@@ -10,7 +10,9 @@ from mnemolog.domain.values.schema import NAME_LIMIT
 from mnemolog.service.erasure.models import ErasureCounts
 from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
-Similar = Annotated[list[str], Field(description="other users whose names contain this one; they are not included")]
+Similar = Annotated[
+    list[str], Field(description="other users whose names have this one as a whole word; they are not included")
+]
 Compared = Annotated[bool, Field(description="whether all names were compared for `similar`, as a preview does")]
 
 
