@@ -19,12 +19,15 @@ _INTRODUCTION = """\
 
 This page lists the personal data that mnemolog stores, for your record of processing activities under Article 30
 GDPR. It is generated from the code. Add the purpose, the legal basis and the external recipients yourself: mnemolog
-sends texts only to the language model and the embedding model that you configure.
+sends texts only to the models that you configure: one that prepares texts for searching, and one that learns from them.
 
 A *person's name* is whatever your application uses to tell people apart, such as an account number. An *agent* is one
 of your programs. A *tenant* is one organisation whose data is kept apart from that of all others. Texts are
 free-form, so they may contain special categories of data under Article 9. Each change is stored with its time and
 with the credential that made it.
+
+A *credential*, such as a token, is what a program or a person signs in with. A *hash* is a fingerprint of data: it does
+not contain the data, but can confirm a guess. A *salted* hash is mixed with a random value to prevent that.
 
 Programs that use another vendor's SDK may store [two more kinds of data](sessions.md#for-your-record-of-processing).
 """
@@ -37,7 +40,7 @@ _CONCLUSION = """
 
 ## What stays after an erasure
 
-The log keeps a record of each erasure for ever, as proof. That record has times, ids that mnemolog has made, and
+A record of each erasure is kept for ever, as proof. That record has times, identifiers that mnemolog has made, and
 salted hashes of what was removed. It has no name and no text. [Erasing data](erasure.md#when-the-bytes-are-gone) says
 how long the erased bytes stay in the files, and what no erasure reaches.
 
@@ -77,7 +80,7 @@ _FIELD_WORDS = {
     "custom_instructions": "instructions for a language model",
     "llm_model_name": "that model's name",
     "llm_base_url": "that model's address",
-    "backlog": "which writes still wait to be erased",
+    "backlog": "which data is still to be erased",
     "key": "a label that your application chooses",
     "deduplication_key": "a label that your application chooses",
     "metadata": "any further details that your application attaches",
