@@ -137,7 +137,8 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
             "Redis for a message of 100 characters", f"{bytes_per_message} bytes", met=bytes_per_message <= _REDIS_BYTES
         )
 
-        wait_until(lambda: _is_indexed(large))
+        # The broker counts what every reader fetches, so those that follow the log must have reached its end.
+        wait_until(lambda: _is_indexed(large) and _has_standbys(workers))
         full = _measure_forget(stack, small, "second")
         met = full.scans <= empty.scans and full.kafka_bytes <= empty.kafka_bytes + _SMALL_READ
         stack.report("forget of one memory in a small tenant", f"{full}; in an empty deployment {empty}", met=met)
@@ -247,9 +248,18 @@ def _has_share(node: Node) -> bool:
 
 
 def _is_indexed(http: httpx.Client) -> bool:
-    """Tell whether the gateway's own index has read the whole log, so that it adds nothing to what is measured."""
-    metrics = http.get("/metrics", headers={"authorization": f"Bearer {METRICS_TOKEN}"}).text.splitlines()
-    return [float(line.split()[-1]) for line in metrics if line.startswith("mnemolog_gap_records")] == [0] * _PARTITIONS
+    """Tell whether the gateway's own index has read the whole log."""
+    metrics = http.get("/metrics", headers={"authorization": f"Bearer {METRICS_TOKEN}"}).text
+    return _read_gauge(metrics, "mnemolog_gap_records") == [0] * _PARTITIONS
+
+
+def _has_standbys(workers: list[Node]) -> bool:
+    """Tell whether each partition has a standby that has caught up."""
+    return sum(sum(_read_gauge(worker.metrics(), "mnemolog_standby_ready")) for worker in workers) == _PARTITIONS
+
+
+def _read_gauge(metrics: str, name: str) -> list[float]:
+    return [float(line.split()[-1]) for line in metrics.splitlines() if line.startswith(name)]
 
 
 def _count_messages(http: httpx.Client) -> int | None:
