@@ -65,8 +65,8 @@ class Stack:
         self.missed = 0
         for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
             del os.environ[name]
-        _configure(runtime="kafka", kafka=self.broker.servers, redis=server.url, model="hashing", token_key="5e" * 32)
-        _configure(metrics_token=METRICS_TOKEN)
+        configure(runtime="kafka", kafka=self.broker.servers, redis=server.url, model="hashing", token_key="5e" * 32)
+        configure(metrics_token=METRICS_TOKEN)
 
     @contextmanager
     def worker(self, role: str, name: str) -> Iterator[Node]:
@@ -112,7 +112,7 @@ class Stack:
 
 def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
     """Fill a deployment, and measure all that could grow with it."""
-    _configure(partitions=_PARTITIONS)
+    configure(partitions=_PARTITIONS)
     run("topics", "create")
     with ExitStack() as exits:
         workers = [exits.enter_context(stack.worker("all", f"worker-{n}")) for n in range(2)]
@@ -152,11 +152,11 @@ def measure_partitions(stack: Stack) -> None:
     for partitions in (_PARTITIONS, 64):
         with socket.socket() as no_qdrant, ExitStack() as exits:
             no_qdrant.bind(("127.0.0.1", 0))
-            _configure(partitions=partitions, topic_prefix=f"p{partitions}.", qdrant="")
+            configure(partitions=partitions, topic_prefix=f"p{partitions}.", qdrant="")
             run("topics", "create")
             with stack.worker("all", f"p{partitions}") as worker:
                 wait_until(partial(_has_share, worker))
-                _configure(qdrant=f"http://127.0.0.1:{no_qdrant.getsockname()[1]}")
+                configure(qdrant=f"http://127.0.0.1:{no_qdrant.getsockname()[1]}")
                 http = exits.enter_context(connect(exits.enter_context(stack.gateway(f"g{partitions}")), "small"))
                 memory = _add_memory(http, "ann")
             scripts.append(stack.measure(partial(http.get, f"/memories/{memory}"), _GETS).scripts)
@@ -280,7 +280,8 @@ def _add_memory(http: httpx.Client, user: str) -> str:
     return str(http.post("/memories", json={"user": user, "text": "likes tea"}).raise_for_status().json()["id"])
 
 
-def _configure(**settings: object) -> None:
+def configure(**settings: object) -> None:
+    """Put settings into the environment, for the processes that are started later."""
     os.environ.update({f"MNEMOLOG_{name.upper()}": str(value) for name, value in settings.items()})
 
 

@@ -1,0 +1,195 @@
+"""How long writes wait when one of three brokers fails: `python -m bench.kafka_failures`.
+
+It starts three brokers, Redis, two workers and a gateway on this machine (Linux). The exit code is 1 unless each
+acknowledged write is stored exactly once, and `audit verify` passes.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+from kafka import KafkaAdminClient
+from kafka.errors import KafkaError
+
+from bench.kafka_size import configure, wait_until
+from deploy.stack.kafka import Broker, start_cluster
+from deploy.stack.redis import Redis
+from mnemolog import Memory
+from mnemolog.domain.values.ids import slot_of
+from mnemolog.process.server_process import ServerProcess, run, run_json
+from tests.support.killing.processes import Node
+
+_PARTITIONS = 4
+_TENANT = "bench"
+_PAUSE_SECONDS = 0.25
+_PATIENCE_SECONDS = 600
+_CALM_WRITES = 60
+_OUTAGE_SECONDS = 30
+_KAFKA_DEFAULTS = {
+    "broker.heartbeat.interval.ms": "2000",
+    "broker.session.timeout.ms": "9000",
+    "group.initial.rebalance.delay.ms": "3000",
+}
+"""The local stack shortens these, which would flatter the figures."""
+
+
+class Writers:
+    """One person in each partition, whose messages are added one after another."""
+
+    def __init__(self, memory: Memory) -> None:
+        """Choose the people."""
+        self._memory = memory
+        people = {slot_of(_TENANT, "assistant", str(n)) % _PARTITIONS: str(n) for n in range(99)}
+        self._acknowledged_at: dict[str, list[float]] = {user: [] for user in people.values()}
+        self._tasks: list[Future[None]] = []
+
+    @contextmanager
+    def keep_writing(self) -> Iterator[None]:
+        """Write in the background."""
+        finished = threading.Event()
+        with ThreadPoolExecutor(_PARTITIONS) as pool:
+            self._tasks = [pool.submit(self._write, user, finished) for user in self._acknowledged_at]
+            try:
+                yield
+            finally:
+                finished.set()
+
+    def measure_wait(self, disturb: Callable[[], object]) -> float:
+        """Return the most seconds that a partition went without a write since `disturb` began."""
+        self._wait_for_writes()
+        start = time.monotonic()
+        disturb()
+        self._wait_for_writes()
+        return max(
+            later - max(earlier, start)
+            for times in self._acknowledged_at.values()
+            for earlier, later in pairwise(times)
+        )
+
+    def is_each_stored_once(self) -> bool:
+        """Tell whether the conversations have the acknowledged messages, in their order, and no others."""
+        return all(
+            [message.text for message in self._memory.conversation("chat", user=user).messages()]
+            == [str(number) for number in range(len(times))]
+            for user, times in self._acknowledged_at.items()
+        )
+
+    def _write(self, user: str, finished: threading.Event) -> None:
+        chat, times = self._memory.conversation("chat", user=user), self._acknowledged_at[user]
+        while not finished.wait(_PAUSE_SECONDS):
+            chat.add("user", str(len(times)))
+            times.append(time.monotonic())
+
+    def _wait_for_writes(self) -> None:
+        goals = [(times, len(times) + _CALM_WRITES) for times in self._acknowledged_at.values()]
+        while any(len(times) < goal for times, goal in goals):
+            for task in self._tasks:
+                if task.done():
+                    task.result()
+            time.sleep(_PAUSE_SECONDS)
+
+
+def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tuple[str, float]]:
+    """Yield each failure with the longest wait in seconds. All copies are in sync before each."""
+    for number, broker in enumerate(brokers, 1):
+        _wait_until_in_sync(brokers)
+        yield f"broker {number} is killed", writers.measure_wait(broker.kill)
+        broker.start()
+
+    for number, broker in enumerate(brokers, 1):
+        _wait_until_in_sync(brokers)
+        yield f"broker {number} hangs", writers.measure_wait(partial(_send_signal, broker, signal.SIGSTOP))
+        _send_signal(broker, signal.SIGCONT)
+
+    _wait_until_in_sync(brokers)
+    yield "the brokers are restarted one after another", writers.measure_wait(lambda: _restart_each(brokers))
+
+    seconds_with_outage = writers.measure_wait(lambda: _lose_two(brokers))
+    yield "two brokers were down, and one is started", seconds_with_outage - _OUTAGE_SECONDS
+
+
+def _restart_each(brokers: Sequence[Broker]) -> None:
+    for broker in brokers:
+        broker.stop()
+        broker.start()
+        _wait_until_in_sync(brokers)
+
+
+def _lose_two(brokers: Sequence[Broker]) -> None:
+    for broker in brokers[:2]:
+        broker.kill()
+    time.sleep(_OUTAGE_SECONDS)
+    brokers[0].start()
+
+
+def _send_signal(broker: Broker, number: signal.Signals) -> None:
+    if broker.pid is not None:
+        os.kill(broker.pid, number)
+
+
+def _wait_until_in_sync(brokers: Sequence[Broker]) -> None:
+    """Wait until every broker has a copy of everything."""
+    while True:
+        try:
+            with closing(KafkaAdminClient(bootstrap_servers=[broker.servers for broker in brokers])) as admin:
+                partitions = [partition for topic in admin.describe_topics() for partition in topic["partitions"]]
+        except KafkaError:
+            partitions = []
+        if partitions and all(len(partition["isr_nodes"]) == len(brokers) for partition in partitions):
+            return
+        time.sleep(1)
+
+
+def _start_stack(folder: Path, exits: ExitStack) -> tuple[Sequence[Broker], Memory]:
+    brokers = start_cluster(folder / "kafka", settings=_KAFKA_DEFAULTS)
+    for broker in brokers:
+        exits.callback(broker.kill)
+    redis = Redis(folder / "redis")
+    exits.callback(redis.stop)
+    redis.start()
+    for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
+        del os.environ[name]
+    configure(runtime="kafka", kafka=",".join(broker.servers for broker in brokers), redis=redis.url)
+    configure(partitions=_PARTITIONS, model="hashing", token_key="5e" * 32)
+    run("topics", "create", "--replication", "3", "--min-insync", "2")
+    workers = [Node("all", folder / f"worker-{number}", dict(os.environ)) for number in range(2)]
+    for worker in workers:
+        worker.start()
+        exits.callback(worker.stop)
+    wait_until(lambda: all(worker.has_share() for worker in workers))
+    gateway = ServerProcess(folder / "gateway")
+    exits.callback(gateway.stop)
+    gateway.wait_ready()
+    token = run_json("tokens", "create", "--tenant", _TENANT)["token"]
+    return brokers, exits.enter_context(Memory(gateway.url, token=token, patience=_PATIENCE_SECONDS))
+
+
+def main() -> int:
+    """Run the benchmark; return the exit code."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
+    with tempfile.TemporaryDirectory(prefix="mnemolog-failures-") as folder, ExitStack() as exits:
+        brokers, memory = _start_stack(Path(folder), exits)
+        writers = Writers(memory)
+        with writers.keep_writing():
+            for failure, seconds in measure_failures(brokers, writers):
+                sys.stdout.write(f"{failure}: writes waited for {seconds:.0f} s\n")
+                sys.stdout.flush()
+        is_whole = writers.is_each_stored_once()
+        sys.stdout.write(f"each acknowledged write is stored once: {is_whole}\n")
+        run("audit", "verify")
+    return 0 if is_whole else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
