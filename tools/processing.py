@@ -18,7 +18,7 @@ _INTRODUCTION = """\
 # Record of processing
 
 This page lists the personal data that mnemolog stores, for your record of processing activities under Article 30
-GDPR. It is generated from the code. Add the purpose, the legal basis and the external recipients yourself: mnemolog
+GDPR. It is generated from the code. Add the purpose, the legal basis and the external recipients yourself. mnemolog
 sends texts only to the models that you configure: one that prepares texts for searching, and one that learns from them.
 
 A *person's name* is whatever your application uses to tell people apart, such as an account number. An *agent* is one
