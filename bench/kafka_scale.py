@@ -52,6 +52,7 @@ from tests.support.redis_servers import RedisServer
 _COMMANDS = 24_000
 _LOOK = 0.1
 _REBUILT = 48_000
+_REBUILD_ID = "bench"
 _PER_SECOND = 100
 _EARLY, _WARM, _WRITES = 600, 12_000, 1_800
 """Writes just after the start, then while the broker's JVM still compiles, and then those that are measured."""
@@ -152,10 +153,9 @@ async def _measure_rebuild(cluster: Cluster, redis: RedisServer) -> dict[str, fl
     for jobs, label, versions in ((1, "one process", "23"), (os.cpu_count() or 1, "all cores", "45")):
         with processes(jobs, ignore_progress) as several:
             for version in versions:  # the first run only starts the processes
+                arguments = [(settings, _REBUILD_ID, version, partition) for partition in range(cluster.partitions)]
                 begun = time.perf_counter()
-                async for _ in several.run(
-                    fill_in_process, [(settings, version, p) for p in range(cluster.partitions)]
-                ):
+                async for _ in several.run(fill_in_process, arguments):
                     pass
                 took = time.perf_counter() - begun
         figures[f"facts from Kafka rebuilt into Redis per second, {label}"] = _REBUILT / took
