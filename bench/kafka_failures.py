@@ -22,13 +22,10 @@ from pathlib import Path
 from kafka import KafkaAdminClient
 from kafka.errors import KafkaError
 
-from bench.kafka_size import configure, wait_until
+from bench.kafka_size import Stack, choose_people, configure, has_share, wait_until
 from deploy.stack.kafka import Broker, start_cluster
-from deploy.stack.redis import Redis
 from mnemolog import Memory
-from mnemolog.domain.values.ids import slot_of
-from mnemolog.process.server_process import ServerProcess, run, run_json
-from tests.support.killing.processes import Node
+from mnemolog.process.server_process import run, run_json
 
 _PARTITIONS = 4
 _TENANT = "bench"
@@ -50,8 +47,7 @@ class Writers:
     def __init__(self, memory: Memory) -> None:
         """Choose the people."""
         self._memory = memory
-        people = {slot_of(_TENANT, "assistant", str(n)) % _PARTITIONS: str(n) for n in range(99)}
-        self._acknowledged_at: dict[str, list[float]] = {user: [] for user in people.values()}
+        self._acknowledged_at: dict[str, list[float]] = {user: [] for user in choose_people(_TENANT, _PARTITIONS)}
         self._tasks: list[Future[None]] = []
 
     @contextmanager
@@ -103,16 +99,16 @@ class Writers:
 def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tuple[str, float]]:
     """Yield each failure with the longest wait in seconds. All copies are in sync before each."""
     for number, broker in enumerate(brokers, 1):
-        _wait_until_in_sync(brokers)
+        wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} is killed", writers.measure_wait(broker.kill)
         broker.start()
 
     for number, broker in enumerate(brokers, 1):
-        _wait_until_in_sync(brokers)
+        wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} hangs", writers.measure_wait(partial(_send_signal, broker, signal.SIGSTOP))
         _send_signal(broker, signal.SIGCONT)
 
-    _wait_until_in_sync(brokers)
+    wait_until(lambda: _is_in_sync(brokers))
     yield "the brokers are restarted one after another", writers.measure_wait(lambda: _restart_each(brokers))
 
     seconds_with_outage = writers.measure_wait(lambda: _lose_two(brokers))
@@ -123,7 +119,7 @@ def _restart_each(brokers: Sequence[Broker]) -> None:
     for broker in brokers:
         broker.stop()
         broker.start()
-        _wait_until_in_sync(brokers)
+        wait_until(lambda: _is_in_sync(brokers))
 
 
 def _lose_two(brokers: Sequence[Broker]) -> None:
@@ -138,39 +134,26 @@ def _send_signal(broker: Broker, number: signal.Signals) -> None:
         os.kill(broker.pid, number)
 
 
-def _wait_until_in_sync(brokers: Sequence[Broker]) -> None:
-    """Wait until every broker has a copy of everything."""
-    while True:
-        try:
-            with closing(KafkaAdminClient(bootstrap_servers=[broker.servers for broker in brokers])) as admin:
-                partitions = [partition for topic in admin.describe_topics() for partition in topic["partitions"]]
-        except KafkaError:
-            partitions = []
-        if partitions and all(len(partition["isr_nodes"]) == len(brokers) for partition in partitions):
-            return
-        time.sleep(1)
+def _is_in_sync(brokers: Sequence[Broker]) -> bool:
+    """Tell whether every broker has a copy of everything."""
+    try:
+        with closing(KafkaAdminClient(bootstrap_servers=[broker.servers for broker in brokers])) as admin:
+            partitions = [partition for topic in admin.describe_topics() for partition in topic["partitions"]]
+    except KafkaError:
+        return False
+    return bool(partitions) and all(len(partition["isr_nodes"]) == len(brokers) for partition in partitions)
 
 
 def _start_stack(folder: Path, exits: ExitStack) -> tuple[Sequence[Broker], Memory]:
     brokers = start_cluster(folder / "kafka", settings=_KAFKA_DEFAULTS)
     for broker in brokers:
         exits.callback(broker.kill)
-    redis = Redis(folder / "redis")
-    exits.callback(redis.stop)
-    redis.start()
-    for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
-        del os.environ[name]
-    configure(runtime="kafka", kafka=",".join(broker.servers for broker in brokers), redis=redis.url)
-    configure(partitions=_PARTITIONS, model="hashing", token_key="5e" * 32)
+    stack = Stack(folder, exits, brokers)
+    configure(partitions=_PARTITIONS)
     run("topics", "create", "--replication", "3", "--min-insync", "2")
-    workers = [Node("all", folder / f"worker-{number}", dict(os.environ)) for number in range(2)]
-    for worker in workers:
-        worker.start()
-        exits.callback(worker.stop)
-    wait_until(lambda: all(worker.has_share() for worker in workers))
-    gateway = ServerProcess(folder / "gateway")
-    exits.callback(gateway.stop)
-    gateway.wait_ready()
+    workers = [exits.enter_context(stack.worker("all", f"worker-{number}")) for number in range(2)]
+    wait_until(lambda: all(map(has_share, workers)))
+    gateway = exits.enter_context(stack.gateway("gateway"))
     token = run_json("tokens", "create", "--tenant", _TENANT)["token"]
     return brokers, exits.enter_context(Memory(gateway.url, token=token, patience=_PATIENCE_SECONDS))
 

@@ -15,7 +15,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
@@ -53,20 +53,22 @@ class Cost(NamedTuple):
 class Stack:
     """The servers, and the processes that are started on them."""
 
-    def __init__(self, folder: Path, exits: ExitStack) -> None:
-        """Start Kafka and Redis; `exits` stops them."""
+    def __init__(self, folder: Path, exits: ExitStack, brokers: Sequence[Broker] = ()) -> None:
+        """Start Redis, and a broker unless running ones are given; `exits` stops what is started."""
         self.folder = folder
-        (folder / "kafka").mkdir()
-        self.broker, server = Broker(folder / "kafka"), Redis(folder / "redis")
-        for service in (self.broker, server):
-            exits.callback(service.stop)
-            service.start()
+        if not brokers:
+            brokers = [Broker(folder / "kafka")]
+            exits.callback(brokers[0].stop)
+            brokers[0].start()
+        self.broker, server = brokers[0], Redis(folder / "redis")
+        exits.callback(server.stop)
+        server.start()
         self.redis: Any = exits.enter_context(redis.Redis.from_url(server.url, socket_timeout=120))
         self.missed = 0
         for name in [name for name in os.environ if name.startswith("MNEMOLOG_")]:
             del os.environ[name]
-        configure(runtime="kafka", kafka=self.broker.servers, redis=server.url, model="hashing", token_key="5e" * 32)
-        configure(metrics_token=METRICS_TOKEN)
+        configure(runtime="kafka", kafka=",".join(broker.servers for broker in brokers), redis=server.url)
+        configure(model="hashing", token_key="5e" * 32, metrics_token=METRICS_TOKEN)
 
     @contextmanager
     def worker(self, role: str, name: str) -> Iterator[Node]:
@@ -116,7 +118,7 @@ def measure_at_size(stack: Stack, messages: int, starved: float) -> None:
     run("topics", "create")
     with ExitStack() as exits:
         workers = [exits.enter_context(stack.worker("all", f"worker-{n}")) for n in range(2)]
-        wait_until(lambda: all(map(_has_share, workers)))
+        wait_until(lambda: all(map(has_share, workers)))
         gateway = exits.enter_context(stack.gateway("gateway"))
         large, small = (exits.enter_context(connect(gateway, tenant)) for tenant in ("large", "small"))
         memory = _add_memory(large, "regular")
@@ -155,7 +157,7 @@ def measure_partitions(stack: Stack) -> None:
             configure(partitions=partitions, topic_prefix=f"p{partitions}.", qdrant="")
             run("topics", "create")
             with stack.worker("all", f"p{partitions}") as worker:
-                wait_until(partial(_has_share, worker))
+                wait_until(partial(has_share, worker))
                 configure(qdrant=f"http://127.0.0.1:{no_qdrant.getsockname()[1]}")
                 http = exits.enter_context(connect(exits.enter_context(stack.gateway(f"g{partitions}")), "small"))
                 memory = _add_memory(http, "ann")
@@ -183,7 +185,6 @@ def _measure_history(stack: Stack, gateway: ServerProcess, http: httpx.Client, m
 
 def _measure_rollout(stack: Stack, http: httpx.Client) -> None:
     """Write to every partition while a sequencer with an empty folder joins, and leaves again."""
-    users = {slot_of("small", "assistant", str(n)) % _PARTITIONS: str(n) for n in range(99)}
     finished = threading.Event()
 
     def write(user: str) -> list[httpx.Response]:
@@ -193,10 +194,10 @@ def _measure_rollout(stack: Stack, http: httpx.Client) -> None:
         return answers
 
     with ThreadPoolExecutor(_PARTITIONS) as pool:
-        writers = pool.map(write, users.values())
+        writers = pool.map(write, choose_people("small", _PARTITIONS))
         try:
             with stack.worker("sequencer", "newcomer") as newcomer:
-                wait_until(lambda: _has_share(newcomer))
+                wait_until(lambda: has_share(newcomer))
             time.sleep(2)
         finally:
             finished.set()
@@ -240,9 +241,10 @@ def _starve(workers: list[Node], seconds: float) -> None:
         time.sleep(0.01)
 
 
-def _has_share(node: Node) -> bool:
+def has_share(node: Node) -> bool:
+    """Tell whether a worker works on partitions. Exits if it has ended, because nobody should wait for it."""
     if not node.runs:
-        message = "a worker has ended; run again with --folder, and see its log there"
+        message = "a worker has ended; `bench.kafka_size --folder` keeps the logs"
         raise SystemExit(message)
     return node.has_share()
 
@@ -274,6 +276,11 @@ def connect(gateway: ServerProcess, tenant: str) -> httpx.Client:
     return httpx.Client(
         base_url=gateway.url, headers={"authorization": f"Bearer {token}"}, timeout=300, trust_env=False
     )
+
+
+def choose_people(tenant: str, partitions: int) -> list[str]:
+    """Return the name of one person in each partition."""
+    return list({slot_of(tenant, "assistant", str(n)) % partitions: str(n) for n in range(99)}.values())
 
 
 def _add_memory(http: httpx.Client, user: str) -> str:
