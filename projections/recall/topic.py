@@ -6,8 +6,8 @@ the period is only a hint, since people tell of things later.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import NamedTuple
 
 import numpy as np
@@ -15,12 +15,13 @@ from numpy.typing import NDArray
 
 from mnemolog.domain.ports.search import DayName, MessageQuestion, Period
 from mnemolog.domain.values.times import DAY, from_datetime
-from mnemolog.projections.recall.dates import find_times
+from mnemolog.projections.recall.dates import TimeMentions, find_times
 from mnemolog.projections.recall.day_names import name_day
+from mnemolog.projections.recall.languages import Language
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS
-from mnemolog.projections.recall.wording import detect_languages, find_subject, load_vocabulary, split_words
+from mnemolog.projections.recall.wording import Words, detect_languages, find_subject, load_vocabulary, split_words
 
 _READ_CHARACTERS = 1_000
 _SEARCHED_YEARS = 30
@@ -39,8 +40,17 @@ class Topic(NamedTuple):
     """The dates that it selects. What names one of them may have been said at any time."""
 
 
+class _Wording(NamedTuple):
+    """The words of a query, apart from the times that it names."""
+
+    words: Words
+    language: Language
+    is_about_talk: bool
+    """Whether a word such as "discuss" makes the conversation itself the subject."""
+
+
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
-    """Return what a question is about."""
+    """Return the periods that a question names, and whether they select the messages or only favour them."""
     text = keep_ends(question.text, _READ_CHARACTERS)
     words = split_words(text)
     languages = detect_languages(words)
@@ -50,30 +60,54 @@ def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     if not mentions.choices and not last_time:
         return Topic()
 
-    rest = split_words(mentions.rest)
-    language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
-    vocabulary = load_vocabulary(language)
-    runs = [run for part in vocabulary.since.split(rest) for run in vocabulary.between.split(part)]
-    other_subject = {word for run in runs for word in find_subject(run, language)}
-    is_about_talk = vocabulary.talking.occur_in(words)
-    if is_about_talk:  # "What did Ann say yesterday?"
-        other_subject -= {word for name in table.speakers for word in split_words(name)}
-    looks_back = mentions.is_past or not rest or vocabulary.past.occur_in(rest)
-    if looks_back and len(other_subject) <= (_SPARE_WORDS if is_about_talk else 0):
+    wording = _read_wording(words, split_words(mentions.rest), languages)
+    if _looks_back(wording, mentions) and not _names_subject(wording, table.speakers):
         periods = [*last_time, *(_choose_year(choice, table.time, from_datetime(now)) for choice in mentions.choices)]
-        if len(periods) > 1 and vocabulary.between.occur_in(rest):
-            periods = [Period(min(period.start for period in periods), max(period.end for period in periods))]
-        elif vocabulary.since.occur_in(rest):
-            periods = [Period(period.start, max(period.end, from_datetime(now) + 1)) for period in periods]
+        periods = _extend_periods(periods, wording, from_datetime(now))
         is_surely_past = mentions.is_past and all(period.start <= from_datetime(now) for period in periods)
         # A day on which nothing was said may be the subject: the person told of it before, or later.
-        if (is_about_talk and is_surely_past) or mark_periods(table.time, periods).any():
-            starts = (
-                [_EPOCH + timedelta(microseconds=period.start) for period in periods] if mentions.names_days else []
-            )
-            days = [name_day(start.astimezone(now.tzinfo).date(), languages) for start in starts]
+        if (wording.is_about_talk and is_surely_past) or mark_periods(table.time, periods).any():
+            days = _name_days(periods, languages, now.tzinfo) if mentions.names_days else []
             return Topic(periods, selects=True, days=days)
     return Topic([*last_time, *(period for choice in mentions.choices for period in choice)])
+
+
+def _read_wording(words: Words, rest: Words, languages: Sequence[Language]) -> _Wording:
+    """Read `rest`, the words of a query without its times, in the language that leaves the fewest unknown."""
+    language = min(languages, key=lambda candidate: len(find_subject(rest, candidate)))
+    return _Wording(rest, language, load_vocabulary(language).talking.occur_in(words))
+
+
+def _looks_back(wording: _Wording, mentions: TimeMentions) -> bool:
+    """Tell whether a query is about the past. "Today" and "Friday" need a word such as "did" for that."""
+    return mentions.is_past or not wording.words or load_vocabulary(wording.language).past.occur_in(wording.words)
+
+
+def _names_subject(wording: _Wording, speakers: Iterable[str]) -> bool:
+    """Tell whether a query has a subject besides its times."""
+    vocabulary = load_vocabulary(wording.language)
+    runs = [run for part in vocabulary.since.split(wording.words) for run in vocabulary.between.split(part)]
+    subject = {word for run in runs for word in find_subject(run, wording.language)}
+    if not wording.is_about_talk:
+        return bool(subject)
+    subject -= {word for name in speakers for word in split_words(name)}  # "What did Ann say yesterday?"
+    return len(subject) > _SPARE_WORDS
+
+
+def _extend_periods(periods: list[Period], wording: _Wording, now: int) -> list[Period]:
+    """Join the periods of "between Monday and Friday", and extend that of "since Monday" to now."""
+    vocabulary = load_vocabulary(wording.language)
+    if len(periods) > 1 and vocabulary.between.occur_in(wording.words):
+        return [Period(min(period.start for period in periods), max(period.end for period in periods))]
+    if vocabulary.since.occur_in(wording.words):
+        return [Period(period.start, max(period.end, now + 1)) for period in periods]
+    return periods
+
+
+def _name_days(periods: Sequence[Period], languages: Sequence[Language], zone: tzinfo | None) -> list[DayName]:
+    """Return the words for the first day of each period."""
+    starts = [_EPOCH + timedelta(microseconds=period.start) for period in periods]
+    return [name_day(start.astimezone(zone).date(), languages) for start in starts]
 
 
 def mark_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
