@@ -17,6 +17,7 @@ from mnemolog.cluster.role import WorkerRole
 from mnemolog.cluster.routing import RouterRole
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import FACTS
+from mnemolog.files import make_private_folder
 from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.tracing import create_tracing
 from mnemolog.monitoring.worker_page import Health
@@ -73,7 +74,7 @@ def _lock_snapshots(settings: Settings) -> SequencingLock:
 def _create_folder(path: Path) -> Path:
     """Create a folder if necessary. Raises Unavailable if that fails."""
     try:
-        path.mkdir(parents=True, exist_ok=True)
+        make_private_folder(path)
     except OSError as error:
         message = f"the data folder {path} cannot be written: {error.strerror}; choose another with --data"
         raise Unavailable(message) from error

@@ -27,6 +27,7 @@ from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
+from mnemolog.files import replace_path
 from mnemolog.folder.working_folder import create_working_folder
 from mnemolog.process.clock import now
 from mnemolog.process.progress_bar import ProgressBar
@@ -91,7 +92,7 @@ def _move_into_place(work: Path, target: Path) -> None:
     if target.suffix != TAR:
         with suppress(FileNotFoundError):
             target.rmdir()  # Windows does not replace an empty folder
-        work.replace(target)
+        replace_path(work, target)
         return
     packed = work / "packed"
     with tarfile.open(packed, "w") as tar:
@@ -99,7 +100,7 @@ def _move_into_place(work: Path, target: Path) -> None:
             tar.add(work / name, name)
         if (work / KEPT_FILE).exists():
             tar.add(work / KEPT_FILE, KEPT_FILE)
-    packed.replace(target)
+    replace_path(packed, target)
 
 
 def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:

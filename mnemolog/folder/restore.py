@@ -25,7 +25,7 @@ from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Malformed, MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import from_text
-from mnemolog.files import fsync_path
+from mnemolog.files import fsync_path, replace_path
 from mnemolog.folder.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
 from mnemolog.folder.deciding import decide_all
 from mnemolog.folder.views import open_views
@@ -77,7 +77,7 @@ def restore_backup(
             _fsync_tree(work)
             with suppress(FileNotFoundError):
                 target.rmdir()
-            work.rename(target)
+            replace_path(work, target)
     except (OSError, sqlite3.OperationalError) as error:
         message = f"{backup} cannot be restored into {target}: {error}"
         raise Unavailable(message) from error

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from mnemolog.files import FileLock
+from mnemolog.files import FileLock, make_private_folder
 
 _PREFIX = ".mnemolog-working-"
 _NAME = re.compile(rf"{re.escape(_PREFIX)}[0-9a-f]{{16}}")
@@ -23,7 +23,7 @@ def create_working_folder(target: Path) -> Iterator[Path]:
     in use. They are known by a name that nobody else chooses.
     """
     parent = target.absolute().parent
-    parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(parent)
     for abandoned in parent.glob(f"{_PREFIX}*"):
         if _NAME.fullmatch(abandoned.name):
             with suppress(OSError):  # it belongs to another user, or another backup is deleting it
@@ -33,7 +33,7 @@ def create_working_folder(target: Path) -> Iterator[Path]:
     try:
         # The lock is taken before the folder exists, so no other process can take it for abandoned.
         with lock:
-            work.mkdir()
+            make_private_folder(work)
             try:
                 yield work
             finally:

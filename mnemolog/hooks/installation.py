@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from mnemolog.domain.values.errors import MnemologError
-from mnemolog.files import WINDOWS, fsync_path
+from mnemolog.files import WINDOWS, open_atomically
 from mnemolog.hooks.events import EVENTS
 from mnemolog.hooks.shells import POWERSHELL, SH, is_own_command, join_words, read_arguments
 from mnemolog.settings.projects import find_project, find_work_tree
@@ -193,13 +193,9 @@ def _write_settings(path: Path, settings: dict[str, Any], former_text: str) -> b
     text = json.dumps(settings, indent=indent[0] if indent else 2, ensure_ascii=False) + "\n"
     path = path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.{os.getpid()}")
-    try:
-        draft.write_text(text, "utf-8", "backslashreplace", "\r\n" if "\r\n" in former_text else "\n")
-        fsync_path(draft)
+    line_end = "\r\n" if "\r\n" in former_text else "\n"
+    with open_atomically(path) as file:
         if path.exists():
-            shutil.copymode(path, draft)
-        draft.replace(path)
-    finally:
-        draft.unlink(missing_ok=True)
+            shutil.copymode(path, file.name)
+        file.write(text.replace("\n", line_end).encode(errors="backslashreplace"))
     return True

@@ -12,7 +12,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from mnemolog.files import fsync_path
+from mnemolog.files import fsync_path, make_private_folder
 from mnemolog.settings.user_folders import locate_user_folder
 
 _KEY_BYTES = 32
@@ -32,7 +32,7 @@ def make_seal(agent: str, text: str) -> str | None:
 
 def _write_key(path: Path) -> None:
     """A link appears whole and replaces nothing, so two hooks at once end up with the same key."""
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(path.parent)
     draft = path.with_suffix(f".{os.getpid()}")
     try:
         draft.touch(0o600)

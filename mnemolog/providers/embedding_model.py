@@ -19,6 +19,7 @@ from typing import Protocol, cast, runtime_checkable
 
 from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
 from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
+from mnemolog.files import make_private_folder
 from mnemolog.process.extras import explain_missing_module
 from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.projections.embedding.encoding import Encoding, Steps, encode_in_steps
@@ -114,6 +115,8 @@ def new_models(settings: Settings) -> Path:
     places = model_folders(settings)
     for place in places:
         with suppress(OSError):
+            if place.parent == settings.data:
+                make_private_folder(settings.data)
             place.mkdir(parents=True, exist_ok=True)
             if os.access(place, os.W_OK):
                 return place

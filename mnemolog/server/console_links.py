@@ -17,6 +17,7 @@ from pathlib import Path
 
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.domain.values.times import SECOND
+from mnemolog.files import make_private_folder
 from mnemolog.process.clock import now
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.server.tenants import DEFAULT
@@ -36,7 +37,7 @@ class Links:
         """Create a link for a tenant. Raises Unavailable if the folder cannot be written."""
         code = secrets.token_urlsafe(32)
         try:
-            self._folder.mkdir(mode=0o700, exist_ok=True)
+            make_private_folder(self._folder)
             for file in self._folder.iterdir():
                 if self._read(file) is None:
                     file.unlink(missing_ok=True)

@@ -10,6 +10,7 @@ import os
 from pathlib import Path, PurePath
 
 from mnemolog.domain.coding_agents import PROJECT_PREFIX
+from mnemolog.files import make_private_folder
 from mnemolog.settings.user_folders import locate_user_folder
 
 _NAME_CHARACTERS = 60
@@ -67,7 +68,7 @@ def find_switched_off(folder: Path) -> Path | None:
 
 def switch_off(project: Path) -> None:
     """Switch the memory off in a project. Nothing is written into the project. Raises OSError."""
-    _locate_switches().mkdir(parents=True, exist_ok=True)
+    make_private_folder(_locate_switches())
     (_locate_switches() / _hash_path(project)).write_bytes(os.fsencode(project) + b"\n")
 
 

@@ -19,7 +19,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
-from mnemolog.files import FileLock, fsync_path
+from mnemolog.files import FileLock, write_atomically
 from mnemolog.projections.embedding.onnx_model import (
     INTEGER_GRAPH,
     ModelExport,
@@ -57,7 +57,7 @@ def load_builtin(folder: Path, lock: Path, precision: str) -> OnnxEmbedder:
         with suppress(OSError), FileLock(lock):
             with suppress(UnusableModelError):  # Another process may have had the lock for the same purpose.
                 return _follow_trial(folder, precision)
-            _replace_file(_locate_trial(folder), json.dumps(_try_integers(folder)._asdict()).encode())
+            write_atomically(_locate_trial(folder), json.dumps(_try_integers(folder)._asdict()).encode())
             return _follow_trial(folder, precision)
     try:
         return OnnxEmbedder(folder, integers=True)
@@ -94,7 +94,7 @@ def _try_integers(folder: Path) -> _Trial:
         graph = quantize_graph(locate_float_graph(folder))
     except Exception as error:  # noqa: BLE001 -- whatever it is, floats still work
         return _Trial(failure=f"its graph cannot be converted: {error}")
-    _replace_file(folder / INTEGER_GRAPH, graph)
+    write_atomically(folder / INTEGER_GRAPH, graph)
     try:
         integers = OnnxEmbedder(folder, threads=1, integers=True)
     except UnusableModelError as error:
@@ -127,11 +127,3 @@ def name_processor() -> str:
             return next((line.partition(":")[2].strip() for line in lines if line.startswith(_NAME_FIELDS)), "")
     except OSError:
         return platform.processor()
-
-
-def _replace_file(file: Path, content: bytes) -> None:
-    """Write a file whole or not at all. The next writer overwrites the draft that a killed one has left."""
-    draft = file.with_name(".draft")
-    draft.write_bytes(content)
-    fsync_path(draft)
-    draft.replace(file)

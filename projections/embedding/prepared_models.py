@@ -18,7 +18,7 @@ from contextlib import suppress
 from importlib import metadata
 from typing import TYPE_CHECKING
 
-from mnemolog.files import FileLock, fsync_path
+from mnemolog.files import FileLock, fsync_path, replace_path
 from mnemolog.projections.embedding import minilm, torch_export
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, find_builtin, revision_of, split
 from mnemolog.projections.embedding.onnx_model import GRAPH, TOKEN_GRAPH, ModelExport, OnnxEmbedder, UnusableModelError
@@ -97,7 +97,7 @@ def _write_folder(model: str, folder: Path) -> None:
         for path in (*draft.iterdir(), draft):
             fsync_path(path)
         _locate_refusal(folder).unlink(missing_ok=True)
-        draft.rename(folder)
+        replace_path(draft, folder)
         fsync_path(models)
     except UnexportableError as error:
         _locate_refusal(folder).write_text(json.dumps({"reason": str(error), "made_with": _read_versions()}), "utf-8")

@@ -21,7 +21,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.files import WINDOWS
+from mnemolog.files import WINDOWS, replace_path
 from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in, lock_folder
 
 _log = logging.getLogger("mnemolog.projections.edge_index.migration")  # operators may filter by the released name
@@ -73,7 +73,7 @@ def take_over(folder: Path, identity: Identity) -> bool:
     pending = locate_other_index(folder, identity)
     with _lock_to_move(folder, pending):
         shutil.rmtree(folder, ignore_errors=True)
-        pending.rename(folder)
+        replace_path(pending, folder)
         (folder / _READY).unlink(missing_ok=True)
     _log.info("the vector index now uses the model %s", identity.model)
     return True

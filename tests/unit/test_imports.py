@@ -54,7 +54,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "producers": ("domain", "http_client"),
     "workers": ("domain",),
     "projections": ("domain", "files", "http_client"),
-    "audit": ("domain",),
+    "audit": ("domain", "files"),
     "extraction": ("domain", "projections.words"),
     "service": ("api", "domain", "projections", "audit", "extraction"),
     "client.requests": ("api", "domain"),

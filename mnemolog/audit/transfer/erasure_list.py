@@ -6,8 +6,6 @@ list names as gone and a log has again.
 
 from __future__ import annotations
 
-import os
-import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -40,6 +38,7 @@ from mnemolog.domain.values.errors import Malformed, MnemologError
 from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
 from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
+from mnemolog.files import open_atomically
 
 _HIDING_TYPES = select_types(OnRestore.HIDE)
 ACCESS = frozenset(
@@ -212,31 +211,23 @@ async def write(
         raise Malformed(message)
     erasures, survey = Erasures(created, settings=settings or {}), Survey()
     erasures.end = sum([await log.end(partition) for partition in range(partitions)])
-    # The new list is renamed into place only when it is complete, so a crash leaves the old one intact.
-    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
-    try:
-        with temporary_path.open("xb") as file:
+    with open_atomically(path) as file:
 
-            def add(line: ListEntry | Protection) -> None:
-                erasures.add(line)
-                file.write(line.text() + b"\n")
+        def add(line: ListEntry | Protection) -> None:
+            erasures.add(line)
+            file.write(line.text() + b"\n")
 
-            file.write(erasures.format_header() + b"\n")
-            async for line in lines(log, partitions, survey, on_progress):
-                add(line)
-            async for protection in survey.list_protections(log, partitions, on_progress):
-                add(protection)
-            erasures.origins = frozenset(survey.origins)
-            if earlier := _read_replaced(path, erasures, force=force):
-                for missing in [*earlier.list_missing_from(erasures)]:
-                    add(missing)
-                erasures.origins |= earlier.origins or frozenset()
-            file.write(erasures.format_trailer() + b"\n")
-            file.flush()
-            os.fsync(file.fileno())
-        temporary_path.replace(path)
-    finally:
-        temporary_path.unlink(missing_ok=True)
+        file.write(erasures.format_header() + b"\n")
+        async for line in lines(log, partitions, survey, on_progress):
+            add(line)
+        async for protection in survey.list_protections(log, partitions, on_progress):
+            add(protection)
+        erasures.origins = frozenset(survey.origins)
+        if earlier := _read_replaced(path, erasures, force=force):
+            for missing in [*earlier.list_missing_from(erasures)]:
+                add(missing)
+            erasures.origins |= earlier.origins or frozenset()
+        file.write(erasures.format_trailer() + b"\n")
     return erasures.lines
 
 

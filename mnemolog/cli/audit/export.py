@@ -17,6 +17,7 @@ from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
+from mnemolog.files import make_private_folder
 from mnemolog.process.clock import now
 from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.server.ports import AuditLog
@@ -63,7 +64,7 @@ async def _resolve_selection(audit_log: AuditLog, criteria: dict[str, str]) -> C
 
 def _create_empty_folder(folder: Path) -> Path:
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        make_private_folder(folder)
         if not any(folder.iterdir()):
             return folder
         reason = "it is not empty"

@@ -26,7 +26,7 @@ from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.ports.usage import LastUse
 from mnemolog.domain.values.errors import Corrupt, FolderInUse, Unavailable
 from mnemolog.domain.values.records import Position, Transaction, page_of
-from mnemolog.files import FileLock, fsync_path
+from mnemolog.files import FileLock, fsync_path, make_private_folder, replace_path
 from mnemolog.folder.repair.mending import Mender, StreamLoss
 from mnemolog.folder.repair.pages import SCHEMA, PageFile, RecordReader
 from mnemolog.folder.repair.replay import replay_commands
@@ -108,19 +108,20 @@ def _build_folder(target: Path) -> Iterator[Path]:
     target = target.absolute()
     work = target.with_name(f".{target.name}.repairing")
     lock = FileLock(target.with_name(f"{work.name}.lock"))
-    target.parent.mkdir(parents=True, exist_ok=True)
+    make_private_folder(target.parent)
     if not lock.acquire():
         message = f"another repair is writing {target}"
         raise Unavailable(message)
     try:
-        shutil.rmtree(work, ignore_errors=True)
-        work.mkdir(mode=0o700)
+        with suppress(FileNotFoundError):
+            shutil.rmtree(work)
+        make_private_folder(work)
         yield work
         for path in [*work.iterdir(), work]:
             fsync_path(path)
         with suppress(FileNotFoundError):
             target.rmdir()
-        work.rename(target)
+        replace_path(work, target)
         fsync_path(target.parent)
     finally:
         shutil.rmtree(work, ignore_errors=True)

@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MemoryClosed, MnemologError, Unavailable
-from mnemolog.files import FileLock, call_after_fork, detach_descriptors
+from mnemolog.files import FileLock, call_after_fork, detach_descriptors, make_private_folder
 from mnemolog.folder.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
 from mnemolog.folder.sharing.helper import HelperProcess
 from mnemolog.folder.sharing.idle import IdleLearningRequest
@@ -351,7 +351,7 @@ class _SharedFolder:
         if not create and not self.exists():
             message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
             raise MemoryClosed(message)
-        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private_folder(path)
         if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
             return
         made_way = self._holder is not None or self._helper is not None
@@ -464,5 +464,5 @@ atexit.register(_close_at_exit)
 try:
     # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
     threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001
-except RuntimeError:
+except (RuntimeError, AttributeError):  # Python is ending, or no longer has this private hook
     _process.needs_helper = True

@@ -14,6 +14,7 @@ from concurrent.futures import Future, wait
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
+from mnemolog.files import make_private_folder, write_atomically
 from mnemolog.folder.sharing.protocol import (
     ADDRESS,
     CHANNEL,
@@ -45,15 +46,14 @@ class Listener:
         self._strangers = threading.Semaphore(_MOST_STRANGERS)
         self._connections: dict[Connection, threading.Thread] = {}
         shutil.rmtree(self._channel, ignore_errors=True)  # a killed holder leaves it
-        self._channel.mkdir(mode=0o700)
+        make_private_folder(self._channel)  # On Windows it stays while a guest reads the address.
         with ExitStack() as sockets:
             self._socket = sockets.enter_context(close_in_forks(_listen(self._channel)))
             self._socket.settimeout(0)
             self._wake, self._woken = (sockets.enter_context(close_in_forks(end)) for end in socket.socketpair())
             port = self._socket.getsockname()[1] if self._socket.family == socket.AF_INET else None
             address = json.dumps({"port": port, "secret": self._secret.hex()}).encode()
-            (self._channel / ADDRESS).touch(mode=0o600)
-            (self._channel / ADDRESS).write_bytes(address)
+            write_atomically(self._channel / ADDRESS, address, mode=0o600, fsync=False)
             self._sockets = sockets.pop_all()
         self._thread = threading.Thread(target=self._accept, name="mnemolog-channel", daemon=True)
         self._thread.start()

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import itertools
 import os
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -19,6 +21,7 @@ from mnemolog.projections.qdrant_edge_index.migration import drop_forgotten, loc
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.retention.loop import RetentionLoop, RetentionPorts, build_retention_loop
+from mnemolog.settings import nightly
 from mnemolog.settings.nightly import LastRunFile, NightlySchedule
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.retention.sweeper import RetentionReport
@@ -136,16 +139,21 @@ def test_what_is_away_is_waited_for(tmp_path: Path) -> None:
     assert retention.ticks > 2
 
 
-def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
+def fill_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fail every write of the night's mark, until `monkeypatch.undo()`."""
+    monkeypatch.setattr(nightly, "write_atomically", Mock(side_effect=OSError(errno.ENOSPC, "No space left")))
+
+
+def test_a_full_disk_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the night's mark cannot be written, the loop goes on and sweeps again; with room again it is written."""
-    done, in_the_way = LastRunFile(tmp_path / "last-sweep"), tmp_path / "last-sweep.new"
+    done = LastRunFile(tmp_path / "last-sweep")
     done.write(NOON - DAY)
-    in_the_way.mkdir()  # an OSError, as a full disk is one
+    fill_disk(monkeypatch)
 
     class Freed(Recorded):
         async def sweep(self, as_of: int) -> RetentionReport:
             if self.sweeps:
-                in_the_way.rmdir()
+                monkeypatch.undo()
             return await super().sweep(as_of)
 
     retention, night = Freed(), from_text("2026-11-21T02:00:00Z")
@@ -154,15 +162,14 @@ def test_a_full_disk_is_waited_for(tmp_path: Path) -> None:
     assert done.read() == night
 
 
-def test_a_disk_that_is_full_at_the_first_start_sweeps_nothing(tmp_path: Path) -> None:
+def test_a_disk_that_is_full_at_the_first_start_sweeps_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Timers and graces are looked at all the same; the first sweep is still that of the next night."""
-    in_the_way = tmp_path / "last-sweep.new"
-    in_the_way.mkdir()
+    fill_disk(monkeypatch)
 
     class Freed(Recorded):
         async def tick(self, as_of: int) -> RetentionReport:
             if self.ticks == 2:
-                in_the_way.rmdir()
+                monkeypatch.undo()
             return await super().tick(as_of)
 
     retention = Freed()
