@@ -23,6 +23,7 @@ SLOW = {
     r"tests/simulation/.*\[seeds (?!0-)": "the first worlds say most",
     r"tests/sdk/.*\[(kafka|secured)\b": "every request once more on Kafka, and with TLS and logins",
     r"tests/contract/test_store\.py.*\[redis cluster": "the contract once more, on three nodes",
+    r"tests/(contract|sdk)/.*(\[.*\bkvrocks\b|test_kvrocks)": "the views on disk, in a server that few machines have",
     r"tests/contract/.*\[.*\bfront\b": "the contract once more, on what stands in for Qdrant in the system tests",
     r"tests/sdk/test_five_agents": "each framework once more, in one example",
     r"tests/sdk/test_mcp\.py::test_guarantee_2_a_kill|tests/contract/.*kill_9.*\[(1|260)\]": "further kills",

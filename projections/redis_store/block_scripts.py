@@ -57,13 +57,13 @@ local function lacks_block(index, blocks)
     end
   end
   if loose < {_QUEUED_FROM_ROWS} then return false end
-  local newest, score = redis.call('ZRANGE', index, -1, -1)[1], 0
+  local newest, score = redis.call('ZRANGE', index, 0, 0, 'REV')[1], 0
   for n = 2, 8 do score = score * 256 + string.byte(newest, n) end
   if score > covered_until then loose = loose - redis.call('ZLEXCOUNT', index, '[' .. string.sub(newest, 1, 8), '+') end
   return loose >= {_QUEUED_FROM_ROWS}
 end
 local function find_next_turn(queue)
-  return (redis.call('ZRANGE', queue, -1, -1, 'WITHSCORES')[2] or 0) + 1
+  return (redis.call('ZRANGE', queue, 0, 0, 'REV', 'WITHSCORES')[2] or 0) + 1
 end
 local function update_queue(queue, name, index, blocks)
   if not lacks_block(index, blocks) then
@@ -73,7 +73,10 @@ local function update_queue(queue, name, index, blocks)
   end
 end
 """
-"""Rows with the highest score cannot be in a new block yet, because further rows may get that score."""
+"""Rows with the highest score cannot be in a new block yet, because further rows may get that score.
+
+The last member of a set is read with `REV`, because Kvrocks reaches rank -1 by walking through all members.
+"""
 
 UPDATE_QUEUE = Script(f"""{QUEUE}
 for n, name in ipairs(ARGV) do update_queue(KEYS[1], name, KEYS[2 * n], KEYS[2 * n + 1]) end

@@ -1,4 +1,4 @@
-"""Connect to Redis or a Redis Cluster: whole exchanges over pooled connections, with errors as Unavailable.
+"""Connect to Redis, a Redis Cluster or Kvrocks: whole exchanges over pooled connections, errors as Unavailable.
 
 This uses the connections of redis-py below its clients, because a transaction may be larger than one buffer should be,
 and because writes must not be repeated by automatic retries.
@@ -28,7 +28,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from hiredis import pack_command
 from redis.asyncio import BlockingConnectionPool, Connection, Redis, SSLConnection
@@ -87,7 +87,7 @@ class RedirectedConnection(SSLConnection):
             await super()._connect()  # type: ignore[no-untyped-call]
 
 
-_IDENTITY = re.compile(rb"^(?:run_id|role|master_replid):(\w+)", re.MULTILINE)
+_IDENTITY = re.compile(rb"^(?:run_id|process_id|role|master_replid|kvrocks_mode|last_bgsave_time):\w+", re.MULTILINE)
 _CONFIRMED_SECONDS = 0.05
 """How long a server's role is trusted. A demoted master needs longer to fetch and load another's data."""
 
@@ -112,6 +112,7 @@ class Client(Redis):
         self._identities: dict[str, list[bytes]] = {}
         self._confirmed: WeakKeyDictionary[AbstractConnection, tuple[float, list[bytes]]] = WeakKeyDictionary()
         """When each connection last asked for its server's role and replication id, and the answer."""
+        self.kvrocks_connections: WeakSet[AbstractConnection] = WeakSet()
         pool.connection_kwargs["redis_connect_func"] = self._greet
         self._nodes: dict[tuple[str, int], BlockingConnectionPool] = {}
         self._slots: dict[int, BlockingConnectionPool] = {}
@@ -147,6 +148,11 @@ class Client(Redis):
         replication = await _read_identity(connection, "replication")
         self._confirmed[connection] = now, replication
         identity = replication + await _read_identity(connection, "server")
+        self.kvrocks_connections.discard(connection)
+        if any(field.startswith(b"kvrocks_mode:") for field in identity):
+            self.kvrocks_connections.add(connection)
+            # It has no run id, but reports its start as the time of the last backup.
+            identity += await _read_identity(connection, "persistence")
         address = repr(connection.repr_pieces())  # type: ignore[no-untyped-call]
         if not identity or identity != self._identities.get(address):
             self._identities[address] = identity
@@ -212,19 +218,22 @@ class SlotMovedError(Unavailable):
 class Script:
     """A Lua script. After its first run, Redis knows it by its hash."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, *, read_only: bool = False) -> None:
         """Compute the script's hash."""
         self.text = text
+        self.read_only = read_only
         self.sha = hashlib.sha1(text.encode()).hexdigest()  # noqa: S324 -- Redis identifies scripts by SHA-1
 
 
 class Link:
     """A connection that is reserved for one exchange."""
 
-    def __init__(self, connection: Connection, timeout: float) -> None:
+    def __init__(self, connection: Connection, timeout: float, *, is_kvrocks: bool = False) -> None:
         """`timeout` is how many seconds a chunk of commands may take."""
         self._connection = connection
         self._timeout = timeout
+        self.is_kvrocks = is_kvrocks
+        self.database = int(connection.db)
 
     async def ask(self, *commands: RedisCommand) -> list[Any]:
         """Send commands in limited chunks and return their replies. Raises the first error among them."""
@@ -238,11 +247,18 @@ class Link:
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script. Its text is sent only if Redis does not know it, for example after a restart."""
         rest = (len(keys), *keys, *arguments)
+        # Kvrocks runs any other script alone, and counts it as a write that ends a WATCH. Redis 6.2 has no EVAL_RO.
+        suffix = "_RO" if self.is_kvrocks and script.read_only else ""
         try:
-            (reply,) = await self.ask(("EVALSHA", script.sha, *rest))
+            (reply,) = await self.ask((f"EVALSHA{suffix}", script.sha, *rest))
         except NoScriptError:
-            (reply,) = await self.ask(("EVAL", script.text, *rest))
+            (reply,) = await self.ask((f"EVAL{suffix}", script.text, *rest))
         return reply
+
+    async def read_info(self, *sections: str) -> dict[str, str]:
+        """Return the fields of these sections of INFO."""
+        texts = await self.ask(*(("INFO", section) for section in sections))
+        return dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
 
     async def transaction(self, commands: Sequence[RedisCommand]) -> list[Any] | None:
         """Run commands as one transaction; return None, with nothing done, if a watched key has changed."""
@@ -274,7 +290,7 @@ class RedisTransport:
         try:
             connection = await pool.get_connection()  # type: ignore[no-untyped-call]
             try:
-                yield Link(connection, self._timeout)
+                yield Link(connection, self._timeout, is_kvrocks=connection in self._client.kvrocks_connections)
                 if self._confirms_server:
                     async with asyncio.timeout(self._timeout):
                         await self._client.confirm_server(connection)
@@ -318,6 +334,11 @@ class RedisTransport:
                 if has_retried or not isinstance(error.__cause__, LostConnection):
                     raise
                 has_retried = True
+
+    @property
+    def servers_met(self) -> int:
+        """A number that rises whenever an address leads to another server than before."""
+        return self._client.servers_met
 
     def nodes(self, keys: Iterable[str]) -> Iterable[RedisNode]:
         """Return each node that has some of these keys. Requests for the keys must have been made before."""
@@ -368,6 +389,23 @@ async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[byt
         if keys:
             yield keys
         if cursor == b"0":
+            return
+
+
+async def scan_for_deletion(link: Link, prefix: str, spared: bytes = b"") -> AsyncIterator[list[bytes]]:
+    """Yield the node's keys that begin with a prefix, except one. The caller deletes each page, which may be empty."""
+    cursor = b"0"
+    pattern = _escape_pattern(prefix) + "*"
+    may_have_skipped = False
+    while True:
+        ((cursor, keys),) = await link.ask(("SCAN", cursor, "MATCH", pattern, "COUNT", _SCAN_STEP_KEYS))
+        yield [key for key in keys if key != spared]
+        if cursor != b"0":
+            # Kvrocks skips a key if the last one of the page before is gone, so another pass must follow.
+            may_have_skipped = link.is_kvrocks
+        elif may_have_skipped:
+            may_have_skipped = False
+        else:
             return
 
 

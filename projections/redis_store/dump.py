@@ -83,29 +83,37 @@ class RedisDump:
 
     async def _digest_index(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
-        digest = 0
-        size = 0
         stem = stem_of(index)
+        members, scores = page[::2], page[1::2]
+        digest = size = 0
         while True:
             # Every score must be 0: another one would change the order in which pages are read.
-            pairs = zip(page[::2], page[1::2], strict=True)
+            pairs = zip(members, scores, strict=True)
             digest += digest_members(
                 unpack_member(member, stem) if score == b"0" else (0, "?") for member, score in pairs
             )
-            size += len(page) // 2
-            if len(page) < 2 * _STEP_ITEMS:
-                return digest, size
-            (page,) = await self._wire.ask(("ZRANGE", names.index(index), size, size + _STEP_ITEMS - 1, "WITHSCORES"))
+            size += len(members)
+            if len(members) < _STEP_ITEMS:
+                break
+            members, scores = await self._read_members_after(names.index(index), members[-1])
+        # Pages may miss a member with another score, but the set counts it.
+        return digest, size if size < _STEP_ITEMS else (await self._wire.ask(("ZCARD", names.index(index))))[0]
+
+    async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
+        """Return the next members of a set, and their scores. By rank, Kvrocks would walk through all earlier ones."""
+        (page,) = await self._wire.ask(("ZRANGE", key, b"(" + last, "+", "BYLEX", "LIMIT", 0, _STEP_ITEMS))
+        members = sorted(member for member in page if member > last)  # Other scores may break the order.
+        return members, (await self._wire.ask(("ZMSCORE", key, *members)))[0] if members else []
 
     async def _find_dangling_names(self, names: PartitionKeys) -> AsyncIterator[str]:
         """Yield the names in the directory that have no index."""
-        start = 0
-        while page := (await self._wire.ask(("ZRANGE", names.directory, start, start + _STEP_ITEMS - 1)))[0]:
+        last = b""
+        while page := (await self._read_members_after(names.directory, last))[0]:
             sizes = await self._wire.ask(*(("ZCARD", names.index(name.decode())) for name in page))
             for name, size in zip(page, sizes, strict=True):
                 if not size:
                     yield name.decode()
-            start += _STEP_ITEMS
+            last = page[-1]
 
     async def _scan_keys(self, prefix: str, only: Sequence[str] | None) -> AsyncIterator[list[bytes]]:
         if only is not None:

@@ -8,6 +8,8 @@ commands that wrote the row, and a snapshot (RDB) the row itself. Rewriting fork
 3. A rewrite counts only once Redis reports success, and only for rows dropped before it began.
 4. If Redis does not allow it, as many managed services do not, it is tried again after the next pause. `trouble` has
    the error, and `find_oldest_drop` still returns since when dropped rows have been waiting.
+
+Kvrocks rewrites its files by a compaction (`kvrocks.py`). That may take hours, so the pause counts from its end.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
+from mnemolog.projections.redis_store.kvrocks import compact
 
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 2.0
@@ -30,11 +33,15 @@ _REWRITE_TIMEOUT_SECONDS = 3_600.0
 """Seconds that a rewrite may take before it counts as failed."""
 
 _CLEAR_DROPS = Script("""
+if redis.call('HGET', KEYS[1], 'since') ~= ARGV[2] then return 0 end
 if redis.call('HGET', KEYS[1], 'drops') == ARGV[1] then return redis.call('DEL', KEYS[1]) end
-redis.call('HSET', KEYS[1], 'since', ARGV[2])
+redis.call('HSET', KEYS[1], 'since', ARGV[3])
 return 0
 """)
-"""KEYS mark; ARGV the count of drops before a rewrite, and its start. Clears the mark unless there were later drops."""
+"""KEYS mark; ARGV its two fields before a rewrite, and its start. Clears the mark unless there were later drops.
+
+If `since` has changed, another rewrite has ended meanwhile, and the count may have begun again.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +63,7 @@ class RedisFiles:
     ) -> None:
         """`clock` returns µs, `pause` is the minimum time between rewrites in seconds; 0 switches them off."""
         self.trouble: str | None = None
+        self._app = app
         self._mark_key = f"{app}:dropped"
         self._turn_key = f"{app}:rewriting"
         self._wire = RedisTransport(client)
@@ -80,6 +88,8 @@ class RedisFiles:
                 await self.step()
             except Unavailable as error:
                 _log.warning("cannot check whether Redis has to rewrite its files: %s", error)
+            except Exception:  # noqa: BLE001 -- erased data would stay in the files if this task ended
+                _log.exception("rewriting Redis' files has failed unexpectedly")
             await asyncio.sleep(_CHECK_SECONDS)
 
     async def step(self) -> bool:
@@ -96,15 +106,14 @@ class RedisFiles:
         (has_turn,) = await self._wire.ask(take_turn)
         if has_turn is None:
             return False
-        (drops,) = await self._wire.ask(("HGET", self._mark_key, "drops"))
+        ((drops, since),) = await self._wire.ask(("HMGET", self._mark_key, "drops", "since"))
         start_time = self._clock()
         try:
-            async with asyncio.timeout(_REWRITE_TIMEOUT_SECONDS):
-                await self._rewrite()
+            await self._rewrite()
         except (Unavailable, TimeoutError) as error:
             self._report_trouble(error)
             return False
-        await self._wire.run(_CLEAR_DROPS, [self._mark_key], drops or b"", start_time)
+        await self._wire.run(_CLEAR_DROPS, [self._mark_key], drops or b"", since or b"", start_time)
         self.trouble = None
         _log.info("Redis has rewritten its files, without the dropped rows")
         return True
@@ -114,6 +123,17 @@ class RedisFiles:
         await self._wire.close()
 
     async def _rewrite(self) -> None:
+        async with self._wire.link() as link:
+            if link.is_kvrocks:
+                await compact(link, self._app, self._extend_turn)
+                return
+        async with asyncio.timeout(_REWRITE_TIMEOUT_SECONDS):
+            await self._rewrite_log_and_snapshot()
+
+    async def _extend_turn(self) -> None:
+        await self._wire.ask(("SET", self._turn_key, "compacting", "PX", int(self._pause * 1_000)))
+
+    async def _rewrite_log_and_snapshot(self) -> None:
         persistence = await self._wait_until_idle()
         if persistence.log:
             await self._wire.ask(("BGREWRITEAOF",))
@@ -135,8 +155,8 @@ class RedisFiles:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _read_persistence(self) -> Persistence:
-        texts = await self._wire.ask(("INFO", "persistence"), ("INFO", "server"))
-        info = dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
+        async with self._wire.link() as link:
+            info = await link.read_info("persistence", "server")
         return _parse_persistence(info, saves=await self._saves_snapshots())
 
     async def _saves_snapshots(self) -> bool:

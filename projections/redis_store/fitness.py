@@ -1,10 +1,11 @@
 """Check that Redis keeps what is written: if it evicts keys, lists would silently be too short.
 
-1. This is checked before the first read or write, and then every minute, as the setting can be changed at any time.
+1. It is checked before the first read or write, on a new server, and every minute, as settings can change at any time.
 2. If Redis may evict our keys, every read and write is refused, with a message that names the setting; `/health/ready`
    shows it, too.
 3. The same applies if scripts may read only declared keys: the rows in an index are not known beforehand.
 4. If Redis does not reveal its settings (an ACL without INFO), this is logged once, and Redis is used as it is.
+5. Kvrocks has rules of its own (`kvrocks.py`).
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport, Script
+from mnemolog.projections.redis_store.kvrocks import require_safe_settings
 
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 60.0
-_OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])")
+_OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])", read_only=True)
 """KEYS a key; ARGV another key in the same slot."""
 
 
@@ -31,31 +33,38 @@ class FitnessCheck:
         self._wire = wire
         self._valid_seconds = every
         self._valid_until = 0.0
+        self._servers_met = 0
         self._scripts_checked = self._has_warned = False
 
     async def check(self, key: str) -> None:
         """Raise Unavailable, with the remedy, unless the node that has this key keeps what is written."""
-        if time.monotonic() < self._valid_until:
+        # Without INFO, every connection seems to lead to a new server.
+        is_same_server = self._has_warned or self._servers_met == self._wire.servers_met
+        if is_same_server and time.monotonic() < self._valid_until:
             return
         if not self._scripts_checked:
             await self._check_scripts(key)
             self._scripts_checked = True
-        if problem := explain_eviction(await self._read_info(key)):
-            raise Unavailable(problem)
+        await self._check_settings(key)
+        self._servers_met = self._wire.servers_met
         self._valid_until = time.monotonic() + self._valid_seconds
 
-    async def _read_info(self, key: str) -> dict[str, str]:
+    async def _check_settings(self, key: str) -> None:
         try:
             async with self._wire.link(key) as link:
-                texts = await link.ask(("INFO", "memory"), ("INFO", "stats"))
+                if link.is_kvrocks:
+                    await require_safe_settings(link)
+                    return
+                info = await link.read_info("memory", "stats")
         except Unavailable as error:
             if not isinstance(error.__cause__, ResponseError):
                 raise
             if not self._has_warned:
                 _log.warning("cannot check whether Redis evicts keys, because it refuses INFO: %s", error)
             self._has_warned = True
-            return {}
-        return dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
+            return
+        if problem := explain_eviction(info):
+            raise Unavailable(problem)
 
     async def _check_scripts(self, key: str) -> None:
         try:

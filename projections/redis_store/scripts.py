@@ -12,14 +12,18 @@ from mnemolog.projections.redis_store.packing import LUA
 from mnemolog.projections.redis_store.versions import CURRENT
 
 _PRELUDE = f"""
-local at = redis.call('GET', KEYS[1])
 if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 {LUA}"""
 """Views of another release may have other types under the same keys: of them, only the checkpoint is read."""
 
 
 def _make_script(body: str) -> Script:
-    return Script(_PRELUDE + body)
+    return Script(f"local at = redis.call('GET', KEYS[1]){_PRELUDE}{body}", read_only=True)
+
+
+def _make_writing_script(body: str) -> Script:
+    """Return a script whose last argument is the checkpoint's key. In `KEYS`, it would end a WATCH on Kvrocks."""
+    return Script(f"local at = redis.call('GET', ARGV[#ARGV]){_PRELUDE}{body}")
 
 
 ROWS = _make_script("""
@@ -32,34 +36,34 @@ return found
 """)
 """KEYS checkpoint, rows; ARGV `places` for each row whose fields are not needed -> checkpoint, rows."""
 
-PUT_BLOCK = _make_script(f"""{QUEUE}
+PUT_BLOCK = _make_writing_script(f"""{QUEUE}
 local rows = tonumber(ARGV[6])
-if at == ARGV[1] or rows == 0 or redis.call('ZLEXCOUNT', KEYS[2], ARGV[2], ARGV[3]) ~= rows then return {{at}} end
-for _, block in ipairs(list_blocks(KEYS[3])) do
+if at == ARGV[1] or rows == 0 or redis.call('ZLEXCOUNT', KEYS[1], ARGV[2], ARGV[3]) ~= rows then return {{at}} end
+for _, block in ipairs(list_blocks(KEYS[2])) do
   if block.name == ARGV[7] and block.last >= tonumber(ARGV[4]) and block.first <= tonumber(ARGV[5]) then
-    redis.call('HDEL', KEYS[3], block.field)
+    redis.call('HDEL', KEYS[2], block.field)
   end
 end
-redis.call('HSET', KEYS[3], table.concat(ARGV, ' ', 4, 7) .. format_suffix, ARGV[8])
-if redis.call('ZSCORE', KEYS[4], ARGV[9]) then update_queue(KEYS[4], ARGV[9], KEYS[2], KEYS[3]) end
+redis.call('HSET', KEYS[2], table.concat(ARGV, ' ', 4, 7) .. format_suffix, ARGV[8])
+if redis.call('ZSCORE', KEYS[3], ARGV[9]) then update_queue(KEYS[3], ARGV[9], KEYS[1], KEYS[2]) end
 return {{at}}
 """)
 """Store a block.
 
-KEYS checkpoint, index, its blocks, the queue; ARGV the mark of discarded views, two bounds, span, name, value, the
-index's name -> checkpoint.
+KEYS index, its blocks, the queue; ARGV the mark of discarded views, two bounds, span, name, value, the index's name,
+checkpoint -> checkpoint.
 """
 
-ROTATE_QUEUE = _make_script(f"""{QUEUE}
-local name, spans = redis.call('ZRANGE', KEYS[2], 0, 0)[1], {{}}
+ROTATE_QUEUE = _make_writing_script(f"""{QUEUE}
+local name, spans = redis.call('ZRANGE', KEYS[1], 0, 0)[1], {{}}
 if not name then return {{at}} end
-redis.call('ZADD', KEYS[2], find_next_turn(KEYS[2]), name)
+redis.call('ZADD', KEYS[1], find_next_turn(KEYS[1]), name)
 for _, block in ipairs(list_blocks(ARGV[1] .. name)) do
   if block.is_current and block.name == 'words' then spans[#spans + 1] = block.field end
 end
 return {{at, name, spans}}
 """)
-"""KEYS checkpoint, queue; ARGV what keys of blocks begin with -> checkpoint, the first index, its blocks' fields."""
+"""KEYS queue; ARGV what keys of blocks begin with, checkpoint -> checkpoint, the first index, its blocks' fields."""
 
 BLOCKS = _make_script(f"""{LIST_BLOCKS}
 local blocks, found = list_blocks(KEYS[2]), {{at}}

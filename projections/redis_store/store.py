@@ -1,4 +1,4 @@
-"""The distributed store: rows and indexes of every partition in Redis (6.2 or newer) or Redis Cluster.
+"""The distributed store: rows and indexes of every partition in Redis (6.2 or newer), Redis Cluster or Kvrocks.
 
 `plan.py` describes the layout. All keys of one call are in one partition, so in one slot.
 
@@ -54,6 +54,8 @@ from mnemolog.projections.stores.matching import fits, trace
 
 _STEP_ROWS = 500
 _STEP_BYTES = 1 << 20
+_MAX_RANK = 2**31 - 1
+"""Kvrocks refuses higher ranks."""
 _ATTEMPTS = 10
 _LOG_SECONDS = 5.0
 _CATCH_UP_SECONDS, _CATCH_UP_PAUSE_SECONDS = 1.0, 0.02
@@ -191,9 +193,11 @@ class RedisStore:
         bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
 
         async def ask(redis_keys: PartitionKeys) -> Any:
-            keys = [redis_keys.checkpoint, redis_keys.index(index), redis_keys.blocks(index), redis_keys.block_queue]
+            keys = [redis_keys.index(index), redis_keys.blocks(index), redis_keys.block_queue]
             discarded = text_of(redis_discard.DISCARDED)
-            return await self._wire.run(PUT_BLOCK, keys, discarded, *bounds, *span, name, value, index)
+            return await self._wire.run(
+                PUT_BLOCK, keys, discarded, *bounds, *span, name, value, index, redis_keys.checkpoint
+            )
 
         await self._read(partition, ask)
 
@@ -205,7 +209,7 @@ class RedisStore:
 
         async def ask(redis_keys: PartitionKeys) -> Any:
             return await self._wire.run(
-                ROTATE_QUEUE, [redis_keys.checkpoint, redis_keys.block_queue], redis_keys.blocks("")
+                ROTATE_QUEUE, [redis_keys.block_queue], redis_keys.blocks(""), redis_keys.checkpoint
             )
 
         _, queued = await self._read(partition, ask)
@@ -397,7 +401,7 @@ class _Scan:
     async def step(self, skip: int, limit: int | None) -> list[tuple[int, str, Row]]:
         """Return the matching rows among the next members: first from rank `skip` on, later after the last member."""
         reach = _STEP_ROWS if limit is None else min(limit, _STEP_ROWS)
-        skip = min(skip, NO_END)
+        skip = min(skip, _MAX_RANK - reach)
         reverse = ("REV",) if self._reverse else ()
         range_arguments: tuple[str | bytes | int, ...]
         if self._last is None:

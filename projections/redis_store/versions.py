@@ -36,7 +36,7 @@ from contextlib import AbstractAsyncContextManager
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, Position
-from mnemolog.projections.redis_store.client import Link, RedisTransport, Script
+from mnemolog.projections.redis_store.client import Link, RedisTransport, Script, scan_for_deletion
 from mnemolog.projections.redis_store.plan import PartitionKeys, name_release
 from mnemolog.projections.views import VERSION
 
@@ -94,7 +94,6 @@ FIRST = "1"
 _MOVED = "moved "
 CURRENT = f" v{VERSION} "
 """What stands between offset and position in the checkpoints of this release."""
-_STEP_KEYS = 500
 
 
 def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
@@ -239,18 +238,15 @@ class RedisVersions:
         if version == await self.live():
             message = f"version {version} of the projections is live"
             raise ValueError(message)
-        pattern = f"{name_release(self._app)}:{version}:*"
         deleted_count = 0
         for node in self._wire.nodes(
             PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
         ):
-            cursor = b""
-            while cursor != b"0":
-                async with self._wire.link(node) as link:
-                    ((cursor, keys),) = await link.ask(("SCAN", cursor or b"0", "MATCH", pattern, "COUNT", _STEP_KEYS))
+            async with self._wire.link(node) as link:
+                async for keys in scan_for_deletion(link, f"{name_release(self._app)}:{version}:"):
                     deleted_count += sum(await link.ask(*(("UNLINK", key) for key in keys)))
-                if keys:
-                    yield deleted_count
+                    if keys:
+                        yield deleted_count
 
 
 DISCARDED = Checkpoint(-1, START)
@@ -267,16 +263,19 @@ async def discard(link: Link, names: PartitionKeys) -> None:
 async def remove(link: Link, names: PartitionKeys) -> None:
     """Delete discarded views, the checkpoint last. Stop if another process has already done so."""
     mark = names.checkpoint.encode()
-    cursor = b"0"
-    while True:
-        scan = ("SCAN", cursor, "MATCH", f"{names.prefix}*", "COUNT", _STEP_KEYS)
-        # SCAN before WATCH: some services refuse it while a key is watched. The transaction checks the result anyway.
-        (cursor, keys), _, text = await link.ask(scan, ("WATCH", mark), ("GET", mark))
-        is_last_page = cursor == b"0"
-        unlink_commands = [("UNLINK", key) for key in [key for key in keys if key != mark] + [mark] * is_last_page]
-        is_discarded = parse_checkpoint(text) == DISCARDED
-        # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
-        mark_commands = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
-        replies = await link.transaction([*mark_commands, *unlink_commands] if is_discarded else [])
-        if is_last_page or not is_discarded or replies is None:
+    # SCAN comes before WATCH, because some services refuse it while a key is watched.
+    async for keys in scan_for_deletion(link, names.prefix, mark):
+        if not await _unlink_discarded(link, mark, keys):
             return
+    await _unlink_discarded(link, mark, [mark])
+
+
+async def _unlink_discarded(link: Link, mark: bytes, keys: Iterable[bytes]) -> bool:
+    """Delete keys if the checkpoint `mark` still says that they are discarded; return whether it does."""
+    _, text = await link.ask(("WATCH", mark), ("GET", mark))
+    if parse_checkpoint(text) != DISCARDED:
+        await link.ask(("UNWATCH",))
+        return False
+    # Readers of an earlier release trust their own checkpoint, so it must go with the first of their keys.
+    mark_commands = [] if text == text_of(DISCARDED).encode() else [("SET", mark, text_of(DISCARDED))]
+    return await link.transaction([*mark_commands, *(("UNLINK", key) for key in keys)]) is not None

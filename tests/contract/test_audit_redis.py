@@ -17,6 +17,7 @@ from mnemolog.projections.redis_store import client
 from mnemolog.projections.redis_store.dump import RedisDump
 from mnemolog.projections.redis_store.packing import pack_row, unpack_fields
 from tests.support.histories import Told
+from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner, forged
 
 pytestmark = pytest.mark.contract
@@ -25,10 +26,10 @@ CHANGES = int(os.environ.get("MNEMOLOG_TEST_TAMPERINGS", "60"))
 PARTITIONS = 2
 
 
-@pytest.fixture
-def corner() -> Iterator[Corner]:
+@pytest.fixture(params=SHARED)
+def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
     """Give a corner of the shared server, cleared afterwards."""
-    one = Corner()
+    one = Corner(SHARED[request.param]())
     yield one
     asyncio.run(one.clear())
 

@@ -17,6 +17,7 @@ from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.views import keys
 from mnemolog.projections.words import blocks, owners
 from mnemolog.projections.words.blocks import BlockShelf
+from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner
 
 pytestmark = [pytest.mark.contract, pytest.mark.timeout(120)]
@@ -36,8 +37,8 @@ MEMORIES = keys.index("changed", "acme", "assistant", "ann")
 class Views:
     """Rows in a real Redis, and the ids of the rows of each block that a keeper has made."""
 
-    def __init__(self):
-        self.corner = Corner()
+    def __init__(self, url):
+        self.corner = Corner(url)
         self.store = self.corner.store()
         self.wire = self.corner.wire()
         self.made = []
@@ -99,9 +100,9 @@ def runner():
         yield opened
 
 
-@pytest.fixture
-def views(runner, monkeypatch):
-    opened = Views()
+@pytest.fixture(params=SHARED)
+def views(request, runner, monkeypatch):
+    opened = Views(SHARED[request.param]())
     monkeypatch.setattr(blocks, "BLOCK_ROWS", BLOCK_ROWS)
     monkeypatch.setattr(block_keeper, "_GATHER_SECONDS", 0.001)
     monkeypatch.setattr(block_keeper, "_RETRY_SECONDS", 0.01)

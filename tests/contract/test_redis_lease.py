@@ -10,6 +10,7 @@ import pytest
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import RedisTransport
 from mnemolog.projections.redis_store.versions import hold_lease
+from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner
 from tests.support.store_story import story
 
@@ -18,10 +19,10 @@ pytestmark = pytest.mark.contract
 SECONDS = 3.0
 
 
-@pytest.fixture
-def corner() -> Iterator[Corner]:
+@pytest.fixture(params=SHARED)
+def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
     """Give a corner of the shared server, cleared afterwards."""
-    given_one = Corner()
+    given_one = Corner(SHARED[request.param]())
     yield given_one
     asyncio.run(given_one.clear())
 

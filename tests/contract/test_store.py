@@ -27,7 +27,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.workers.log.sqlite import connect
 from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
-from tests.support.redis_servers import shared_cluster
+from tests.support.redis_servers import shared_cluster, shared_kvrocks
 from tests.support.redis_stores import PassingRedisStore
 from tests.support.store_story import at, story, write
 
@@ -38,6 +38,7 @@ ADAPTERS: dict[str, Open] = {
     "memory": lambda _: MemoryStore(),
     "redis": lambda _: PassingRedisStore(),
     "redis cluster": lambda _: PassingRedisStore(shared_cluster()),
+    "kvrocks": lambda _: PassingRedisStore(shared_kvrocks()),
     "sqlite": lambda folder: SqliteStore(lambda: connect(folder / "m.db", durable=False)),
     "sqlite, alone": lambda folder: SqliteStore(lambda: connect(folder / "m.db", durable=False), RowCache(("k",))),
 }
@@ -645,7 +646,7 @@ async def test_a_dropped_row_is_in_no_file_once_the_write_ahead_log_is_folded_in
     await store.close()
 
 
-@pytest.mark.parametrize("store", [name for name in ADAPTERS if "redis" not in name], indirect=True)
+@pytest.mark.parametrize("store", [name for name in ADAPTERS if name.startswith(("memory", "sqlite"))], indirect=True)
 @story
 async def test_an_attachment_lives_as_long_as_its_row(store: Any) -> None:
     await store.apply(0, 0, [Put("a", {"n": 1}), Put("b", {"n": 2})], at(1))

@@ -27,7 +27,7 @@ from tests.support.doubles.store import MemoryStore
 from tests.support.effort import scale_examples
 from tests.support.histories import Told
 from tests.support.pipeline import Pipeline
-from tests.support.redis_servers import RedisServer, find_cluster_port
+from tests.support.redis_servers import SHARED, RedisServer, find_cluster_port
 from tests.support.redis_stores import Corner
 from tests.support.store_comparison import same_answers, same_store
 from tests.support.store_story import at, story, write
@@ -35,10 +35,10 @@ from tests.support.store_story import at, story, write
 pytestmark = pytest.mark.contract
 
 
-@pytest.fixture
-def corner() -> Iterator[Corner]:
+@pytest.fixture(params=SHARED)
+def corner(request: pytest.FixtureRequest) -> Iterator[Corner]:
     """Give a corner of the shared server, cleared afterwards."""
-    given_one = Corner()
+    given_one = Corner(SHARED[request.param]())
     yield given_one
     asyncio.run(given_one.clear())
 
@@ -98,6 +98,7 @@ async def every_call(store: RedisStore) -> None:
         assert await store.checkpoint(p) == await store.read_checkpoint(p) == at(2)
 
 
+@pytest.mark.parametrize("corner", ["redis"], indirect=True)
 @story
 async def test_every_call_stays_in_one_slot(corner: Corner) -> None:
     """Of all that Redis was told, scripts' own calls included: each partition's keys hash to one slot, its tag's."""
@@ -484,15 +485,16 @@ async def test_a_batch_larger_than_any_buffer_is_still_one(corner: Corner) -> No
 # ---- the whole right side --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("server", SHARED)
 @settings(max_examples=scale_examples(8), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @example(seed=3718)  # one partition has no facts at all
 @given(seed=st.integers(0, 1 << 32))
-def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(seed: int) -> None:
+def test_guarantee_6_any_history_projected_into_redis_reads_as_in_memory(server: str, seed: int) -> None:
     """Four partitions: every row, index and count, every list that is merged over partitions, and not one key more."""
 
     async def told() -> None:
         history = await Told(seed).more(120)
-        corner = Corner()
+        corner = Corner(SHARED[server]())
         redis, memory = corner.store(), MemoryStore()
         for p in range(history.partitions):
             for store in (redis, memory):

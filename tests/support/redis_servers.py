@@ -20,6 +20,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 from deploy.stack.kafka import CannotStart, free_port, reserve_port
 from deploy.stack.redis_program import redis_program
 from tests.support import containers
@@ -28,6 +30,7 @@ from tests.support.used_servers import note_server
 from tests.support.waiting import until
 
 NAMED = "MNEMOLOG_TEST_REDIS"
+KVROCKS = "TEST_KVROCKS"
 SLOTS = 16_384
 _BUS_OFFSET = 10_000
 
@@ -41,6 +44,8 @@ def version(program: str) -> str:
 
 class RedisServer:
     """A server of a test's own, with an append-only file, on a Unix socket in a folder of its own."""
+
+    name = "Redis"
 
     def __init__(self, *settings: str, port: int = 0) -> None:
         """Start it, with further settings of its command line."""
@@ -58,17 +63,17 @@ class RedisServer:
 
     def start(self) -> None:
         """Start it on what its folder holds, and wait until it answers."""
-        note_server("Redis", f"{self.command[0]}, version {version(self.command[0])}, started here")
+        note_server(self.name, f"{self.command[0]}, version {version(self.command[0])}, started here")
         log = (self.folder / "log").open("ab")
         self._process = subprocess.Popen(self.command, stdout=log, stderr=log)
         log.close()
-        for _ in range(500):
+        for _ in range(3_000):
             if self.ask("PING") == "+PONG":
                 return
             if self._process.poll() is not None:
                 break
             time.sleep(0.02)
-        skip_or_fail(f"Redis does not start: {(self.folder / 'log').read_text()[-500:]}")
+        skip_or_fail(f"{self.name} does not start: {(self.folder / 'log').read_text()[-500:]}")
 
     def ask(self, *words: str) -> str:
         """Send one command, apart from any client, and return the first line of the answer; empty if nobody answers."""
@@ -80,6 +85,11 @@ class RedisServer:
                 return line.recv(4096).decode().partition("\r\n")[0]
             except OSError:
                 return ""
+
+    @property
+    def pid(self) -> int:
+        """The process id."""
+        return self._process.pid
 
     def kill(self) -> None:
         """Kill it with -9."""
@@ -101,6 +111,34 @@ class RedisServer:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+class KvrocksServer(RedisServer):
+    """Apache Kvrocks in Redis' place, with the settings that the manual names, and its files in `folder / "data"`."""
+
+    name = "Kvrocks"
+
+    def __init__(self, *settings: str) -> None:
+        """Start it, with further settings of its command line; skip where it is not installed."""
+        program = os.environ.get(KVROCKS) or shutil.which("kvrocks")
+        if not program:
+            pytest.skip(f"Kvrocks is not on the path, and {KVROCKS} does not name it; conda-forge has it")
+        self.folder = Path(tempfile.mkdtemp(prefix="mnemolog-kvrocks-"))
+        self._socket = self.folder / "s"
+        self.port = free_port()
+        self.command = [program, "--bind", "127.0.0.1", "--port", str(self.port), "--unixsocket", str(self._socket)]
+        self.command += ["--dir", str(self.folder / "data"), "--pidfile", str(self.folder / "pid"), "--workers", "2"]
+        self.command += ["--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0", *settings]
+        self.url = f"redis://127.0.0.1:{self.port}/0"
+        self.start()
+
+
+@cache
+def shared_kvrocks() -> str:
+    """Return the URL of one Kvrocks for the whole run, which nobody kills or flushes; skip where there is none."""
+    server = KvrocksServer()
+    atexit.register(server.remove)
+    return server.url
+
+
 @cache
 def shared_redis() -> str:
     """Return the URL of one server for the whole run, which nobody kills or flushes; skip where there is none."""
@@ -117,6 +155,9 @@ def shared_redis() -> str:
     server = RedisServer()
     atexit.register(server.remove)
     return server.url
+
+
+SHARED = {"redis": shared_redis, "kvrocks": shared_kvrocks}
 
 
 @contextmanager

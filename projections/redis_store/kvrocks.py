@@ -1,0 +1,99 @@
+"""What differs on Apache Kvrocks, which speaks Redis' protocol and keeps its data on disk, in RocksDB.
+
+Some of its settings would break a guarantee, and are refused. Erased rows leave its files by a compaction.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+
+from redis.exceptions import ResponseError
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.redis_store.client import Link
+
+_OLDEST_VERSION = (2, 14)
+_POLL_SECONDS = 0.2
+_LONGEST_KEY = 4_096
+
+_ARCHIVE = "erased data would stay in old write-ahead logs; also delete the files in db/archive"
+_PARTIAL_BATCH = "a batch could be stored in part"
+REQUIRED_SETTINGS = {
+    "rocksdb.wal_ttl_seconds": ("0", _ARCHIVE),
+    "rocksdb.wal_size_limit_mb": ("0", _ARCHIVE),
+    "rocksdb.enable_blob_files": ("no", "a compaction would leave erased data in blob files"),
+    "rocksdb.sst_file_delete_rate_bytes_per_sec": ("0", "files with erased data would be deleted late"),
+    "bgsave-cron": ("", "erased data would stay in backups"),
+    "slowlog-dump-logfile-level": ("off", "texts would be written to its log"),
+    "max-db-size": ("0", _PARTIAL_BATCH),
+    "rocksdb.write_options.write_batch_max_bytes": ("0", _PARTIAL_BATCH),
+    "rocksdb.write_options.disable_wal": ("no", _PARTIAL_BATCH),
+    "lua-strict-key-accessing": ("no", "reads could see a write in part"),
+    "cluster-enabled": ("no", "only one node would remove erased data from its files"),
+}
+"""By name, the value that a setting must have, and what another value would cause."""
+
+
+async def require_safe_settings(link: Link) -> None:
+    """Raise Unavailable, with the remedy, if the server's version or settings would break a guarantee."""
+    version = (await link.read_info("server"))["kvrocks_version"]
+    # A build from between two releases has no number.
+    if (numbers := tuple(map(int, re.findall(r"\d+", version)))) and numbers < _OLDEST_VERSION:
+        message = f"Kvrocks {version} is too old: use {'.'.join(map(str, _OLDEST_VERSION))} or newer"
+        raise Unavailable(message)
+    if link.database:
+        message = "Kvrocks has only one database, which deployments would share unawares: end MNEMOLOG_REDIS with /0"
+        raise Unavailable(message)
+    settings = await _read_settings(link, *REQUIRED_SETTINGS)
+    remedies = [
+        f'set {name} to "{required}" (with "{settings[name]}", {risk})'
+        for name, (required, risk) in REQUIRED_SETTINGS.items()
+        if settings.get(name, required) != required
+    ]
+    if remedies:
+        message = f"this Kvrocks cannot keep the views safely: {'; '.join(remedies)}; see docs/kvrocks.md"
+        raise Unavailable(message)
+
+
+async def compact(link: Link, app: str, on_progress: Callable[[], Awaitable[None]]) -> None:
+    """Rewrite the files without the rows that were deleted before this call. Raises Unavailable.
+
+    All of it uses one connection, so that a restart of the server is not taken for the end of the compaction.
+    """
+    await require_safe_settings(link)
+    before = await _wait_until_idle(link, on_progress)
+    # RocksDB's manifest keeps the first and last key of every file until a restart, and our keys contain names. So the
+    # files that are written now begin and end with these two keys, whether they are sorted by bytes or by length.
+    await link.ask(*(("ZINCRBY", key, 1, "bound") for key in (f"{app}:", f"{app}:".ljust(_LONGEST_KEY, "~"))))
+    await link.ask(("COMPACT",))
+    after = await _wait_until_idle(link, on_progress)
+    has_failed = after["num_background_errors"] != before["num_background_errors"]
+    if has_failed or after["compaction_count"] == before["compaction_count"]:
+        message = "the compaction has failed; Kvrocks' log says why"
+        raise Unavailable(message)
+    has_saved = (await link.read_info("persistence"))["last_bgsave_time_sec"] != "-1"
+    if has_saved and await _read_settings(link, "max-backup-to-keep") != {"max-backup-to-keep": "0"}:
+        message = "BGSAVE has made a backup, which keeps erased data: set max-backup-to-keep to 0, which deletes it"
+        raise Unavailable(message)
+
+
+async def _wait_until_idle(link: Link, on_progress: Callable[[], Awaitable[None]]) -> dict[str, str]:
+    """Wait until no requested compaction is running, and return RocksDB's status then."""
+    while (status := await link.read_info("rocksdb"))["is_compacting"] == "yes":
+        await on_progress()
+        await asyncio.sleep(_POLL_SECONDS)
+    return status
+
+
+async def _read_settings(link: Link, *names: str) -> dict[str, str]:
+    try:
+        replies = await link.ask(*(("CONFIG", "GET", name) for name in names))
+    except ResponseError as error:
+        message = (
+            f"Kvrocks does not show its settings ({error}): allow CONFIG, and log in with the password of requirepass,"
+            " not with the token of a namespace"
+        )
+        raise Unavailable(message) from None
+    return {name: reply[1].decode() for name, reply in zip(names, replies, strict=True) if reply}
