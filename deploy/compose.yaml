@@ -23,6 +23,7 @@ x-settings: &settings
   MNEMOLOG_EXTRACT_URL:
   MNEMOLOG_EXTRACT_MODEL:
   MNEMOLOG_LEARN_AFTER:
+  MNEMOLOG_LEARN_TIMEZONE:
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog

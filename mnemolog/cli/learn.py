@@ -12,6 +12,7 @@ from importlib.util import find_spec
 from mnemolog.cli.connection import add_connection_options, memory_exists, open_memory
 from mnemolog.client import ConversationSummary, Learned, LearningEstimate, Memory, NotFound, learning
 from mnemolog.settings.settings import Settings
+from mnemolog.timezones import parse_timezone
 
 _Plan = Sequence[tuple[ConversationSummary, LearningEstimate]]
 
@@ -22,10 +23,22 @@ def add_learn(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--agent", help="only those with this agent (default all)")
     parser.add_argument("--conversation", metavar="NAME", help="only the conversation of this name")
     parser.add_argument("--instructions", metavar="TEXT", help="tell the model what else to note, or to leave out")
+    parser.add_argument(
+        "--timezone", metavar="ZONE", type=_check_timezone, help="the zone in which messages are dated, like Asia/Seoul"
+    )
     parser.add_argument("--failed", action="store_true", help="also try the messages again that have failed")
     parser.add_argument("--dry-run", action="store_true", help="only estimate the tokens; the model is not asked")
     add_connection_options(parser)
     parser.set_defaults(run=_run_learn)
+
+
+def _check_timezone(name: str) -> str:
+    """Refuse an unknown zone before anything is read, also in a dry run."""
+    try:
+        parse_timezone(name)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    return name
 
 
 def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
@@ -71,7 +84,7 @@ def _learn(memory: Memory, plan: _Plan, options: argparse.Namespace, total: Lear
         show_progress(0)
         for summary, _ in plan:
             owner = {"user": summary.user, "agent": summary.agent}
-            arguments = {"failed": options.failed, "instructions": options.instructions, "after": None}
+            arguments = {"failed": options.failed, "instructions": options.instructions, "timezone": options.timezone}
             while True:
                 arguments["after"] = memory.send(learning.learn(summary.name, owner, total, **arguments))
                 show_progress(min(total.messages, messages))

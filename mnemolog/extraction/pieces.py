@@ -6,15 +6,17 @@ Sizes are bytes of UTF-8, which follow the number of tokens across scripts far b
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime, tzinfo
 from typing import NamedTuple
 
 from mnemolog.domain.values.schema import nonempty
-from mnemolog.domain.values.times import DAY, to_text
+from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.model import format_json
 
 _NAME_LENGTH = 40
-_WEEKDAYS = ("Thursday", "Friday", "Saturday", "Sunday", "Monday", "Tuesday", "Wednesday")
-"""From 1 January 1970 on, and whatever the locale is."""
+_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+"""In English, whatever the locale is."""
 
 
 class TranscriptLine(NamedTuple):
@@ -45,9 +47,12 @@ class TranscriptLine(NamedTuple):
         return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1
 
 
-def format_date(time: int) -> str:
-    """Return the day (UTC) of a time in µs, with its weekday, so that a model can tell when "next Tuesday" is."""
-    return f"{to_text(time).partition('T')[0]} {_WEEKDAYS[time // DAY % len(_WEEKDAYS)]}"
+def format_date(time: int, zone: tzinfo) -> str:
+    """Return the day of a time (µs) in a zone, with its weekday, so that a model can tell when "next Tuesday" is."""
+    moment = datetime.fromisoformat(to_text(time))
+    with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
+        moment = moment.astimezone(zone)
+    return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
 
 
 def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:

@@ -22,6 +22,7 @@ from mnemolog.service.learning.learner import Learner
 from mnemolog.service.learning.sessions import SessionLearning
 from mnemolog.service.learning.token_budget import TokenBudget
 from mnemolog.settings.settings import Settings
+from mnemolog.timezones import parse_timezone
 
 _log = logging.getLogger("mnemolog.runtime.extraction.loop")
 _PAUSE_SECONDS = 5.0
@@ -50,6 +51,7 @@ def build_learner(
         embedder=embedder,
         mode="words" if embedder is None else "both",
         replaces=settings.learn_replaces,
+        zone=parse_timezone(settings.learn_timezone),
         is_upgrading=is_upgrading,
     )
 

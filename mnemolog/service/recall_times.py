@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime, time, tzinfo
 from typing import Annotated
-from zoneinfo import ZoneInfo
 
 from pydantic import AfterValidator, Field
 
 from mnemolog.domain.values.times import from_datetime, from_text, to_text
 from mnemolog.service.errors import invalid_argument
+from mnemolog.timezones import parse_timezone
 
 _WITH_ZONE = re.compile(r"(.+)\[([A-Za-z0-9_+/-]+)\]")
 _YEARS = range(1900, 3000)
@@ -23,11 +23,7 @@ def parse_now(text: str) -> datetime:
     if moment.year not in _YEARS:
         message = f"must be between the years {_YEARS.start} and {_YEARS.stop}"
         raise ValueError(message)
-    try:
-        zone = ZoneInfo(zone_match[2]) if zone_match else moment.tzinfo or UTC
-    except (KeyError, ValueError, OSError):
-        message = "names no known time zone; write one such as [Europe/Berlin]"
-        raise ValueError(message) from None
+    zone = parse_timezone(zone_match[2]) if zone_match else moment.tzinfo or UTC
     return moment.astimezone(zone) if moment.tzinfo else moment.replace(tzinfo=zone)
 
 
@@ -39,6 +35,17 @@ def _check_now(text: str) -> str:
 Now = Annotated[
     Annotated[str, Field(max_length=100), AfterValidator(_check_now)] | None,
     Field(description="the caller's time and zone, as in `2026-03-09T19:30:00-07:00[America/Los_Angeles]`"),
+]
+
+
+def _check_timezone(name: str) -> str:
+    parse_timezone(name)
+    return name
+
+
+Timezone = Annotated[
+    Annotated[str, AfterValidator(_check_timezone)] | None,
+    Field(description="the IANA name of the person's time zone, such as `Asia/Seoul`"),
 ]
 
 

@@ -16,6 +16,7 @@ from mnemolog.domain.values.ids import partition_of
 from mnemolog.settings.nightly import NightlySchedule
 from mnemolog.settings.settings import PREFIX, BadConfiguration, Settings
 from mnemolog.settings.tls import TLS, tls
+from mnemolog.timezones import parse_timezone
 
 _NOT_FILE_SETTINGS = {"qdrant_key"}
 _MAX_WAIT_SECONDS = 3_600
@@ -213,6 +214,10 @@ def _check_extraction(settings: Settings) -> Iterator[str]:
     for name in ("extract_key", "extract_model", "learn_after"):
         if getattr(settings, name) and not settings.extract_url:
             yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
+    try:
+        parse_timezone(settings.learn_timezone)
+    except ValueError as error:
+        yield f"MNEMOLOG_LEARN_TIMEZONE is wrong: {error}"
 
 
 def _check_kafka_tokens(settings: Settings) -> Iterator[str]:

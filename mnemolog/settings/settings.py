@@ -113,6 +113,9 @@ class Settings:
     extract_piece: Annotated[int, "bytes of text that the model reads at once; it needs 1,500 tokens more"] = 6_000
     learn_after: Annotated[int, "idle seconds after which a conversation is learned from; 0 for never"] = 0
     learn_replaces: Annotated[bool, "let the model retire learned memories that a new one outdates"] = True
+    learn_timezone: Annotated[
+        str, "the time zone in which learning dates messages, such as Asia/Seoul, unless a call names another"
+    ] = "UTC"
     learn_tokens: Annotated[int, "the most tokens that learning may cost a tenant in a day; 0 for any"] = 2_000_000
     runtime: Annotated[str, "where the log is: embedded (in a data folder), or kafka"] = "embedded"
     token_key: Annotated[

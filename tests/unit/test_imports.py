@@ -41,13 +41,14 @@ FEATURES = (
     *("corrections", "imports", "conversations", "learning", "recall", "turns"),
 )
 """The folders of the service, in their order. The modules beside them are shared by all."""
-_LIBRARY = ("version", "api", "files", "http_client", "domain")
+_LIBRARY = ("version", "api", "files", "timezones", "http_client", "domain")
 _USE_CASES = (*_LIBRARY, "producers", "workers", "projections", "audit", "extraction", "service", "gateway")
 _SERVER = (*_USE_CASES, "settings", "process", "monitoring", "providers", "server")
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "version": (),
     "api": (),
     "files": (),
+    "timezones": (),
     "http_client": ("version",),
     "domain": (),
     "consumers": ("domain",),
@@ -56,7 +57,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "projections": ("domain", "files", "http_client"),
     "audit": ("domain", "files"),
     "extraction": ("domain", "projections.words"),
-    "service": ("api", "domain", "projections", "audit", "extraction"),
+    "service": ("api", "timezones", "domain", "projections", "audit", "extraction"),
     "client.requests": ("api", "domain"),
     "gateway": ("version", "api", "domain", "service", "client.requests"),
     "settings": _LIBRARY,
@@ -66,7 +67,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "server": (*_USE_CASES, "settings", "process", "monitoring", "providers"),
     "folder": _SERVER,
     "cluster": _SERVER,
-    "client": ("api", "http_client", "domain", "client.requests", "settings", "folder"),
+    "client": ("api", "timezones", "http_client", "domain", "client.requests", "settings", "folder"),
     "integrations": ("client.requests", "client"),
     "hooks": (*_LIBRARY, "client.requests", "settings", "folder", "client"),
     "cli": (*_SERVER, "client.requests", "folder", "cluster", "client", "hooks"),

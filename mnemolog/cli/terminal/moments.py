@@ -15,11 +15,11 @@ import sys
 import time as clock
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from mnemolog.audit.past.state_at import Moment
 from mnemolog.domain.values.times import from_datetime, to_text
 from mnemolog.settings.settings import BadConfiguration
+from mnemolog.timezones import parse_timezone
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
@@ -137,10 +137,9 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
         return before, UTC
     if before and "/" in last and not last[0].isdecimal():
         try:
-            return before, ZoneInfo(last)
-        except (ZoneInfoNotFoundError, ValueError, OSError):
-            message = f"there is no time zone named {last!r}"
-            raise _ExplainedMistake(message) from None
+            return before, parse_timezone(last)
+        except ValueError as error:
+            raise _ExplainedMistake(str(error)) from None
     return text, zone
 
 

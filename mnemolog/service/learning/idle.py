@@ -17,7 +17,7 @@ from mnemolog.projections.owner_paging import Place
 from mnemolog.projections.provenance import Provenance, WaitingConversation
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
-from mnemolog.service.learning.learner import Learner
+from mnemolog.service.learning.learner import Learner, Task
 from mnemolog.service.learning.piece import is_unread
 from mnemolog.service.paging import parse_cursor
 
@@ -89,7 +89,7 @@ class IdleLearning:
         target = Conversation(agent=conversation.agent, invoker=conversation.user, group=conversation.name)
         for _ in range(_MAX_PIECES):
             learned = await self._learner.learn_piece(
-                ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after
+                ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after, Task()
             )
             if (after := parse_cursor(learned.next)) is None:
                 return

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
+from datetime import UTC, tzinfo
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -71,11 +72,15 @@ class Progress:
 
 
 class Task(NamedTuple):
-    """How to read: with further `instructions`, with another `model` than the usual one, or as a retry."""
+    """How to read: with further `instructions`, with another `model` than the usual one, or as a retry.
+
+    `zone` is the person's time zone, if it is not the learner's.
+    """
 
     instructions: str = ""
     model: str | None = None
     retry: bool = False
+    zone: tzinfo | None = None
 
 
 class _Findings(NamedTuple):
@@ -95,7 +100,8 @@ class _PieceChanged(MnemologError):
 class Learner:
     """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones.
 
-    `is_upgrading` tells whether an earlier release may still read the log.
+    `zone` dates the messages, unless a task names another. `is_upgrading` tells whether an earlier release may still
+    read the log.
     """
 
     reader: ModelReader
@@ -107,6 +113,7 @@ class Learner:
     embedder: Embedder | None = None
     mode: Mode = "both"
     replaces: bool
+    zone: tzinfo = UTC
     is_upgrading: Callable[[], Awaitable[bool]] | None = None
     _turns: WeakValueDictionary[Scope, asyncio.Lock] = field(default_factory=WeakValueDictionary, init=False)
     _unfinished: dict[str, Progress] = field(default_factory=dict, init=False)
@@ -171,11 +178,10 @@ class Learner:
     # ---- for conversations -------------------------------------------------------------------------------------------
 
     async def learn_piece(
-        self, ctx: Context, conversation: Conversation, is_wanted: Wanted, after: PageEnd | None, instructions: str = ""
+        self, ctx: Context, conversation: Conversation, is_wanted: Wanted, after: PageEnd | None, task: Task
     ) -> Learned:
         """Learn the next messages that are wanted. Raises ServiceError, Unavailable."""
         scope = Scope(ctx.tenant, conversation.agent, conversation.invoker)
-        task = Task(instructions)
         await self.require_finished_upgrade()
         # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
         async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
@@ -219,7 +225,7 @@ class Learner:
         return await self._report(ctx.tenant, piece, findings, facts, meter)
 
     async def _find(self, scope: Scope, piece: MessagePiece, task: Task, progress: Progress, meter: Meter) -> _Findings:
-        parts = piece.list_parts()
+        parts = piece.list_parts(task.zone or self.zone)
         readings = [await self.read(scope.tenant, lines, task, progress, meter) for lines in parts]
         await self._require_unchanged(scope.tenant, piece)
         stored = self.open_memories(scope)

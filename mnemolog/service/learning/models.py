@@ -9,6 +9,7 @@ from mnemolog.service.conversations.models import ConversationName, Message
 from mnemolog.service.memories.models import Entry
 from mnemolog.service.models import ResultModel
 from mnemolog.service.paging import Cursor
+from mnemolog.service.recall_times import Timezone
 
 INSTRUCTIONS_LENGTH = 4_000
 
@@ -26,6 +27,7 @@ class LearnRequest(EstimateRequest):
     """A conversation whose next unread piece is to be learned."""
 
     after: Cursor = None
+    timezone: Timezone = None
 
 
 class LearningEstimate(ResultModel):

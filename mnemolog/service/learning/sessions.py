@@ -15,6 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import tzinfo
 from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.maintenance import EXTRACTION, CompleteExtraction, ExtractedTarget
@@ -162,7 +163,8 @@ class SessionLearning:
         tenant = session.scope.tenant
         task = Task(session.space["custom_instructions"] or "", session.space["llm_model_name"])
         size = self._learner.measure_room(task)
-        lines = {hash(part): part for event in events for part in split_line(_make_line(session, event), size)}
+        whole_lines = (_make_line(session, event, self._learner.zone) for event in events)
+        lines = {hash(part): part for line in whole_lines for part in split_line(line, size)}
         tries.pieces = {piece: reading for piece, reading in tries.pieces.items() if piece <= lines.keys()}
         paid_hashes = set[int]().union(*tries.pieces)
         for piece in pack(
@@ -248,9 +250,9 @@ class SessionLearning:
         return result
 
 
-def _make_line(session: _Session, event: EventRow) -> TranscriptLine:
+def _make_line(session: _Session, event: EventRow, zone: tzinfo) -> TranscriptLine:
     name = event["emitter"].get("id")
     by_user = event["emitter"]["type"] == "user" or name == session.scope.invoker
     text = strip_machinery(event["body"]["content"], by_assistant=not by_user)
-    date = format_date(event["created"]) if by_user else None
+    date = format_date(event["created"], zone) if by_user else None
     return TranscriptLine(event["sequence"], "user" if by_user else "assistant", text, name, date)

@@ -16,6 +16,7 @@ from mnemolog.service.ownership import normalize_id
 from mnemolog.service.paging import parse_cursor
 from mnemolog.service.ports import Ports
 from mnemolog.service.use_case import UseCases, use_case
+from mnemolog.timezones import parse_timezone
 
 _NOUN = "memory"
 _NO_MODEL = (
@@ -37,7 +38,8 @@ class Learning(UseCases):
         conversation = _make_target(ctx, request)
         is_wanted = may_be_retried if request.failed else is_unread
         after = parse_cursor(request.after)
-        return await self._require_learner().learn_piece(ctx, conversation, is_wanted, after, request.instructions)
+        task = Task(request.instructions, zone=parse_timezone(request.timezone) if request.timezone else None)
+        return await self._require_learner().learn_piece(ctx, conversation, is_wanted, after, task)
 
     @use_case()
     async def estimate(self, ctx: Context, request: EstimateRequest) -> LearningEstimate:
@@ -49,7 +51,7 @@ class Learning(UseCases):
         messages = tokens = 0
         async for piece in list_pieces_to_read(self.ports.queries, ctx.tenant, conversation, is_wanted, room, None):
             messages += len(piece.rows)
-            for lines in piece.list_parts():
+            for lines in piece.list_parts(learner.zone):
                 tokens += estimate_tokens(lines, request.instructions, compares=learner.replaces)
         self.ports.record_usage(ctx, "count", messages, agent=conversation.agent, invoker=conversation.invoker)
         return LearningEstimate(

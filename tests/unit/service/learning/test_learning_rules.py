@@ -306,8 +306,8 @@ def test_the_shell_estimates_first_and_goes_through_all_chats(tmp_path, model, m
 def test_the_programs_of_the_manual(tmp_path, model, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    first, second = read_programs("learning.md")
-    run_program(fill_in(first, {"http://127.0.0.1:11434/v1": model.url}) + indent(second, "    "))
+    first, *further = read_programs("learning.md")
+    run_program(fill_in(first, {"http://127.0.0.1:11434/v1": model.url}) + indent("".join(further), "    "))
     assert capsys.readouterr().out.splitlines() == [
         "['Noted: I live in Berlin.'] []",
         "['Noted: I live in Lisbon now.'] ['Noted: I live in Berlin.']",
