@@ -18,7 +18,7 @@ _LANGCHAIN_ROLES = {
     "system": "system",
     "tool": "tool",
 }
-_LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "tool_call_id")
+_LANGCHAIN_FIELDS = ("content", "name", "tool_calls", "invalid_tool_calls", "tool_call_chunks", "tool_call_id")
 _MAX_DEPTH = 8
 
 

@@ -15,8 +15,8 @@ _MAX_BYTES = 1_000_000
 _ENCODED_BYTES = re.compile(
     r"data:[^,\s]{0,200};base64,.*|(?:[\w+/-]{60,}+\r?\n){3,}+[\w+/=-]*+\s*|[\w+/-]{256,}+=*", re.ASCII | re.DOTALL
 )
-# A program needs these to hand its model's thoughts back to the provider.
-_SEAL = re.compile("signature|encrypted|redacted")
+# A program needs these to hand its model's thoughts back to the provider. LiteLLM puts signatures into call ids.
+_SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
 def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -3,38 +3,65 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from mnemolog.domain.model_apis.events import is_piece
+from mnemolog.domain.model_apis.events import is_boundary, open_event, read_event
+from mnemolog.domain.model_apis.replies import is_chunk
 
-_TOOL_CALL = re.compile("tool.?(?:call|use)|function_?call|_call\\b|approval", re.IGNORECASE)
+_TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
 _THOUGHT = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
+_BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
 _MAX_DEPTH = 4
 
 
-def calls_tool(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether the metadata of a converted message has a call of a tool."""
-    names = [*metadata, *(name for part in _list_parts(metadata) for name in _list_kinds(part))]
-    return any(_TOOL_CALL.search(str(name)) for name in names)
+def explains_silence(metadata: Mapping[str, Any]) -> bool:
+    """Tell whether a converted message shows that its model used a tool, only thought, was blocked or just ended."""
+    parts = _list_parts(metadata)
+    kinds = [_list_kinds(part) for part in parts]
+    if _names_tool([*metadata, *(kind for names in kinds for kind in names)]) or _is_blocked([metadata, *parts]):
+        return True
+    return all(any(map(_THOUGHT.search, names)) for names in kinds) if parts else _only_ends(metadata)
 
 
-def only_thinks(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether all parts are thoughts, or are the events of a stream with pieces of a thought."""
-    kinds = [" ".join(_list_kinds(part)) for part in _list_parts(metadata)]
-    pieces = [kind for kind in kinds if is_piece(kind)]
-    return any(map(_THOUGHT.search, pieces)) if pieces else bool(kinds) and all(map(_THOUGHT.search, kinds))
+def explains_silent_stream(events: Sequence[Any]) -> bool:
+    """Tell whether a stream without words used a tool, thought, was blocked, or has no event that may hide words."""
+    kinds = [kind for event in events for kind in _list_kinds(event)]
+    if _names_tool(kinds) or any(map(_THOUGHT.search, kinds)) or _is_blocked(events):
+        return True
+    return any(is_chunk(event) or read_event(event) is not None for event in events) or all(map(_is_empty, events))
 
 
-def is_blocked(metadata: Mapping[str, Any]) -> bool:
+def _names_tool(names: Sequence[Any]) -> bool:
+    """Tell whether any name is that of a call, also of a tool that the provider runs."""
+    return any(_TOOL_USE.search(str(name)) for name in names)
+
+
+def _is_blocked(holders: Sequence[Any]) -> bool:
     """Tell whether a reply gives an unusual reason for its end. Providers keep adding reasons for their filters."""
     return any(
         _END_FIELD.fullmatch(str(name)) and isinstance(reason, str) and reason and not _USUAL_END.search(reason)
-        for holder in (metadata, *_list_parts(metadata))
+        for holder in holders
         for name, reason in _iterate_fields(holder)
     )
+
+
+def _only_ends(fields: Mapping[str, Any]) -> bool:
+    """Tell whether a reply has a reason for its end, and no field that could hold words."""
+    return any(_END_FIELD.fullmatch(str(name)) for name in fields) and all(
+        _BOOKKEEPING.search(str(name)) or not value or isinstance(value, int | float) for name, value in fields.items()
+    )
+
+
+def _is_empty(event: Any) -> bool:
+    if not isinstance(event, Mapping):
+        return not event
+    name, payload = open_event(event)
+    if is_boundary(name) or _BOOKKEEPING.search(name or " ".join(map(str, event))):
+        return not payload.get("text")
+    return isinstance(delta := payload.get("delta"), Mapping) and _only_ends(delta)
 
 
 def _list_parts(metadata: Mapping[str, Any]) -> list[Any]:

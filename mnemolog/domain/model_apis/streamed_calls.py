@@ -1,0 +1,166 @@
+"""Join the tool calls of a stream. Their arguments come in pieces, and some streams repeat a call when it is whole."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from mnemolog.domain.model_apis import calls
+from mnemolog.domain.model_apis.calls import NEXT_STEP, Item
+from mnemolog.domain.model_apis.events import is_piece, join_pieces, open_event, read_event
+from mnemolog.domain.model_apis.parts import get_text
+from mnemolog.domain.model_apis.replies import find_message, list_parts
+
+_INDEX_FIELDS = ("index", "output_index", "contentBlockIndex")
+_PIECE_FIELDS = ("delta", "toolUse", "partial_json", "arguments", "input", "inputTextDelta", "argsTextDelta")
+_HISTORY_FIELDS = ("automatic_function_calling_history", "automaticFunctionCallingHistory")
+
+
+@dataclass
+class _Draft:
+    """A call, a result or the start of a step, with the pieces of arguments that have followed it."""
+
+    item: dict[str, Any]
+    pieces: list[str] = field(default_factory=list)
+
+    def build(self) -> Item:
+        if calls.get_arguments(self.item) or not self.pieces:
+            return self.item
+        return {**self.item, "arguments": join_pieces(self.pieces)}
+
+    def has_whole_arguments(self) -> bool:
+        if not self.pieces or not self.pieces[-1].rstrip().endswith("}"):
+            return any(isinstance(self.item.get(name), Mapping) for name in ("arguments", "args"))
+        try:
+            json.loads("".join(self.pieces))
+        except (ValueError, RecursionError):
+            return False
+        return True
+
+
+class _Drafts:
+    """The calls and results of a stream so far, in their order."""
+
+    def __init__(self) -> None:
+        self.all: list[_Draft] = []
+        self._by_id: dict[str, _Draft] = {}
+        self._by_index: dict[int | None, _Draft] = {}
+
+    def add_event(self, event: Item) -> None:
+        name, payload = open_event(event)
+        index = _get_index(payload) if name else None
+        if read_event(event):
+            self.all.append(_Draft({**NEXT_STEP}))
+            return
+        message = find_message(payload)
+        # LangChain's chunks also have a guess at the whole call, and the provider's own pieces.
+        fragments = calls.list_field_calls(message, ["tool_call_chunks"])
+        if name and (calls.is_call(payload) or calls.is_result(payload)):
+            items = [payload]  # Nothing inside its arguments or its output is a call.
+        else:
+            items = [] if fragments else [*_find_items(event, message)]
+            fragments = fragments or calls.list_field_calls(message)
+        for item in items:
+            self._add_item(item, index)
+        for fragment in fragments:
+            self._add_fragment(fragment, index)
+        if is_piece(name) and not items and not fragments:
+            self._add_piece(payload, index)
+
+    def _add_item(self, item: Item, index: int | None) -> None:
+        if calls.is_result(item) or not calls.is_call(item):
+            self.all.append(_Draft({**item}))
+        elif not (call_id := calls.get_id(item)) or str(item.get("type")).endswith(("chunk", "delta")):
+            self._add_fragment(item, index)
+        elif draft := self._by_id.get(call_id):
+            draft.item |= {name: value for name, value in item.items() if value}
+        else:
+            self._begin({**item}, index)
+
+    def _add_fragment(self, fragment: Item, index: int | None) -> None:
+        index = own_index if (own_index := _get_index(fragment)) is not None else index
+        call_id, name, arguments = calls.get_id(fragment), fragment.get("name"), calls.get_arguments(fragment)
+        draft = self._by_id.get(call_id) if index is None and call_id else self._by_index.get(index)
+        is_whole = bool(draft and name and draft.has_whole_arguments())
+        if draft is None or (name and _begins_another_call(fragment, draft, is_whole=is_whole)):
+            draft = self._begin({}, index, call_id)
+        elif is_whole:
+            return
+        is_text = isinstance(arguments, str)
+        known = {key: value for key, value in fragment.items() if not (is_text and value is arguments)}
+        draft.item = known | {key: value for key, value in draft.item.items() if value}
+        draft.pieces += [arguments] if isinstance(arguments, str) else []
+        _add_partial_arguments(draft.item, fragment.get("partial_args") or fragment.get("partialArgs"))
+
+    def _add_piece(self, event: Item, index: int | None) -> None:
+        draft = self._by_id.get(calls.get_id(event)) if index is None else self._by_index.get(index)
+        piece: Any = event
+        while isinstance(piece, Mapping):
+            piece = next((piece[name] for name in _PIECE_FIELDS if piece.get(name)), None)
+        if draft and isinstance(piece, str):
+            draft.pieces.append(piece)
+
+    def _begin(self, item: dict[str, Any], index: int | None, call_id: str = "") -> _Draft:
+        draft = self._by_index[index] = self._by_index[None] = _Draft(item)
+        if call_id := call_id or calls.get_id(item):
+            self._by_id[call_id] = draft
+        self.all.append(draft)
+        return draft
+
+
+def join_streamed_calls(events: Sequence[Any]) -> list[dict[str, Any]]:
+    """Return the calls in a stream that the program must run, as OpenAI's `tool_calls`."""
+    events = [event for event in events if isinstance(event, Mapping)]
+    # The stream helper of OpenAI's client passes each chunk on, and repeats its content in events of its own.
+    chunks = [event["chunk"] for event in events if isinstance(event.get("chunk"), Mapping)]
+    drafts = _Drafts()
+    for event in chunks or events:
+        drafts.add_event(event)
+    open_calls = map(calls.read_call, calls.select_open_calls(draft.build() for draft in drafts.all))
+    return [calls.format_call(call) for call in open_calls if call["name"]]
+
+
+def _find_items(event: Item, message: Item) -> Iterator[Item]:
+    """Yield the calls and results in an event's fields and in its message, and a new step for any words."""
+    name, payload = open_event(event)
+    holders = [*payload.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
+    for field_name in _HISTORY_FIELDS:  # Google's client has run the calls whose results end this history.
+        match event.get(field_name):
+            case [*_, {"parts": [*parts]}]:
+                holders += [part for part in map(calls.unwrap, parts) if calls.is_result(part)]
+            case _:
+                pass
+    if message.get("role") == "tool":
+        holders.append(message)
+    for part in (*holders, *list_parts(message)):
+        if calls.is_call(item := calls.unwrap(part)) or calls.is_result(item):
+            yield item
+        elif name == "start-step" or (not name and get_text(part)):
+            yield NEXT_STEP
+
+
+def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bool:
+    """Tell whether a piece with a name is a new call. Some servers give all calls one index, or repeat the name."""
+    if (call_id := calls.get_id(fragment)) and calls.get_id(draft.item):
+        return call_id != calls.get_id(draft.item)
+    if not draft.item.get("name"):
+        return "index" not in fragment
+    return is_whole or not draft.pieces or fragment["name"] != draft.item["name"]
+
+
+def _add_partial_arguments(call: dict[str, Any], partial_arguments: Any) -> None:
+    """Add the values that Gemini streams by their JSON paths. A nested path stays one key."""
+    for partial in partial_arguments if isinstance(partial_arguments, list) else ():
+        if isinstance(partial, Mapping) and isinstance(arguments := call.get("args") or {}, Mapping):
+            path = str(partial.get("json_path") or partial.get("jsonPath")).removeprefix("$.")
+            values = (value for name, value in partial.items() if str(name).lower().endswith("value"))
+            value, earlier = next((value for value in values if value is not None), None), arguments.get(path)
+            if isinstance(earlier, str):
+                value = earlier + (value if isinstance(value, str) else "")
+            call["args"] = {**arguments, path: value}
+
+
+def _get_index(holder: Item) -> int | None:
+    return next((index for name in _INDEX_FIELDS if isinstance(index := holder.get(name), int)), None)

@@ -1,0 +1,51 @@
+"""Read the words of a stream, a list of chunks or events. The events are never kept: some repeat the request."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.model_apis.events import is_boundary, is_piece, join_pieces, open_event, read_event
+from mnemolog.domain.model_apis.parts import get_text, join_parts
+from mnemolog.domain.model_apis.replies import (
+    find_message,
+    find_other_words,
+    flatten_content,
+    is_chunk,
+    is_from_request,
+    list_parts,
+)
+
+
+def is_stream(content: Any) -> bool:
+    """Tell whether a reply's content is a list of chunks or events, and not the parts of a whole message."""
+    if not isinstance(content, list | tuple):
+        return False
+    if any(is_chunk(element) or read_event(element) is not None for element in content):
+        return True
+    names = (open_event(element)[0] for element in content if isinstance(element, Mapping))
+    return any(is_piece(name) or is_boundary(name) for name in names) and not _read_whole(content)
+
+
+def read_stream(events: Sequence[Any]) -> str:
+    """Return the words of a stream."""
+    if deltas := [delta for event in events if (delta := read_event(event)) is not None]:
+        return join_pieces(deltas)
+    if any(map(is_chunk, events)):
+        return join_pieces([_read_chunk(event) for event in events])
+    # Without any pieces, the words may still be in an event that has the finished message.
+    holders = (event.get("item", event) for event in reversed(events) if isinstance(event, Mapping))
+    return next(filter(None, (_read_whole(list_parts(find_message(holder))) for holder in holders)), "")
+
+
+def _read_chunk(chunk: Any) -> str:
+    if not is_chunk(chunk):
+        return get_text(chunk) or ""
+    message = find_message(chunk)
+    if is_from_request(message) or message.get("role") == "tool":
+        return ""
+    return "".join(get_text(part) or "" for part in list_parts(message)) or find_other_words(message)
+
+
+def _read_whole(parts: Sequence[Any]) -> str:
+    return join_parts(flatten_content(parts), by_assistant=True)[0]
