@@ -41,6 +41,9 @@ class RemoteIndexing:
             raise
         self._trouble = ""
 
+    async def prefetch(self, scope: Scope, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
+        """Do nothing: the workers see new messages in the log."""
+
     async def wait(self, scope: Scope, seconds: float) -> None:
         """Pause briefly: only the index shows how far a worker is."""
         del scope

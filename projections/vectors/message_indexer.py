@@ -1,7 +1,8 @@
 """Embed the messages of the owners who are searched.
 
 1. Nothing is embedded until a search asks for it. It names the oldest message that has no vector.
-2. Owners take turns, one lot each, and each owner's newest messages come first. So nothing waits behind a history.
+2. Owners take turns, one lot each, and each owner's newest messages come first. The few messages that a search may
+   wait for go between two steps of a larger backlog. So no turn waits behind somebody else's history.
 3. Work that is lost with its process is asked for again by the next search. What is stored is not embedded again.
 4. A text that cannot be embedded gets a vector of zeros, and is found by its words.
 """
@@ -29,6 +30,8 @@ from mnemolog.projections.recall.token_vectors import pack_tokens
 from mnemolog.projections.views import keys
 
 _log = logging.getLogger(__name__)
+AWAITED_MESSAGES = 64
+"""A search waits for the vectors of up to so many messages."""
 _LOT_MESSAGES = 32
 _LOT_CHARACTERS = 16_000
 _FOLLOWED_OWNERS = 100_000
@@ -50,6 +53,9 @@ class MessageIndexing(Protocol):
 
     async def request(self, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
         """Have messages embedded. `known` queries need not go through the model again. Raises Unavailable."""
+
+    async def prefetch(self, scope: Scope, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
+        """Have an owner's new messages embedded before the next search needs them. Raises Unavailable."""
 
     async def wait(self, scope: Scope, seconds: float) -> None:
         """Wait until it is worth looking for an owner's vectors again. Raises what has stopped the work."""
@@ -80,6 +86,13 @@ class _Backlog:
     missing: int = 0
     known: Mapping[str, LazyEncoding] = field(default_factory=dict)
     ended: asyncio.Future[None] = field(default_factory=asyncio.Future)
+    waiters: int = 0
+    is_running: bool = False
+
+    @property
+    def priority(self) -> tuple[bool, int]:
+        """Lowest for the fewest messages that a search waits for. A worker on Kafka knows only their number."""
+        return not (self.waiters and self.missing <= AWAITED_MESSAGES), self.missing
 
     def reach(self, time: int) -> None:
         """Cover all messages from this time until now."""
@@ -120,6 +133,11 @@ class MessageIndexer:
         backlog.missing = request.missing
         backlog.known = known
 
+    async def prefetch(self, scope: Scope, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
+        """Add new messages to an owner's backlog."""
+        earlier_count = backlog.missing if (backlog := self._backlogs.get(scope)) else 0
+        await self.request(request._replace(missing=earlier_count + request.missing), known)
+
     def follow(self, partition: int, records: Sequence[FactRecord]) -> None:
         """Embed the new messages of owners who were searched, before their next search. The views must have them."""
         for record in records if self._followed else ():
@@ -148,7 +166,11 @@ class MessageIndexer:
             await asyncio.sleep(0)
             return
         events: list[asyncio.Future[Any]] = [backlog.ended, task]
-        await asyncio.wait(events, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        backlog.waiters += 1
+        try:
+            await asyncio.wait(events, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            backlog.waiters -= 1
         if not backlog.ended.done() and task.done() and (error := task.result()):
             raise error
 
@@ -184,12 +206,7 @@ class MessageIndexer:
         try:
             await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, [])
             while self._backlogs and not self._is_ending:
-                scope, backlog = next(iter(self._backlogs.items()))
-                self._backlogs.move_to_end(scope)
-                await self._embed_lot(scope, backlog)
-                if not backlog.sweeps:
-                    self._backlogs.pop(scope).ended.set_result(None)
-                await asyncio.sleep(0)  # A store in a file never waits, and requests must go on.
+                await self._take_turn(*next(iter(self._backlogs.items())))
         except MnemologError as error:
             if self._trouble != str(error):
                 _log.warning("messages wait for their vectors: %s", error)
@@ -199,6 +216,29 @@ class MessageIndexer:
             return error
         self._trouble = ""
         return None
+
+    async def _take_turn(self, scope: Scope, backlog: _Backlog) -> None:
+        """Embed one lot of an owner, who then goes to the end of the queue, or leaves it."""
+        self._backlogs.move_to_end(scope)
+        backlog.is_running = True
+        try:
+            await self._embed_lot(scope, backlog)
+        finally:
+            backlog.is_running = False
+        if not backlog.sweeps:
+            self._backlogs.pop(scope).ended.set_result(None)
+        await asyncio.sleep(0)  # A store in a file never waits, and requests must go on.
+
+    async def _yield_to_urgent(self, current: _Backlog) -> None:
+        """Give a turn to each small backlog that is more urgent. One turn each, so that a history is never starved."""
+        urgent = [
+            (scope, backlog)
+            for scope, backlog in self._backlogs.items()
+            if backlog.missing <= AWAITED_MESSAGES and backlog.priority < current.priority
+        ]
+        for scope, backlog in sorted(urgent, key=lambda pair: pair[1].priority):
+            if backlog.sweeps and not backlog.is_running and not self._is_ending:
+                await self._take_turn(scope, backlog)
 
     async def _embed_lot(self, scope: Scope, backlog: _Backlog) -> None:
         """Advance an owner's last sweep, and remove it once it has ended."""
@@ -221,7 +261,7 @@ class MessageIndexer:
         ]
         lot = take_within(texts, _LOT_CHARACTERS, lambda pair: len(pair[1]))
         if unembedded := {identifier: text for identifier, text in lot if text}:
-            encodings = await self._encode(unembedded, backlog.known)
+            encodings = await self._encode(unembedded, backlog)
             points = [
                 Point(identifier, 0, scope, encodings[text].vector, "message", pack_tokens(encodings[text].tokens))
                 for identifier, text in unembedded.items()
@@ -233,8 +273,9 @@ class MessageIndexer:
         if len(lot) < len(page) and page[len(lot)][0] < sweep.until:
             backlog.sweeps.remove(sweep)
 
-    async def _encode(self, texts: Mapping[str, str], known: Mapping[str, LazyEncoding]) -> dict[str, Encoding]:
+    async def _encode(self, texts: Mapping[str, str], backlog: _Backlog) -> dict[str, Encoding]:
         """Return the encoding of each text. They are made together; if that fails, one by one."""
+        known = backlog.known
         # Only the models with token vectors are known to encode a query like a stored text.
         encodings = {
             text: encoding
@@ -245,12 +286,13 @@ class MessageIndexer:
         steps = encode_in_steps(self._embedder, list(new))
         outcome: Sequence[Encoding] | Exception | None = None if new else []
         while outcome is None:
+            await self._yield_to_urgent(backlog)
             outcome = await asyncio.get_running_loop().run_in_executor(self._threads, advance, steps)
         if not isinstance(outcome, Exception):
             return encodings | dict(zip(new, outcome, strict=True))
         for text, identifier in new.items():
             if len(new) > 1:
-                encodings |= await self._encode({identifier: text}, {})
+                encodings |= await self._encode({identifier: text}, backlog)
             else:
                 report_unembedded("message", identifier, outcome)
                 encodings[text] = Encoding([0.0] * self._embedder.dimension)
