@@ -37,8 +37,8 @@ def add_earlier_versions(copy: Mapping[str, Any], earlier: Earlier) -> dict[str,
 
 
 def page(copy: Mapping[str, Any]) -> str:
-    """Return the page, as plain text."""
-    return "\n".join(_format_lines(copy)) + "\n"
+    """Return the page, as plain text. After a line break in stored text it is indented, so no text forges a line."""
+    return "".join("\n    ".join(line.splitlines()) + "\n" for line in _format_lines(copy))
 
 
 def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
@@ -58,7 +58,7 @@ def _format_lines(copy: Mapping[str, Any]) -> Iterator[str]:
     for session in copy["sessions"]:
         yield from _format_heading(f"Conversation of {_format_day(session)}".removesuffix(" of "))
         if "description" in session:
-            yield session["description"]
+            yield f"Description: {session['description']}"
         for event in session["events"]:
             emitter = event["emitter"].get("id") or event["emitter"]["type"]
             yield f"- {_format_day(event)}  {emitter}: {event['body'].get('content', '')}"

@@ -9,7 +9,8 @@
    counted.
 4. A decision never needs another slot, so a partition's slots can be divided among processes, each with its own state.
 5. A command that has a dead letter and no facts stays refused: a legal hold in another slot forbade it, or a
-   sequencer of an earlier release could not read it.
+   sequencer of an earlier release could not read it. So does one that a hold matches, even that of a namesake in
+   another tenant: up to 0.3.0, that refused it.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages
 from mnemolog.domain.aggregates.state import Delta, StateReader
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.decider import Sealed, decide
+from mnemolog.domain.erasure.hold import list_holding_tenants
 from mnemolog.domain.erasure.ranges import Erased
 from mnemolog.domain.fold import evolve
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
@@ -294,6 +296,10 @@ class Derivation:
             try:
                 envelope = decode_command(command)
                 if partition_of(envelope.slot, self._share.partitions) != self._share.partition:
+                    return []
+                if not had_facts and any(
+                    list_holding_tenants(self._state, envelope.slot, envelope.tenant, envelope.command)
+                ):
                     return []
                 decision = decide(self._state, envelope, command.time, source, rules)
             except Malformed:

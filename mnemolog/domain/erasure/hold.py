@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 
 from mnemolog.domain.aggregates import (
@@ -119,13 +119,19 @@ DELETING_FACTS = frozenset(
 
 def refusal(reader: StateReader, context: DecisionContext, command: Command) -> Rejected | None:
     """Return a rejection if a hold in the command's slot keeps its target, otherwise None."""
+    holding_tenants = list_holding_tenants(reader, context.slot, context.tenant, command)
+    return person.is_held() if context.tenant in holding_tenants else None
+
+
+def list_holding_tenants(reader: StateReader, slot: int, tenant: str, command: Command) -> Iterator[str]:
+    """Yield the tenant of each hold in a slot that matches what a command of `tenant` would delete.
+
+    It may be another tenant: tenants share slots, and the mark of a participant has only the name.
+    """
     if DELETES[type(command)] is not Deletes.ITS_TARGET or _continues_erasure(command):
-        return None
-    if not reader.list_owned(person.make_hold_mark(reader, context.slot), 1):
-        return None
-    marks = filter(None, _list_target_marks(reader, context.tenant, command))
-    is_kept = any(reader.list_owned(person.make_hold_mark(reader, context.slot, mark), 1) for mark in marks)
-    return person.is_held() if is_kept else None
+        return
+    if reader.list_owned(person.make_hold_mark(reader, slot), 1):
+        yield from _list_tenants(reader, slot, _list_target_marks(reader, tenant, command))
 
 
 def deletes_held_data(
@@ -137,15 +143,17 @@ def deletes_held_data(
         return False
     tenant = facts[0].tenant
     slot = person.list_hold_slots(tenant, partitions)[partition]
-
-    def has_hold(mark: bytes) -> bool:
-        # Tenants may share the slot, and the mark of a participant does not include the tenant.
-        notes = reader.list_owned(person.make_hold_mark(reader, slot, mark), _ALL_ROWS)
-        return any(tenant_of(note.stream) == tenant for note in notes)
-
     if not reader.list_owned(person.make_hold_mark(reader, slot), 1):
         return False
-    return any(has_hold(mark) for fact in deletions.values() for mark in _list_person_marks(reader, fact) if mark)
+    marks = (mark for fact in deletions.values() for mark in _list_person_marks(reader, fact))
+    return tenant in _list_tenants(reader, slot, marks)
+
+
+def _list_tenants(reader: StateReader, slot: int, marks: Iterable[bytes]) -> Iterator[str]:
+    """Yield the tenant of each hold in a slot on one of these marks."""
+    for mark in filter(None, marks):
+        for note in reader.list_owned(person.make_hold_mark(reader, slot, mark), _ALL_ROWS):
+            yield tenant_of(note.stream)
 
 
 def _continues_erasure(command: Command) -> bool:

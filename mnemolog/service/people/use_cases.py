@@ -1,6 +1,7 @@
 """Use cases about people: list, show, export, hold and erase them.
 
 A person's credential can only see this person. It cannot erase the person, because that also changes others' spaces.
+It sees a legal hold, but not the operator's reason.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class People(UseCases):
         if not person.known:
             raise _make_unknown_person_error([])
         self.ports.record_usage(ctx, "read", 1, invoker=request.user)
-        return _make_person(person)
+        return _make_person(ctx, person)
 
     @use_case()
     async def export(self, ctx: Context, request: PersonRef) -> PersonCopy:
@@ -81,6 +82,8 @@ class People(UseCases):
         user = request.user
         ctx.principal.require_access(user, _NOUN)
         copy = await self.ports.people.views.copy(ctx.tenant, user)
+        if ctx.principal.user is not None:
+            copy.get("hold", {}).pop("reason", None)
         copy["searches"] = await self._find_searches(ctx, user)
         similar, compared = await self._find_similar(ctx, user, _MAX_COMPARED_NAMES)
         if not any(rows for rows in copy.values() if isinstance(rows, list)):
@@ -155,7 +158,7 @@ class People(UseCases):
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
             raise _make_unknown_person_error([])
         await people.holds.place(ctx, user, request.reason)
-        person = _make_person(await people.views.person(ctx.tenant, user))
+        person = _make_person(ctx, await people.views.person(ctx.tenant, user))
         return Held(**person.model_dump(include=None if ctx.principal.sees(user) else {"user", "hold"}))
 
     @use_case("admin")
@@ -235,7 +238,7 @@ def _make_unknown_person_error(similar: list[str]) -> ServiceError:
     return ServiceError(Reason.NOT_FOUND, f"nothing is kept of this person{hint}")
 
 
-def _make_person(person: KnownPerson) -> Person:
+def _make_person(ctx: Context, person: KnownPerson) -> Person:
     def format_row(row: NamedTuple) -> dict[str, Any]:
         return {name: to_text(value) if name == "created" else value for name, value in row._asdict().items()}
 
@@ -244,4 +247,6 @@ def _make_person(person: KnownPerson) -> Person:
         format_row(session) | {"said": len(session.said), "sequences": session.said} for session in person.sessions
     ]
     hold = None if person.hold is None else format_row(person.hold)
+    if hold and ctx.principal.user is not None:
+        hold["reason"] = None
     return Person.model_validate({"user": person.user, "hold": hold, "sessions": sessions, **fields})

@@ -11,7 +11,10 @@ import pytest
 
 from mnemolog.audit.verification.partition import Check, PartitionReport, verify_partition
 from mnemolog.audit.verification.rederivation import candidates
+from mnemolog.domain.aggregates.person import is_held
 from mnemolog.domain.codec import decode_fact, encode_command
+from mnemolog.domain.erasure import hold
+from mnemolog.domain.values.ids import slot_in
 from mnemolog.domain.values.records import CONTROL_KEY, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
@@ -22,7 +25,15 @@ from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
 from tests.support.histories import Told
-from tests.support.sample_commands import add_memory, delete_memory
+from tests.support.pipeline import Pipeline
+from tests.support.sample_commands import (
+    add_memory,
+    create_session,
+    create_space,
+    delete_memory,
+    delete_session,
+    hold_person,
+)
 from tests.support.system.sequencers import envelope
 
 pytestmark = pytest.mark.unit
@@ -125,3 +136,17 @@ def test_what_was_decided_before_ids_were_unique_is_no_difference() -> None:
         assert (result.found.said, result.derived) == ([], 3)
 
     asyncio.run(story())
+
+
+def test_what_the_hold_of_a_namesake_once_refused_is_no_difference(monkeypatch) -> None:
+    """Up to 0.3.0, a hold in another tenant refused the deletion; now it is accepted."""
+    line = Pipeline(log=Keeping)
+    space = line.say(create_space("support"), tenant="bolt")
+    session = line.say(create_session(space, "support", participants=["ann"]), tenant="bolt")
+    line.say(hold_person(slot=slot_in(space)))
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(hold, "refusal", lambda *_: is_held())
+        line.ask(delete_session(space, session, "support"), tenant="bolt")
+    line.say(delete_session(space, session, "support"), tenant="bolt")
+    result = asyncio.run(look(line.log, candidates(Rules())))
+    assert (result.found.said, result.derived) == ([], 4)

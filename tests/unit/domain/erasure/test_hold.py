@@ -85,3 +85,15 @@ def test_guarantee_7_no_name_is_left_of_a_hold_or_an_erasure() -> None:
     line.say(close_person(line.say(erase_person("zz-ann"))))
     line.log.compact(0, nulls=True)
     assert "zz-" not in str([record.value for record in line.facts()])
+
+
+def test_a_hold_does_not_keep_the_data_of_a_namesake_in_another_tenant() -> None:
+    """Tenants share slots. A hold of their own tenant still keeps it, behind the other one."""
+    line = Pipeline()
+    space = line.say(create_space("support"), tenant="bolt")
+    first, second = (line.say(create_session(space, "support", participants=["ann"]), tenant="bolt") for _ in range(2))
+    line.say(hold_person(slot=slot_in(space)))
+    line.say(delete_session(space, first, "support"), erase("session", first), tenant="bolt")
+    held = line.say(hold_person(slot=slot_in(space)), tenant="bolt")
+    assert line.ask(delete_session(space, second, "support"), tenant="bolt").reason is Reason.HELD
+    line.say(close_person(held), erase("space", space), tenant="bolt")

@@ -202,6 +202,18 @@ def test_a_hold_outlives_every_deletion_until_it_is_released(town: Town) -> None
     assert server.sap("DELETE", "/people/ann").status_code == 202
 
 
+@pytest.mark.parametrize("path", ["/people/ann", "/people/ann/export"])
+def test_a_held_person_sees_the_hold_but_not_its_reason(town: Town, path: str) -> None:
+    """Neither with her own token, nor in a program's call for her. The program itself sees it."""
+    server = served(town)
+    server.sap("PUT", "/people/ann/hold", json={"reason": "suspected fraud"})
+    for headers in ({"authorization": f"Token {API_TOKEN}"}, {"mnemolog-user": "ann"}):
+        answer = server.sap("GET", path, headers=headers)
+        assert answer.json()["hold"]["created"]
+        assert "fraud" not in answer.text
+    assert server.sap("GET", path).json()["hold"]["reason"] == "suspected fraud"
+
+
 def test_an_erasure_that_was_cut_short_goes_on_by_itself(town: Town) -> None:
     """The note in the log is enough: the next look of the retention worker does the rest, and takes the name."""
     note = town.say(erase_person())
