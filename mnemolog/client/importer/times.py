@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 from mnemolog.domain.values.errors import Malformed
 
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)?")
 _DAY_AND_MONTH = re.compile(r"(?<![\d:./-])(\d{1,2})([./-]) ?(\d{1,2})\2 ?\d{2,4}\b")
+_YEAR_FIRST = re.compile(
+    r"(?<![\d:./-])(?P<year>\d{4}) ?(?:(?P<sign>[./-])|[年년]) ?(?P<month>\d\d?) ?(?(sign)(?P=sign)|[月월]) ?"
+    r"(?P<day>\d\d?)(?![\d:])(?:\.| ?[日일])?"
+)
 _OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
 """dateutil reads GMT+2 as POSIX does, with the sign reversed; and a zone's long name not at all."""
 _ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
@@ -59,18 +63,23 @@ def _parse_text(text: str, *, day_first: bool | None) -> datetime:
             return datetime.fromisoformat(text)
     from dateutil.parser import parse
 
-    day_first = _is_day_first(text, given=day_first)
-    text = _OFFSET.sub("", re.sub(r"(\d+)年(\d+)月(\d+)日", r"\1-\2-\3 ", text))
+    text, day_first = _settle_order(_OFFSET.sub("", text), day_first=day_first)
     moment: datetime = parse(text, default=datetime(1, 1, 1, tzinfo=UTC), dayfirst=day_first, tzinfos=_find_offset)
     if moment.year == 1:  # the text names no year
         raise ValueError(text)
     return moment
 
 
-def _is_day_first(text: str, *, given: bool | None) -> bool:
-    date_match = _DAY_AND_MONTH.search(text)
-    if date_match is None:
-        return False
+def _settle_order(text: str, *, day_first: bool | None) -> tuple[str, bool]:
+    """Return the text for dateutil, and whether its day precedes its month. After a leading year, it never does."""
+    leading, trailing = _YEAR_FIRST.search(text), _DAY_AND_MONTH.search(text)
+    if leading and not (trailing and trailing.start() < leading.start()):
+        day = date(*map(int, leading.group("year", "month", "day")))  # dateutil would swap a month above 12.
+        return f"{text[: leading.start()]}{day} {text[leading.end() :]}", False
+    return text, trailing is not None and _is_day_first(trailing, given=day_first)
+
+
+def _is_day_first(date_match: re.Match[str], *, given: bool | None) -> bool:
     if given is not None:
         return given
     first = int(date_match[1])

@@ -342,8 +342,20 @@ def test_times_are_read_in_common_spellings(value):
     assert parse_time(value) == AT
 
 
+@pytest.mark.parametrize("day_first", [None, True, False])
+@pytest.mark.parametrize(
+    "value",
+    [
+        *("2026. 5. 4. 15:30", "2026.05.04. 15:30:00", "Mon 2026. 5. 4. 15:30", "2026/5/4 15:30", "2026/ 5/ 4 3:30 PM"),
+        *("2026-5-4T15:30Z", "2026年5月4日15:30", "2026년 5월 4일 15:30", "15:30 2026. 5. 4."),
+    ],
+)
+def test_a_date_with_a_leading_year_is_never_read_day_first(value, day_first):
+    assert parse_time(value, day_first=day_first) == "2026-05-04T15:30:00+00:00"
+
+
 def test_a_time_is_never_guessed():
-    for value in ("01/02/2024", "yesterday", "10:30", "2024-07-23 10:30 IST"):
+    for value in ("01/02/2024", "2024.23.07", "2024-23-07", "yesterday", "10:30", "2024-07-23 10:30 IST"):
         with pytest.raises(Malformed, match=value):
             parse_time(value)
     assert [parse_time("01/02/2024", day_first=first)[:10] for first in (True, False)] == ["2024-02-01", "2024-01-02"]
