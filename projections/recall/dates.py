@@ -1,4 +1,4 @@
-"""Find the times that a query names, in the languages of `languages.py`, counted from a moment in its zone."""
+"""Find the times that a query names, in the languages of `languages`, counted from a moment in its zone."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.ports.search import Period
 from mnemolog.domain.values.times import from_datetime
-from mnemolog.projections.recall.languages import CHINESE, ENGLISH, Language
+from mnemolog.projections.recall.languages import CHINESE, ENGLISH, JAPANESE, Language
 from mnemolog.projections.words.terms import normalize_text
 
 Days = tuple[date, date]
@@ -20,7 +20,9 @@ Days = tuple[date, date]
 _DAY, _WEEK, _MONTH, _YEAR, _WEEKEND = range(5)
 _UNIT_DAYS = (1, 7, 31, 366, 7)
 _SATURDAY = 5
-_DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2}
+_DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
+_WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
+_UNITS_AGO = {"this": "0", "before_last": "2"}
 _OPEN_KINDS = frozenset({"today", "this", "weekday"})
 """These may mean what is still to come."""
 _MOST_MENTIONS = 4
@@ -31,7 +33,7 @@ _ENGLISH_DAYS = (
     | {f"twenty{joint}{word}": day for day, word in enumerate(_ORDINALS[:9], 21) for joint in ("-", " ")}
     | {"thirtieth": 30, "thirty-first": 31, "thirty first": 31}
 )
-_CHINESE_DAYS = {
+_HAN_DAYS = {
     tens + ones: 10 * ten + one
     for ten, tens in enumerate(("", "十", "二十", "三十"))
     for one, ones in enumerate(("", *"一二三四五六七八九"))
@@ -64,7 +66,7 @@ class _Grammar:
         self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
         self._groups["count"] += r"|\d{1,3}"
         self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
-        self.day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _CHINESE_DAYS}.get(language, {})
+        self.day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _HAN_DAYS, JAPANESE: _HAN_DAYS}.get(language, {})
         self._groups["day"] += "".join(f"|{word}" for word in sorted(self.day_words, key=len, reverse=True))
         self.dates = [self._compile(pattern) for pattern in language.dates]
         self.times = {kind: self._compile(pattern) for kind, pattern in language.times.items()}
@@ -137,10 +139,10 @@ def _count_back(kind: str, match: re.Match[str], grammar: _Grammar, today: date)
         return _span(today - timedelta(_DAYS_AGO[kind]), 1)
     if "weekday" in parts:
         days_since = today.weekday() - grammar.numbers["weekday"][parts["weekday"]]
-        back = days_since + 7 if kind == "weekday_of_last_week" else days_since % 7 or 7
+        back = days_since + 7 * _WEEKS_AGO[kind] if kind in _WEEKS_AGO else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
     unit = grammar.numbers["unit"][parts["unit"]]
-    count_text = parts.get("count", "0" if kind == "this" else "1")
+    count_text = parts.get("count", _UNITS_AGO.get(kind, "1"))
     count = int(count_text) if count_text.isdigit() else grammar.numbers["count"][count_text] + 1
     if kind == "recent" and unit != _WEEKEND:
         return today - timedelta(count * _UNIT_DAYS[unit]), today + timedelta(1)

@@ -8,6 +8,8 @@ from functools import cache
 from mnemolog.projections.recall.languages import (
     CHINESE,
     ENGLISH,
+    JAPANESE,
+    KOREAN,
     LANGUAGES,
     OTHER_ACKNOWLEDGEMENTS,
     OTHER_GREETINGS,
@@ -16,7 +18,11 @@ from mnemolog.projections.recall.languages import (
 from mnemolog.projections.words.terms import HAN, normalize_text
 
 _WORD = re.compile(rf"[{HAN}]|(?:(?![{HAN}])[^\W_]|[\u0900-\u0dff\u0e31-\u0e4e])+")  # with the vowel signs of Asia
-_HAN_CHARACTER = re.compile(f"[{HAN}]")
+_KANA, _HANGUL = "\u3041-\u30fa\u30fc", "\u1100-\u11ff\uac00-\ud7af"
+_SYLLABLE = re.compile(f"[{_KANA}{_HANGUL}]")
+_SCRIPTS = {JAPANESE: re.compile(f"[{_KANA}]"), KOREAN: re.compile(f"[{_HANGUL}]"), CHINESE: re.compile(f"[{HAN}]")}
+"""Japanese and Korean come first, because they also use Chinese characters."""
+_SYLLABLE_GAP = re.compile(f"(?<=[{HAN}{_KANA}{_HANGUL}]) (?=[{HAN}{_KANA}{_HANGUL}])")
 _STRETCHED = re.compile(r"([a-z])\1+")
 _LAUGHTER = re.compile(r"(ha|he|ja){2,}h?")
 QUESTION_MARK = re.compile("[?\uff1f\u061f\u037e]|;(?<=[\u0386-\u03ce]{2};)")
@@ -86,8 +92,8 @@ def load_vocabulary(language: Language) -> Vocabulary:
 
 
 def split_words(text: str) -> Words:
-    """Return the words of a text without case and accents. Each Chinese character is one."""
-    return tuple(_WORD.findall(normalize_text(text)))
+    """Return the words of a text without case and accents. Each Chinese, Japanese or Korean character is a word."""
+    return tuple(_WORD.findall(_SYLLABLE.sub(r" \g<0> ", normalize_text(text))))
 
 
 @cache
@@ -96,21 +102,23 @@ def _collect_common_words(language: Language) -> frozenset[str]:
 
 
 def detect_languages(words: Words) -> list[Language]:
-    """Return the languages that have the most of these words among their common ones; English first, if it is one."""
-    if any(map(_HAN_CHARACTER.match, words)):
-        return [CHINESE]
+    """Return the language of the words' script, and the spaced languages that know the most of the words."""
+    text = "".join(words)
+    by_script = [language for language, script in _SCRIPTS.items() if script.search(text)][:1]
     counts = {
         language: len(_collect_common_words(language).intersection(words)) for language in LANGUAGES if language.spaced
     }
-    return [language for language, count in counts.items() if count == max(counts.values())]
+    if by_script and not any(counts.values()):
+        return by_script
+    return [*by_script, *(language for language, count in counts.items() if count == max(counts.values()))]
 
 
 def find_subject(words: Words, language: Language) -> list[str]:
-    """Return the words that say what a query is about. Chinese characters that follow each other are joined."""
+    """Return the words that say what a query is about. In an unspaced language, adjacent characters are joined."""
     runs = load_vocabulary(language).plain.split(words)
     if language.spaced:
         return [word for run in runs for word in run]
-    return [word for run in runs for word in re.sub(f"(?<=[{HAN}]) (?=[{HAN}])", "", " ".join(run)).split()]
+    return [word for run in runs for word in _SYLLABLE_GAP.sub("", " ".join(run)).split()]
 
 
 def has_question(text: str) -> bool:

@@ -20,12 +20,15 @@ SMALL_TALK = (
     "hi|Heyyy there!|Good morning, Ada|how are you doing today?|Wie geht's?|hola|Bonne nuit|你好呀|"
     "Olá, tudo bem?|Привет!|こんにちは|Günaydın|"  # noqa: RUF001
     "ok thanks|yes please|👍|Thanks, that's really helpful!|hahaha|hmm okay|Vielen Dank|vale|"
-    "d'accord, merci|好的,谢谢|thanks Ada|...|grazie mille|obrigado|ok, спасибо|ありがとうございます|감사합니다"
+    "d'accord, merci|好的,谢谢|thanks Ada|...|grazie mille|obrigado|ok, спасибо|ありがとうございます|감사합니다|"
+    "お疲れ様でした。|よろしくお願いします|なるほど、そうですね。|お元気ですか?|いつもお世話になっております|"
+    "안녕하세요!|네, 알겠습니다|수고하셨습니다|정말 고마워요 ㅎㅎ|잘 지냈어?"
 )
 REQUESTS = (
     "and for her?|Make it vegan|What about Tuesday?|Und für sie?|那她呢|ok, who am I?|"
     "Who am I?|tea|What is 17 times 23?|Is Nice worth a visit?|Was soll ich backen?|我对什么过敏|"
-    "Thanks! Which wine goes with the fish that I cooked?|Привет, где я живу?"
+    "Thanks! Which wine goes with the fish that I cooked?|Привет, где я живу?|"
+    "はい、犬がいます|いいお店はありますか|ありがとう。娘の名前は?|네 이름이 뭐야?|아이가 아파요|감사 보고서 써 줘"
 )
 LONG = "We will be six people in total, and two of them are still children"
 
@@ -80,6 +83,19 @@ def read(query, days=400):
         ("2025-05-22", 1, "What did we discuss on May twenty-second?|What did I say on the twenty second of May?"),
         ("2025-05-12", 1, "5月12日我们聊了什么|我们2025-05-12聊了什么|五月十二号我说了什么"),
         ("2025-05-12", 1, "Was habe ich am 12.5.2025 gesagt?|¿Qué dije el 12 de mayo?|Qu'ai-je dit le 12 mai 2025 ?"),
+        ("2026-03-11", 1, "今日は何を話しましたか|오늘 무슨 얘기 했지?"),
+        ("2026-03-10", 1, "昨日は何について話しましたか|きのう何話したっけ|어제 우리 무슨 이야기를 했나요?"),
+        ("2026-03-10", 1, "What did we decide yesterday about 김치?"),
+        ("2026-03-09", 1, "一昨日は何を話した?|그저께 내가 뭐라고 했지?"),
+        ("2026-03-08", 1, "3日前に何を話しましたか|3일 전에 무슨 얘기 했어?|大前天我们聊了什么"),
+        ("2026-03-03", 1, "先週の火曜日に何を話した?|지난주 화요일에 무슨 얘기 했지?"),
+        ("2026-03-02", 7, "先週の会話をまとめて|지난주 대화 요약해 줘"),
+        ("2026-02-23", 7, "上上周我们聊了什么|先々週は何を話した?|지지난주에 무슨 얘기 했지?"),
+        ("2026-02-23", 7, "What did we discuss the week before last?|Was haben wir vorletzte Woche besprochen?"),
+        ("2026-02-24", 1, "上上周二我们聊了什么"),
+        ("2026-02-01", 28, "先月は何を話しましたか|지난달에 무슨 얘기 했어?"),
+        ("2025-05-12", 1, "5月12日に何を話しましたか|2025년 5월 12일에 무슨 얘기 했지?|2025. 5. 12. 대화 요약해 줘"),
+        ("2026-03-03", 3, "3月3日から3月5日まで何を話した?|3월 3일부터 3월 5일까지 무슨 얘기 했지?"),
         ("2026-03-03", 3, "What did we discuss between March 3 and March 5?|Recap our chats from 3 March to 5 March"),
         ("2026-03-03", 3, "Was habe ich vom 3. März bis 5. März gesagt?|从3月3日到3月5日我们聊了什么"),
         ("2026-03-09", 2, "What did I say between Monday and yesterday?|¿Qué dije desde el lunes hasta ayer?"),

@@ -1,0 +1,71 @@
+"""The words and patterns of English."""
+
+from mnemolog.projections.recall.languages.language import Language
+
+ENGLISH = Language(
+    greetings="""hi hello hey heya hiya howdy yo greetings morning evening good_morning good_afternoon good_evening
+        good_day good_night goodnight night bye goodbye see_you see_ya see_you_tomorrow see_you_next_time cya later
+        take_care talk_soon talk_later talk_to_you how_are_you how_are_you_doing how_are_you_today how_are_things
+        how's_it_going how_is_it_going how_have_you_been how's_your_day how_is_your_day what's_up whats_up sup
+        nice_to_meet_you nice_to_see_you have_a_nice_day have_a_good_day have_a_great_day have_a_good_one
+        have_a_nice_weekend have_a_good_weekend long_time_no_see welcome_back i'm_back how_are_you_doing_today
+        how's_it_going_today how_was_your_day what's_new how_do_you_do hope_you're_well hope_you_are_well""",
+    thanks="thanks thank_you thank_u thx ty tysm cheers appreciate appreciated",
+    acknowledgements="""ok okay okey k kk alright all_right right yes yeah yep yup yea no nope nah sure fine good great
+        cool nice perfect awesome excellent wonderful brilliant amazing fantastic lovely super sweet neat interesting
+        exactly correct true indeed agreed agree absolutely definitely certainly totally of_course got_it gotcha i_see
+        i_know understood understand noted makes_sense make_sense sounds_like_a_plan fair fair_enough works worked
+        helps helped helpful useful done will_do do_it do_that go_on go_ahead go_for_it carry_on keep_going continue
+        proceed next more tell_me_more please pls sorry my_bad oops no_problem no_worries np never_mind nevermind
+        nvm welcome why_not maybe not_really not_now not_yet love_it like_it wow whoa oh ah aha hm mhm uh huh um haha
+        hehe lol lmao omg yay that's_all that's_it that's_enough job_well_done good_job great_job good_idea
+        good_point good_to_know lgtm""",
+    fillers="""a an the i you u it that this there is are was am be s m re ll d ve t so very much lot lots many really
+        just too all for and but then now again well sounds looks seems to me your help do let soon everyone
+        friend mate man as always anyway quite pretty enough bunch million ton one""",
+    function_words="""what which who whom whose when where why how my mine myself yours he him his she her hers its we
+        us our ours they them their these those some any each every both other such been being does doing don doesn
+        didn isn have has having can could shall should will would might must of in on at from by with about into
+        over up down out off through during between or if than because while here also not no anything something
+        everything thing things stuff else give show list get make write explain need want like know think
+        main key briefly brief short quick exactly together around remind""",
+    talking="""talk talked talking discuss discussed discussing discussion discussions say said saying tell told
+        telling mention mentioned ask asked asking chat chats chatted chatting conversation conversations speak spoke
+        spoken speaking decide decided decision decisions agree agreed cover covered wrote message messages topic
+        topics subject subjects question questions summarize summarise summary recap go_over went_over bring_up
+        brought_up come_up came_up share shared""",
+    past="did was were had happen happened remember recall work worked working earlier back",
+    since="since",
+    between="between from to until till through",
+    counts="one/a/an two/a_couple_of three/a_few four five six seven eight nine ten eleven twelve thirteen fourteen",
+    units="day/days week/weeks month/months year/years weekend/weekends",
+    weekdays="monday tuesday wednesday thursday friday saturday sunday",
+    months="""january/jan february/feb march/mar april/apr may june/jun july/jul august/aug september/sep/sept
+        october/oct november/nov december/dec""",
+    dates=(
+        r"<year>[./] ?<number>[./] ?<day>",
+        r"<year>-<number>(?:-<day>)?",
+        r"<day>(?:st|nd|rd|th)?\.? (?:of )?<month>(?:\.?,? ?<year>)?",
+        r"<month>\.? (?:the )?<day>(?:st|nd|rd|th)?(?:,? ?<year>)?",
+        r"<month>\.?,? (?:of )?<year>",
+        r"(?:in|during|early|late|mid|last|of)[ -]<month>",  # Alone, "May" and "June" are often no months.
+        r"(?:in|during) <year>",
+    ),
+    times={
+        "future": r"(?:next|every|each|coming) <weekday>",
+        "last_time": r"(?<!the )last time|last time we|(?:last|previous) (?=chat|conversation|talk)\w+"
+        r"|(?:our|the) (?:last|previous) session|(?:leave|left) off",
+        "two_days_ago": r"day before yesterday",
+        "yesterday": r"yesterday(?: morning| afternoon| evening)?|last night",
+        "today": r"today|this (?:morning|afternoon|evening)|tonight",
+        "before_last": r"<unit> before last",
+        "ago": r"<count> <unit> (?:ago|back)",
+        "recent": r"(?:past|(?<=in the )last|(?<=over the )last|last(?= \w+ (?:day|week|month|year)s))"
+        r" (?:<count> )?<unit>",
+        "weekday_of_last_week": r"<weekday> (?:of )?last week",
+        "last_weekday": r"(?:last|past) <weekday>",
+        "last": r"(?:last|previous|(?:over|at|on) the(?= weekend)) <unit>",
+        "this": r"this <unit>",
+        "weekday": r"<weekday>(?: morning| afternoon| evening| night)?",
+    },
+)

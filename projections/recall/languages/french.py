@@ -1,0 +1,47 @@
+"""The words and patterns of French."""
+
+from mnemolog.projections.recall.languages.language import Language
+
+FRENCH = Language(
+    greetings="""bonjour bonsoir salut coucou bonne_nuit bonne_journée bonne_soirée au_revoir à_bientôt à_plus
+        à_demain ça_va comment_ça_va comment_vas_tu comment_allez_vous""",
+    thanks="merci",
+    acknowledgements="""oui ouais non si d'accord dac bien bon parfait génial excellent entendu compris je_vois
+        exactement voilà bien_sûr ça_marche vas_y allez_y continue continuez s'il_te_plaît s'il_vous_plaît stp svp
+        de_rien pardon désolé volontiers nickel mdr""",
+    fillers="très beaucoup mille et mais alors c est ça tout pour ton votre aide encore j ai à toi vous",
+    function_words="""le la les l un une des du de d je tu il elle on nous ils elles me m te t se s moi lui mon ma mes
+        notre nos ce cet cette que qu quoi qui quel quelle quels quelles quand où comment pourquoi au aux en dans sur
+        avec par ou ne n pas suis sommes sont as a avons avez ont peux dois y dont donne rappelle""",
+    talking="""parlé discuté dit raconté mentionné demandé décidé convenu abordé évoqué écrit parlions conversation
+        discussion sujet sujets résume résumé""",
+    past="était étais avait fait passé souviens travaillé",
+    since="depuis",
+    between="entre jusqu au",
+    counts="un/une deux trois/quelques quatre cinq six sept huit neuf dix onze douze treize quatorze",
+    units="jour/jours semaine/semaines mois an/ans/année/années week-end/weekend",
+    weekdays="lundi mardi mercredi jeudi vendredi samedi dimanche",
+    months="janvier février mars avril mai juin juillet août septembre octobre novembre décembre",
+    dates=(
+        r"<day>/<number>/<year>",
+        r"<day>(?:er)? <month>(?: <year>)?",
+        r"<month> <year>",
+        r"(?:en|début|fin|mi)[ -]<month>",
+        r"en <year>",
+    ),
+    times={
+        "future": r"(?:chaque |(?=\w+ prochain))<weekday>",
+        "last_time": r"dernière (?:fois(?! qu)|conversation|discussion)",
+        "two_days_ago": r"avant[ -]hier",
+        "yesterday": r"hier(?: matin| soir)?",
+        "today": r"aujourd'hui|ce (?:matin|soir)|cet après-midi",
+        "ago": r"il y a <count> <unit>",
+        "recent": r"(?:<count> )?derni(?:er|ère)s <unit>",
+        "weekday_of_last_week": r"<weekday> de la semaine (?:dernière|passée)",
+        "last_weekday": r"<weekday> (?:dernier|passé)",
+        "before_last": r"avant-derni(?:er|ère) <unit>",
+        "last": r"<unit> (?:dernier|dernière|passée?)",
+        "this": r"(?:ce|cette) <unit>(?:-ci)?",
+        "weekday": r"<weekday>",
+    },
+)

@@ -1,0 +1,45 @@
+"""The form in which a language's words and patterns are written.
+
+Lists are separated by spaces, and `_` stands for a space within a phrase. Case and accents are ignored. Patterns are
+regular expressions in lower case. Those of times have the placeholders `<count>`, `<unit>`, `<weekday>`, `<day>`,
+`<month>`, `<number>` (of a month) and `<year>`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class Language:
+    """What recall knows of one language."""
+
+    spaced: bool = True
+    """Whether spaces separate its words."""
+    greetings: str
+    """Greetings and farewells."""
+    thanks: str
+    acknowledgements: str
+    fillers: str
+    """Words that may stand in small talk, and that name no subject."""
+    function_words: str
+    """Further words that name no subject, but make a request of small talk."""
+    talking: str
+    """Words for the conversation itself: "What did we discuss?" names no subject."""
+    past: str
+    """Further words that name no subject, and show that a question looks back."""
+    since: str
+    """Words that make a time last until now."""
+    between: str
+    """Words that make two times the ends of one period."""
+
+    counts: str
+    """The numbers from one on. Here and in the next three lists, `/` separates the forms of one entry."""
+    units: str
+    """Day, week, month, year, weekend."""
+    weekdays: str
+    months: str
+    dates: tuple[str, ...]
+    """The most exact first."""
+    times: dict[str, str]
+    """A pattern for each kind of relative time that `dates.py` knows. They are tried in this order."""
