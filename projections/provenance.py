@@ -8,7 +8,7 @@ from typing import NamedTuple, cast
 
 from mnemolog.domain.aggregates.memory import SUPERSEDED
 from mnemolog.domain.erasure.owner import is_visible
-from mnemolog.domain.ports.queries import MemoryRow, MessageRow, list_pieces
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, list_pieces
 from mnemolog.domain.ports.storage import Row, Store
 from mnemolog.domain.values.ids import parse_id, partition_of, slot_in, slot_of
 from mnemolog.domain.values.streams import tenant_of
@@ -83,6 +83,14 @@ class Provenance:
         )
         rows = await self._drop_hidden(tenant, [partition], [row for _, _, row in page])
         return cast("MessageRow", rows[0]) if rows else None
+
+    async def find_by_receipt(self, tenant: str, chat: Filter, receipt: str) -> Sequence[MessageRow]:
+        """Return the owner's messages that have the ref of a receipt, or that keep the receipt."""
+        owner = chat.agent or "", chat.invoker or ""
+        partition = partition_of(slot_of(tenant, *owner), self.partitions)
+        index = keys.receipt(tenant, *owner, receipt)
+        page = await self._store.page(partition, index, limit=_EARLIER_MESSAGES, newest_first=True)
+        return cast("Sequence[MessageRow]", await self._drop_hidden(tenant, [partition], [row for _, _, row in page]))
 
     async def find_earlier(self, tenant: str, message: MessageRow) -> Sequence[MessageRow]:
         """Return the last few messages before one, oldest first."""

@@ -76,7 +76,8 @@ def _format_message(message: Message) -> str:
     """Indent the text, so that none of its lines can pass for another message's heading."""
     speaker = f"{message.role} {message.name}" if message.name else message.role
     heading = f"{_format_time(message.created)}  {speaker}  {message.id}{'  (withdrawn)' if message.withdrawn else ''}"
-    lines = [heading, *(f"    {line.expandtabs(4)}" for line in message.text.splitlines())]
+    text = "\n".join(filter(None, [message.text, *(f"calls {call.name}({call.arguments})" for call in message.calls)]))
+    lines = [heading, *(f"    {line.expandtabs(4)}" for line in text.splitlines())]
     return "".join(f"{escape_controls(line)}\n" for line in lines)
 
 

@@ -54,6 +54,7 @@ from mnemolog.client.models import (
     Person,
     Role,
     SpokenIn,
+    ToolCall,
     Version,
 )
 from mnemolog.client.options import NewMemory
@@ -61,7 +62,7 @@ from mnemolog.client.person_import import Imported
 from mnemolog.client.recall import Context, ContextItem, GivenItem, GivenItems, MessageHit, MessageHits
 from mnemolog.client.retention import RetentionPolicy, RetentionPreview
 from mnemolog.client.synchronous import Conversation, Memory, UserMemory
-from mnemolog.client.turns import AsyncTurn, BegunTurn, Turn
+from mnemolog.client.turns import AsyncTurn, BegunTurn, HeldState, Turn
 from mnemolog.domain.values.errors import Corrupt, FolderInUse, MnemologError, Unavailable
 
 __all__ = [
@@ -88,6 +89,7 @@ __all__ = [
     "Given",
     "GivenItem",
     "GivenItems",
+    "HeldState",
     "Hit",
     "Hits",
     "Imported",
@@ -110,6 +112,7 @@ __all__ = [
     "Role",
     "SpokenIn",
     "TooLarge",
+    "ToolCall",
     "Turn",
     "Unavailable",
     "UndoAnswer",

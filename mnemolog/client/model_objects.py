@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Mapping
+from dataclasses import asdict, is_dataclass
 from typing import Any
 
 from mnemolog.client.errors import Invalid
@@ -51,6 +53,23 @@ def prepare_reply(reply: Any) -> Json:
     except ValueError as error:
         detail = f"answer: {error}"
         raise Invalid(detail) from None
+
+
+def prepare_result(result: Any) -> str:
+    """Return a tool's result as a text: a text as it is, and anything else as JSON. Raises Invalid."""
+    if isinstance(result, str):
+        return result
+    try:
+        return json.dumps(_dump_nested(result), ensure_ascii=False, default=_describe_value)
+    except (TypeError, ValueError, RecursionError) as error:
+        detail = f"results: a result must be a text, or a value that JSON can hold: {error}"
+        raise Invalid(detail) from None
+
+
+def _describe_value(value: Any) -> Any:
+    if is_dataclass(value) and not isinstance(value, type):
+        return asdict(value)
+    return "[file]" if isinstance(value, bytes | bytearray) else str(value)
 
 
 def _dump_nested(value: Any, depth: int = 0) -> Any:

@@ -11,7 +11,9 @@ from operator import itemgetter
 from typing import Any
 
 from mnemolog.domain.ports.audit import Earlier
+from mnemolog.domain.refs import RECEIPTS
 from mnemolog.domain.renaming import is_renaming
+from mnemolog.domain.transcript import order_rows
 
 
 def changeable(copy: Mapping[str, Any]) -> Collection[str]:
@@ -93,9 +95,10 @@ def _format_messages(messages: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         conversations: dict[str, list[Mapping[str, Any]]] = {}
         for row in rows:
             conversations.setdefault(row["group"], []).append(row)
+        conversations.pop(RECEIPTS, None)
         for conversation in conversations.values():
             yield f"Conversation of {_format_day(conversation[0])}"
-            yield from _format_rows(conversation)
+            yield from _format_rows(order_rows(conversation))
     if any(row.get("withdrawn") for row in messages):
         yield "A withdrawn message is still stored, but no agent is reminded of it."
         yield ""

@@ -184,7 +184,7 @@ class MessageTable:
             return np.zeros(len(self), bool)
         recent: Mask = self.number > self._last_number[question.ongoing] - question.skip_last
         recent &= self.conversation == self.conversations[question.ongoing]
-        return recent
+        return recent & ~np.isin(self.number, question.unseen_numbers) if question.unseen_numbers else recent
 
 
 def select_top(scores: Scores, count: int) -> Places:

@@ -82,6 +82,11 @@ def titles(tenant: str, agent: str, invoker: str, group: str) -> str:
     return index("titles", tenant, agent, invoker, group)
 
 
+def receipt(tenant: str, agent: str, invoker: str, value: str) -> str:
+    """Return the index of the message that has a program's ref, and of the message that keeps its receipt."""
+    return index("receipt", tenant, agent, invoker, value)
+
+
 def renamings(tenant: str, agent: str, invoker: str, group: str) -> str:
     """Return the index of a conversation's messages that carry nothing but a title."""
     return index("renamings", tenant, agent, invoker, group)

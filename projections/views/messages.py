@@ -1,6 +1,7 @@
 """The view of messages: a row each, listed by tenant, agent, invoker, owner and group in order of creation.
 
-A conversation has a row, too, under the name of its stream (see `conversations.py`).
+A conversation has a row, too, under the name of its stream (see `conversations.py`). That of receipts has
+none, so it is in no list.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from mnemolog.domain.aggregates.message import (
     MessageWithdrawn,
     message_of,
 )
+from mnemolog.domain.refs import RECEIPTS, list_indexed_receipts
 from mnemolog.domain.renaming import is_renaming
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.schema import Json
@@ -42,11 +44,17 @@ def view(fact: Fact) -> Sequence[Op]:
                 Put(key, row),
                 *places(key, "messages", tenant, added.agent, added.invoker, fact.time),
                 Rank(key, "group", group, fact.time),
-                Put(fact.stream, {"agent": added.agent, "invoker": added.invoker, "group": added.group}),
-                Rank(
-                    fact.stream, "recent", keys.by_owner("conversations", tenant, added.agent, added.invoker), fact.time
-                ),
             ]
+            if added.group != RECEIPTS:
+                conversations = keys.by_owner("conversations", tenant, added.agent, added.invoker)
+                ops += [
+                    Put(fact.stream, {"agent": added.agent, "invoker": added.invoker, "group": added.group}),
+                    Rank(fact.stream, "recent", conversations, fact.time),
+                ]
+            for nth, receipt in enumerate(list_indexed_receipts(added.group, added.metadata)):
+                ops.append(
+                    Rank(key, f"receipt/{nth}", keys.receipt(tenant, added.agent, added.invoker, receipt), fact.time)
+                )
             if added.title is not None:
                 ops += _index_title(key, row, fact)
             if added.name and added.name != added.invoker and added.role in SPOKEN_ROLES:

@@ -206,7 +206,8 @@ def test_an_imported_answer_still_names_its_question(memory, talk):
     france.finish("Paris.")
     memory.import_person(memory.export(user="ann"), user="bea")
     copy = memory.conversation("chat", user="bea")
-    assert copy.regenerate(copy.messages()[-1].id).question.text == "France?"
+    last_stored = max(copy.messages(), key=lambda message: message.number)
+    assert copy.regenerate(last_stored.id).question.text == "France?"
 
 
 def test_a_folder_regenerates_with_asyncio():

@@ -23,6 +23,7 @@ from mnemolog.domain.values.times import to_text
 
 Standing = Literal["current", "kept", "removed", "undone"]
 """What a memory is apart from its lineage and its expiry. `kept`: current although it has a successor."""
+_ABANDONMENT_END = "0" * 12
 
 
 class UndoTarget(memory.Owner):
@@ -82,6 +83,16 @@ class Undo(Command):
 def name_reversal(tenant: str, undo_id: str) -> str:
     """Return the id of the undo that reverses another. No other undo reinstates the messages of that one."""
     return proposal_id("undo", tenant, undo_id)
+
+
+def mark_abandonment(undo_id: str) -> str:
+    """Return the id for an undo that only leaves a branch of a conversation. The mark needs no field in the facts."""
+    return undo_id[: -len(_ABANDONMENT_END)] + _ABANDONMENT_END
+
+
+def is_abandonment(undo_id: str) -> bool:
+    """Tell whether an undo has only left a branch of a conversation."""
+    return undo_id.endswith(_ABANDONMENT_END)
 
 
 def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decision:

@@ -134,6 +134,8 @@ class MessageQuestion:
     sparing: Sparing | None = None
     withdrawn_numbers: Sequence[int] = ()
     """The last messages of `ongoing` that are withdrawn, so that the caller does not have them either."""
+    unseen_numbers: Sequence[int] = ()
+    """The last messages of `ongoing` that are searched all the same, because the prompt lacks them or has a part."""
     include: Collection[Literal["memories", "messages"]] = ("memories", "messages")
     """What `find_both` searches."""
 

@@ -19,6 +19,7 @@ from mnemolog.service.corrections.echoes import Answer
 from mnemolog.service.corrections.undo_echoes import choose_answers, find_answers, find_other_echoes
 from mnemolog.service.corrections.undo_models import (
     SHOWN_CHARACTERS,
+    Abandonment,
     Action,
     UndoAnswer,
     UndoChange,
@@ -52,7 +53,7 @@ class Planner:
     async def plan(self, selection: Selection) -> None:
         """Fill in the steps, changes, conflicts and answers. Raises ServiceError if it is too much for one undo."""
         request = selection.request
-        answers = await find_answers(self._ports, self._ctx, selection)
+        answers = [] if isinstance(request, Abandonment) else await find_answers(self._ports, self._ctx, selection)
         other_echoes = await find_other_echoes(self._ports, self._ctx, selection) if request.of else set()
         memories, messages = await self._ports.provenance.find_undone(self._tenant, self.id)
         done_ids = {row["id"] for row in memories} | {row["id"] for row in messages}

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Iterable
 
 from mnemolog.domain.aggregates.readings import IMPORTED
+from mnemolog.domain.aggregates.undo import is_abandonment, mark_abandonment
 from mnemolog.domain.values.ids import length_prefixed, parse_id, proposal_id, slot_of
 
 _FINGERPRINT_BITS = 54
@@ -92,7 +93,8 @@ class OwnerIds:
 
     def translate_undo(self, exported: str) -> str:
         """Return an undo's id for this person alone, so that reversing it changes nobody else's data."""
-        return proposal_id("imported undo", *self._person, exported)
+        undo_id = proposal_id("imported undo", *self._person, exported)
+        return mark_abandonment(undo_id) if is_abandonment(exported) else undo_id
 
 
 def _identify_piece(piece: str) -> tuple[int, str]:

@@ -6,7 +6,9 @@ from hypothesis import strategies as st
 
 from mnemolog.domain.model_apis.parts import strip_media
 from mnemolog.domain.speech import NO_WORDS
-from mnemolog.service.turns.prompt import build_prompt
+from mnemolog.service.turns.models import PromptMessage
+from mnemolog.service.turns.prompt import build_dialogue, build_system_text
+from mnemolog.service.turns.window import Choice, choose_limits, list_entries, list_lines
 
 pytestmark = pytest.mark.unit
 MESSAGES = st.fixed_dictionaries(
@@ -24,6 +26,13 @@ def make_rows(*messages):
         {**message, "id": str(number), "number": number, "content": message["content"].format(number)}
         for number, message in enumerate(messages)
     ]
+
+
+def build_prompt(instructions, context, rows, question):
+    lines, date = list_lines(Choice(end=list_entries(rows, choose_limits(None, 10))), None)
+    system = build_system_text(instructions, lines, context)
+    dialogue = build_dialogue(lines, question, date=date, context="")
+    return [PromptMessage(role="system", content=system), *dialogue] if system else dialogue
 
 
 @given(st.lists(MESSAGES, max_size=9), st.sampled_from([None, "Be brief."]), st.sampled_from(["", "Recalled."]))

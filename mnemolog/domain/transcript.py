@@ -1,0 +1,80 @@
+"""Group the messages of a conversation into turns.
+
+1. A turn begins with a message of the person: its question.
+2. A reply belongs to the question that it names. Any other message belongs to the last question before it.
+3. A pending message is hidden until a step or an answer names it. Messages with the same mark are accepted together.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import is_step
+
+PENDING = "mnemolog.pending"
+"""The metadata key of a message that a guard may still stop: true, or a text that several messages share."""
+_TIMESTAMP_CHARACTERS = len("00000000-0000")
+_Item = TypeVar("_Item")
+_Row = TypeVar("_Row", bound=Mapping[str, Any])
+
+
+def split_turns(rows: Sequence[_Row]) -> list[list[_Row]]:
+    """Return the turns of messages that are given in the order of storing."""
+    return _split(rows, lambda row: (row["id"], row["role"], row.get("question")))
+
+
+def order_by_turn(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[_Item]:
+    """Move each reply under its question. `describe` returns a message's id, its role and the id of its question.
+
+    A reply is stored after later questions if turns overlap, or if it was regenerated.
+    """
+    return [item for turn in _split(items, describe) for item in turn]
+
+
+def order_rows(rows: Sequence[_Row]) -> list[_Row]:
+    """Return rows with each reply under its question."""
+    return [row for turn in split_turns(rows) for row in turn]
+
+
+def _split(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, str | None]]) -> list[list[_Item]]:
+    turns: dict[str, list[_Item]] = {}
+    older_turns: dict[str, list[_Item]] = {}
+    first_timestamp = describe(items[0])[0][:_TIMESTAMP_CHARACTERS] if items else ""
+    last_question = ""
+    for item in items:
+        identifier, role, question = describe(item)
+        if role.upper() == "USER":
+            question = last_question = identifier
+        elif question and question not in turns and question[:_TIMESTAMP_CHARACTERS] <= first_timestamp:
+            # Ids begin with their timestamp, so this question precedes all items. A later one would be erased.
+            older_turns.setdefault(question, []).append(item)
+            continue
+        turns.setdefault(question or last_question, []).append(item)
+    return [*(older_turns[question] for question in sorted(older_turns)), *turns.values()]
+
+
+def get_pending_mark(row: Mapping[str, Any]) -> str | None:
+    """Return the mark of a message that was stored as pending, or None. A message that stands alone has its id."""
+    metadata = row.get("metadata") or ""
+    mark = json.loads(metadata).get(PENDING) if PENDING in metadata else None
+    return row["id"] if mark is True else mark if isinstance(mark, str) else None
+
+
+def find_pending(rows: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Return the ids of the pending messages that no reply among `rows` accepts. An empty reply accepts nothing."""
+    marks = {row["id"]: mark for row in rows if (mark := get_pending_mark(row))}
+    accepted = {
+        marks[row["question"]]
+        for row in rows
+        if row.get("question") in marks and row["id"] not in marks and (row["content"] != NO_WORDS or is_step(row))
+    }
+    return {identifier for identifier, mark in marks.items() if mark not in accepted}
+
+
+def drop_pending(rows: Sequence[_Row]) -> list[_Row]:
+    """Return the rows without the pending messages that none of them accepts."""
+    pending_ids = find_pending(rows)
+    return [row for row in rows if row["id"] not in pending_ids]

@@ -1,0 +1,41 @@
+"""Add messages to a conversation, for all use cases that write them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.domain.aggregates import message
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import ConversationName, NewMessage
+from mnemolog.service.models import make_part
+from mnemolog.service.ports import Ports
+from mnemolog.service.written import read_added_messages
+
+
+def resolve_conversation(ctx: Context, request: ConversationName) -> Filter:
+    """Return the filter for the conversation that a request names. Raises ServiceError if it is another person's."""
+    return Filter(request.agent, ctx.principal.require_user(request.user), request.name)
+
+
+async def store_messages(
+    ports: Ports, ctx: Context, chat: Filter, messages: Sequence[NewMessage], question: str | None = None
+) -> list[MessageRow]:
+    """Add messages in one command, and return them. A retry returns those that have not been erased since.
+
+    The replies among them name `question`, if it is given.
+    """
+    parts = []
+    for new in messages:
+        fields = {"question": question} if question and new.role in {"assistant", "tool"} else {}
+        parts.append(_address_to_learner(ctx, make_part(message.NewMessage, new, role=new.role.upper(), **fields)))
+    target = message.Conversation.model_validate({"agent": chat.agent, "invoker": chat.invoker, "group": chat.group})
+    command = message.AddMessages(target=target, parts=tuple(parts))
+    return await read_added_messages(ports, ctx.tenant, command, await ports.bus.send(ctx, command))
+
+
+def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:
+    """Name the endpoint that may read a message, if the caller has its own. Imports are never read unasked."""
+    if ctx.own_learner is None or part.created is not None:
+        return part
+    return part.model_copy(update={"learner": ctx.own_learner})

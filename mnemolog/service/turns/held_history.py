@@ -1,0 +1,227 @@
+"""Keep a conversation in step with the history that a program holds.
+
+A held message is *gone* if its stored message is withdrawn, or if it has a receipt but no message, which is then
+erased. A reply that was never stored is gone with its turn, because it may repeat the other messages of that turn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.refs import RECEIPTS, RECEIPTS_AT_ONCE, REF, get_ref, make_receipt
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls
+from mnemolog.domain.transcript import order_rows
+from mnemolog.domain.values.ids import make_id, proposal_id
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.projections.owner_paging import gather
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.late_echoes import withdraw_late_echo
+from mnemolog.service.conversations.models import Message, NewMessage
+from mnemolog.service.conversations.writing import store_messages
+from mnemolog.service.corrections.abandoning import abandon, is_abandoned, reinstate
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.paging import ROWS_AT_ONCE, iterate_rows, measure_row
+from mnemolog.service.ports import Ports
+from mnemolog.service.turns import pairs
+from mnemolog.service.turns.matching import find_fork, is_ref_match, list_left_behind, match_messages
+from mnemolog.service.turns.models import HeldMessage, HeldState, State
+
+_SPARE_MESSAGES, _ROWS_FOR_A_MESSAGE = 20, 10
+"""Each end of a conversation is read up to twice the held messages and some more, or ten times that with steps."""
+_END_BYTES = 16 << 20
+
+
+class HeldHistory:
+    """A program's history beside its conversation. `compare` comes first, and sets the `matches` and `states`."""
+
+    def __init__(self, ports: Ports, ctx: Context, chat: Filter, messages: Sequence[HeldMessage]) -> None:
+        self._ports = ports
+        self._ctx = replace(ctx, idempotency_key=None, request_bytes=None)  # Each write is idempotent by itself.
+        self._chat = chat
+        self._messages = messages
+        self._receipt_places: set[int] = set()
+        self.rows: list[MessageRow] = []
+        """The stored messages that were compared, in the order of turns."""
+        self.matches: list[MessageRow | None] = []
+        self.states: list[State] = []
+
+    async def compare(self) -> None:
+        """Find the stored message and the state of each held message."""
+        last_rows = await self._read_end(newest_first=True)
+        first_rows = await self._read_end(newest_first=False) if last_rows and last_rows[-1]["number"] else []
+        rows = {row["id"]: row for row in (*first_rows, *last_rows)}
+        refs = set(map(get_ref, rows.values()))
+        missing = [place for place, message in enumerate(self._messages) if message.ref and message.ref not in refs]
+        for found in await self._look_up(missing):
+            rows |= {row["id"]: row for row in found if row["group"] == self._chat.group}
+        self.rows = order_rows(sorted(rows.values(), key=lambda row: row["number"]))
+        self._ports.record_usage(self._ctx, "list", len(rows), agent=self._chat.agent, invoker=self._chat.invoker)
+        held = [
+            message.model_copy(update={"was_stored": True}) if place in self._receipt_places else message
+            for place, message in enumerate(self._messages)
+        ]
+        self.matches = match_messages(held, self.rows)
+        # An undo passes over abandoned messages. So if one has taken a question here, they may be part of it.
+        is_undone = any(row["role"] == "USER" and row.get("withdrawn") and not is_abandoned(row) for row in self.rows)
+        self.states = [
+            _find_state(message, row, is_undone=is_undone) for message, row in zip(held, self.matches, strict=True)
+        ]
+        self._hide_unknown_replies()
+
+    async def follow_branch(self) -> None:
+        """Abandon what the history has left behind, and reinstate an abandoned branch to which it has returned."""
+        returned = [
+            row
+            for message, row, state in zip(self._messages, self.matches, self.states, strict=True)
+            if row and state == "abandoned" and is_ref_match(message, row)
+        ]
+        try:
+            await self._abandon_after_fork(self.matches)
+            if returned:
+                echo_ids = await reinstate(self._ports, self._ctx, returned)
+                for place, row in enumerate(self.matches):
+                    self.states[place] = "gone" if row and row["id"] in echo_ids else self.states[place]
+                # The branch may go further than the history.
+                await self._abandon_after_fork([row and {**row, "withdrawn": False} for row in self.matches])
+        except ServiceError as error:
+            # A message can be withdrawn and reinstated only so often. That must not end the chat.
+            if error.reason is not Reason.VERSION_MISMATCH:
+                raise
+
+    async def store_unknown(self) -> None:
+        """Store the unknown messages in order, but not the program's instructions. Then keep the new receipts."""
+        question = None
+        for place, message in enumerate(self._messages):
+            if self.states[place] == "unknown" and _is_worth_storing(message):
+                await self._store(place, question)
+            if _is_question(message):
+                question = self.matches[place]
+            if self.states[place] == "gone":
+                self._hide_unknown_replies()
+        # Receipts alone must not bring back a person who was erased.
+        if any(self.matches) or any(message.was_stored for message in self._messages):
+            await self._keep_receipts()
+
+    def list_states(self) -> list[HeldState]:
+        """Return the result for each held message."""
+        return [
+            HeldState(ref=message.ref, state=state, id=row["id"] if row else None)
+            for message, row, state in zip(self._messages, self.matches, self.states, strict=True)
+        ]
+
+    def collect_gone_texts(self, end: int) -> dict[str, str]:
+        """Return the texts of the gone messages before a place, for the check of a reply that may repeat them."""
+        texts = {}
+        for place, (message, row) in enumerate(zip(self._messages[:end], self.matches, strict=False)):
+            if self.states[place] == "gone":
+                # An id that no message has counts as erased.
+                texts[row["id"] if row else make_id(0, 0, b"", place)] = message.text
+        return texts
+
+    async def _read_end(self, *, newest_first: bool) -> list[MessageRow]:
+        """Return the messages at one end of the conversation, from the outside in: more for a longer history."""
+        wanted = 2 * len(self._messages) + _SPARE_MESSAGES
+        rows: list[MessageRow] = []
+        spoken_count = size = 0
+        chat = replace(self._chat, newest_first=newest_first)
+        async for row in iterate_rows(self._ports.queries.messages, self._ctx.tenant, chat):
+            rows.append(row)
+            spoken_count += row["role"] != "TOOL" and row["content"] != NO_WORDS
+            size += measure_row(row)
+            if spoken_count >= wanted or len(rows) >= wanted * _ROWS_FOR_A_MESSAGE or size > _END_BYTES:
+                break
+        return rows
+
+    async def _look_up(self, places: Sequence[int]) -> list[Sequence[MessageRow]]:
+        """Return the rows that have the refs at these places, or their receipts. Note the places with a receipt."""
+        found: list[Sequence[MessageRow]] = []
+        for start in range(0, len(places), ROWS_AT_ONCE):
+            receipts = map(self._make_receipt, places[start : start + ROWS_AT_ONCE])
+            found += await gather(
+                self._ports.provenance.find_by_receipt(self._ctx.tenant, self._chat, receipt) for receipt in receipts
+            )
+        for place, rows in zip(places, found, strict=True):
+            self._receipt_places |= {place} if any(row["group"] == RECEIPTS for row in rows) else set()
+        return found
+
+    def _hide_unknown_replies(self) -> None:
+        """Mark the unknown replies to a gone question as gone, and the unknown steps of a gone answer."""
+        starts = [place for place, message in enumerate(self._messages) if _is_question(message)]
+        for start, stop in zip([0, *starts], [*starts, len(self._messages)], strict=True):
+            gone_places = [place for place in range(start, stop) if self.states[place] == "gone"]
+            for place in range(start, stop) if gone_places else ():
+                message = self._messages[place]
+                is_reply = not _is_question(message) and message.role != "system"
+                is_step = message.role != "assistant" or extract_calls(message.metadata)
+                is_tainted = start in gone_places or (is_step and place < gone_places[-1])
+                if self.states[place] == "unknown" and is_reply and is_tainted:
+                    self.states[place] = "gone"
+
+    async def _abandon_after_fork(self, matches: Sequence[MessageRow | None]) -> None:
+        if (fork := find_fork(self._messages, matches, self.rows)) is None:
+            return
+        # A regenerated answer is stored after later turns, so these are read from its question on.
+        start = await pairs.read_question(self._ports, self._ctx.tenant, fork) if "question" in fork else None
+        rows = [start or fork, *await pairs.read_later(self._ports, self._ctx.tenant, start or fork)]
+        # What a concurrent call has stored since the comparison is no part of the branch that was left.
+        newest = max(row["number"] for row in self.rows)
+        left = list_left_behind([row for row in rows if row["number"] <= newest], fork, matches)
+        await abandon(self._ports, self._ctx, left)
+
+    async def _store(self, place: int, question: MessageRow | None) -> None:
+        """Store a message under a key of its ref. That stops concurrent calls, and outlives the receipts by a day."""
+        message = self._messages[place]
+        new = message.model_copy(update={"metadata": {**(message.metadata or {}), REF: message.ref}})
+        key = proposal_id("held", self._chat.agent or "", self._chat.invoker or "", self._make_receipt(place))
+        keyed_ctx = replace(self._ctx, idempotency_key=key)
+        try:
+            rows = await store_messages(self._ports, keyed_ctx, self._chat, [new], question and question["id"])
+        except ServiceError as error:
+            if error.reason is not Reason.KEY_REUSED:
+                raise
+            (found,) = await self._look_up([place])  # A concurrent call has stored it with other fields.
+            rows = [row for row in found if row["group"] == self._chat.group]
+        self.matches[place] = row = next(iter(rows), None)
+        self.states[place] = "stored" if row else "gone"
+        if row and message.role != "user" and (texts := self.collect_gone_texts(place)):
+            checked = await withdraw_late_echo(self._ports, self._ctx, question, Message.from_row(row), texts)
+            self.states[place] = "gone" if checked.withdrawn else "stored"
+
+    async def _keep_receipts(self) -> None:
+        """Store the receipts that are missing after the last one that exists. An earlier call has kept the others."""
+        receipts = []
+        for place in reversed(range(len(self._messages))):
+            if self.states[place] != "unknown":
+                await self._look_up([place])
+                if place in self._receipt_places:
+                    break
+                receipts.append(self._make_receipt(place))
+        receipts.reverse()
+        for start in range(0, len(receipts), RECEIPTS_AT_ONCE):
+            new = NewMessage(
+                role="system", text=NO_WORDS, metadata={RECEIPTS: receipts[start : start + RECEIPTS_AT_ONCE]}
+            )
+            await store_messages(self._ports, self._ctx, replace(self._chat, group=RECEIPTS), [new])
+
+    def _make_receipt(self, place: int) -> str:
+        return make_receipt(self._chat.group or "", self._messages[place].ref or "")
+
+
+def _find_state(message: HeldMessage, row: MessageRow | None, *, is_undone: bool) -> State:
+    if row is None:
+        return "gone" if message.was_stored else "unknown"
+    if not row.get("withdrawn"):
+        return "stored"
+    return "abandoned" if is_abandoned(row) and not is_undone else "gone"
+
+
+def _is_question(message: HeldMessage) -> bool:
+    """Tell whether a held message begins a turn. Some APIs put tool results into a wordless message of the person."""
+    return message.role == "user" and message.text != NO_WORDS
+
+
+def _is_worth_storing(message: HeldMessage) -> bool:
+    return message.role != "system" and (message.text != NO_WORDS or bool(message.metadata))

@@ -1,0 +1,210 @@
+"""Store the replies of a turn: its steps, its answer, and an answer that replaces the earlier ones.
+
+A turn's idempotency key covers all its messages. Each is stored under the key extended by a part of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from itertools import count
+from typing import Any
+
+from mnemolog.domain.aggregates.message import DeleteMessage, MessageTarget
+from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls, get_call_key, is_step, pair_steps
+from mnemolog.domain.values.ids import make_id, proposal_id, slot_in
+from mnemolog.domain.values.outcomes import Reason, Rejected
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.late_echoes import withdraw_late_echo
+from mnemolog.service.conversations.models import Message, MessageId
+from mnemolog.service.conversations.use_cases import Conversations
+from mnemolog.service.conversations.writing import store_messages
+from mnemolog.service.errors import ServiceError, invalid_argument
+from mnemolog.service.models import parse_metadata, parse_request
+from mnemolog.service.ports import Ports
+from mnemolog.service.turns import pairs
+from mnemolog.service.turns.models import NewAnswer
+
+ANSWER_KEY, REPLACEMENT_KEY = "answer", "replacement"
+Texts = Mapping[str, str | None]
+
+
+class Replies:
+    """The replies to one question. Each stored reply is checked against the `texts` that its model had."""
+
+    def __init__(self, ports: Ports, ctx: Context, question: MessageRow, texts: Texts | None = None) -> None:
+        self._ports = ports
+        self._ctx = ctx
+        self._question = question
+        self._texts = texts or {}
+
+    async def store_reply(self, reply: NewAnswer) -> Message:
+        """Store a step or an answer. If a regeneration has finished first, its answer stays and is returned."""
+        if extract_calls(reply.metadata):
+            return await self._store_call(reply)
+        regenerated = await self._read_regenerated()
+        if regenerated is None:
+            answer = await self._store_answer(reply, ANSWER_KEY)
+            # A regeneration erases only the answers before its own, so one that came in between has missed this one.
+            regenerated = await self._read_regenerated()
+            if regenerated is None or regenerated["number"] >= answer.number:
+                return answer
+            await self._remove(answer.id)
+        return Message.from_row(regenerated)
+
+    async def store_replacement(self, reply: NewAnswer, named_ids: Collection[str]) -> Message:
+        """Store a step of a regeneration, or store its answer and then erase the earlier ones."""
+        if extract_calls(reply.metadata):
+            return await self._store_call(reply)
+        answer = await self._store_answer(reply, REPLACEMENT_KEY)
+        await self.remove_replaced(answer, named_ids)
+        return answer
+
+    async def store_results(self, results: Mapping[str, str]) -> list[Message]:
+        """Store the results of calls, by the calls' ids or else their tools' names."""
+        steps = await self._read_steps()
+        paired = [(call, result) for _, call, result in pair_steps(steps) if call]
+        calls = [call for call, _ in paired]
+        keys = dict.fromkeys(call.key for call in calls)
+        if calls and (unknown := results.keys() - keys):
+            detail = f"this turn has no call {min(unknown)!r}; its last calls are {', '.join([*keys][-10:])}"
+            raise invalid_argument(detail, "results")
+        names = {call.name for call in calls if not call.id}
+        fields = {"role": "tool", "question": self._question["id"]}
+        messages = [
+            parse_request(NewAnswer, {**fields, "text": text, "tool_name" if key in names else "tool_call_id": key})
+            for key, text in results.items()
+        ]
+        is_awaited = any(call.key in results and result is None for call, result in paired)
+        return await self._store_steps(messages, steps, is_new=is_awaited)
+
+    async def remove_replaced(self, answer: Message, named_ids: Collection[str]) -> None:
+        """Erase the earlier answers and their steps, if the new answer can stand.
+
+        Answers that name no question are erased only if they are in `named_ids`.
+        """
+        if answer.withdrawn or not answer.text:
+            return
+        old_rows = [
+            row
+            for row in await pairs.read_later(self._ports, self._ctx.tenant, self._question)
+            if row["role"] in {"ASSISTANT", "TOOL"} and row["number"] < answer.number
+            if row.get("question") == self._question["id"] or ("question" not in row and row["id"] in named_ids)
+        ]
+        while old_rows and is_step(old_rows[-1]):  # The steps after the last old answer have led to the new one.
+            old_rows.pop()
+        # The answers go last, so that a retry after a crash can still tell the old steps from the new ones.
+        for row in sorted(old_rows, key=lambda row: not is_step(row)):
+            await self._remove(row["id"])
+
+    async def is_key_spent(self, key_part: str) -> bool:
+        """Tell whether this call's idempotency key has stored an answer, which may be erased by now.
+
+        Only the sequencer still knows. It is sent a command under that key which it must reject in any case: for the
+        key if that is spent, and else because no message has the id. A rejection spends no key.
+        """
+        if self._ctx.idempotency_key is None:
+            return False
+        unused_id = make_id(0, slot_in(self._question["id"]), self._ports.entropy(32), 0)
+        probe = DeleteMessage(target=MessageTarget(message=unused_id))
+        (result,) = await self._ports.bus.send_many(extend_key(self._ctx, key_part), [probe])
+        return isinstance(result, Rejected) and result.reason is Reason.KEY_REUSED
+
+    async def _store_answer(self, reply: NewAnswer, key_part: str) -> Message:
+        # An empty reply must not use up the key of the answer that follows it.
+        keyed_ctx = extend_key(self._ctx, key_part if reply.text != NO_WORDS else f"{key_part} without words")
+        try:
+            (row,) = await self._store(keyed_ctx, [reply])
+        except ServiceError as error:
+            # A retried turn may have asked its model again, and its first answer may have been replaced since.
+            if error.reason not in {Reason.KEY_REUSED, Reason.NOT_FOUND}:
+                raise
+            answers = await pairs.read_answers(self._ports, self._ctx.tenant, self._question)
+            command_ids = {row.get("command") for row in answers}
+            # Earlier releases have not recorded the command, and have replaced no answers.
+            is_retry = self._ports.bus.make_id(keyed_ctx) in command_ids or (
+                None in command_ids and key_part == ANSWER_KEY
+            )
+            if not answers or (error.reason is Reason.KEY_REUSED and not is_retry):
+                raise
+            row = pairs.choose_answer(answers) or answers[0]
+        return await self._check_late(row)
+
+    async def _store_call(self, reply: NewAnswer) -> Message:
+        (step,) = await self._store_steps([reply], await self._read_steps())
+        return step
+
+    async def _store_steps(
+        self, messages: Sequence[NewAnswer], steps: Sequence[MessageRow], *, is_new: bool = False
+    ) -> list[Message]:
+        """Store steps under a key part of their calls' ids, or return those that a first attempt has stored.
+
+        Some servers number their calls anew in each reply. So another step with the same ids takes the next part.
+        """
+        expected = [_describe_step(new.text, new.metadata) for new in messages]
+        call_keys = [key for _, keys, _ in expected for key in keys]
+        for nth in count():
+            keyed_ctx = extend_key(self._ctx, proposal_id(messages[0].role, str(nth), *call_keys))
+            command_id = self._ports.bus.make_id(keyed_ctx)
+            if rows := [row for row in steps if row.get("command") == command_id]:
+                stored = [_describe_step(row["content"], parse_metadata(row["metadata"])) for row in rows]
+                if not is_new and all(step in expected for step in stored):
+                    break
+                continue
+            try:
+                rows = await self._store(keyed_ctx, messages)
+                break
+            except ServiceError as error:
+                if error.reason is not Reason.KEY_REUSED:  # Otherwise a concurrent attempt has taken this part.
+                    raise
+        return [await self._check_late(row) for row in rows]
+
+    async def _store(self, ctx: Context, messages: Sequence[NewAnswer]) -> list[MessageRow]:
+        rows = await store_messages(self._ports, ctx, pairs.make_filter(self._question), messages)
+        if not rows:
+            raise make_erased_error()
+        return rows
+
+    async def _check_late(self, row: MessageRow) -> Message:
+        """Withdraw a late echo. The check follows the write, so an undo either finds the reply or is seen here."""
+        return await withdraw_late_echo(self._ports, self._ctx, self._question, Message.from_row(row), self._texts)
+
+    async def _read_steps(self) -> list[MessageRow]:
+        return [*filter(is_step, await pairs.read_replies(self._ports, self._ctx.tenant, self._question))]
+
+    async def _read_regenerated(self) -> MessageRow | None:
+        return await pairs.read_regenerated(self._ports, self._ctx.tenant, self._question)
+
+    async def _remove(self, message_id: str) -> None:
+        unkeyed_ctx = replace(self._ctx, idempotency_key=None, request_bytes=None)
+        try:
+            await Conversations(self._ports).delete_message(unkeyed_ctx, MessageId(id=message_id))
+        except ServiceError as error:
+            if error.reason is Reason.HELD:  # A legal hold keeps it, but no model need see it again.
+                undo_id = proposal_id("replaced", message_id)
+                target = UndoTarget(agent=self._question["agent"], invoker=self._question["invoker"], undo=undo_id)
+                command = Undo(target=target, parts=(SetWithdrawn(message=message_id, withdrawn=True),))
+                await self._ports.bus.send_many(unkeyed_ctx, [command])
+            elif error.reason is not Reason.NOT_FOUND:
+                raise
+
+
+def extend_key(ctx: Context, part: str) -> Context:
+    """Return the context with a part added to its idempotency key. A blank key stays blank, so that it is refused."""
+    key = ctx.idempotency_key
+    return replace(ctx, idempotency_key=f"{key}\n{part}" if key and key.strip() else key)
+
+
+def make_erased_error() -> ServiceError:
+    """Return the error for the retry of a write whose message is erased."""
+    return ServiceError(Reason.NOT_FOUND, "the message was added, and has been erased since")
+
+
+def _describe_step(text: str, metadata: Mapping[str, Any] | None) -> tuple[str, list[str], list[str]]:
+    """Return what makes two steps equal: the text, the keys of the calls, and the calls themselves."""
+    calls = extract_calls(metadata)
+    keys = [call.key for call in calls] or [get_call_key(metadata) or ""]
+    return text, keys, [f"{call.name}({call.arguments})" for call in calls]

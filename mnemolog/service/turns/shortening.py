@@ -1,0 +1,42 @@
+"""Shorten texts to a number of tokens. A long text keeps its two ends."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from mnemolog.projections.recall.token_count import estimate_tokens
+
+_MOST_TOKEN_CHARACTERS = 9
+"""`estimate_tokens` counts at least one token for so many characters."""
+
+
+def count_tokens(text: str, limit: int) -> int:
+    """Return the tokens of a text. A text that is surely above `limit` is not counted, and gets `limit` + 1."""
+    return limit + 1 if len(text) > limit * _MOST_TOKEN_CHARACTERS else estimate_tokens(text)
+
+
+def cut_text(text: str, tokens: int) -> str:
+    """Return a text that fits, or else its two ends with a note between them."""
+    length = min(len(text), max(tokens, 0) * _MOST_TOKEN_CHARACTERS)
+    while True:
+        candidate = keep_ends(text, length)
+        if not length or (estimate := estimate_tokens(candidate)) <= tokens:
+            return candidate
+        length = length * tokens * 49 // (estimate * 50)
+
+
+def keep_ends(text: str, length: int) -> str:
+    """Return a text of up to `length` characters as it is, and of a longer one the two ends."""
+    if len(text) <= length:
+        return text
+    half = length // 2
+    return f"{text[:half]} [… {len(text) - 2 * half:,} characters left out …] {text[len(text) - half :]}"
+
+
+def share_tokens(sizes: Sequence[int], tokens: int) -> int:
+    """Return the highest limit for each text at which all fit into `tokens`. Short texts leave more to long ones."""
+    for place, size in enumerate(sorted(sizes)):
+        if size > (share := tokens // (len(sizes) - place)):
+            return share
+        tokens -= size
+    return max(sizes, default=0)

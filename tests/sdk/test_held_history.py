@@ -1,0 +1,140 @@
+"""`sync` keeps a conversation in step with the history that a program holds, on each runtime."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client import Invalid
+from tests.support.turns import call_tool, list_standing
+
+pytestmark = pytest.mark.sdk
+
+
+@pytest.fixture
+def memory(server, tenant):
+    with Memory(server.url, token=server.operate("tokens", "create", "--tenant", tenant)["token"]) as client:
+        yield client
+
+
+@pytest.fixture
+def ann(memory):
+    return memory.for_user("ann")
+
+
+@pytest.fixture
+def talk(ann):
+    return ann.conversation("chat")
+
+
+def hold(*texts, refs=True):
+    """Return a history whose roles alternate. A text is its own ref."""
+    return [
+        {"role": ("user", "assistant")[place % 2], "content": text, **({"ref": text} if refs else {})}
+        for place, text in enumerate(texts)
+    ]
+
+
+def sync(talk, messages, **options):
+    return [held.state for held in talk.sync(messages, **options)]
+
+
+def test_a_history_is_stored_once_with_its_steps_and_without_instructions(ann, talk):
+    history = [
+        {"role": "system", "content": "Be brief."},
+        *hold("Where is my order?"),
+        {**call_tool("c1"), "ref": "step"},
+        {"role": "tool", "tool_call_id": "c1", "content": "ZX81", "ref": "result"},
+        {"role": "assistant", "content": "Shipped.", "ref": "answer"},
+    ]
+    assert sync(talk, history) == ["unknown"] * 5
+    with ThreadPoolExecutor() as pool:
+        results = list(pool.map(lambda _: talk.sync(history, store=True, is_whole=False), range(3)))
+    question, *replies = messages = talk.messages()
+    assert {tuple(held.id for held in result) for result in results} == {(None, *(one.id for one in messages))}
+    assert [reply.question for reply in replies] == [question.id] * 3
+    assert [(summary.name, summary.messages) for summary in ann.conversations()] == [("chat", 4)]
+    assert "returned: ZX81" in str(talk.begin_turn("Which number?", window=8_000).messages)
+
+
+def test_an_erased_message_is_gone_and_never_stored_again(memory, ann, talk):
+    history = hold("My password is hunter2.", "Noted.", "Tea?", "Green.")
+    talk.delete_message(talk.sync(history, store=True)[0].id)
+    assert sync(talk, history, store=True) == ["gone", "stored", "stored", "stored"]
+    talk.delete()
+    assert ann.conversations() == []
+    # A copy has other idempotency keys, as the same person has after a day.
+    memory.import_person(ann.export(), user="bea")
+    copy = memory.conversation("chat", user="bea")
+    assert sync(copy, history + hold("Cake?"), store=True) == [*["gone"] * 4, "stored"]
+    assert list_standing(copy) == ["Cake?"]
+
+
+def test_a_resent_history_does_not_bring_back_an_erased_person(memory, ann, talk):
+    talk.sync(hold("Tea?", "Green."), store=True)
+    ann.forget()
+    assert sync(talk, hold("Tea?", "Green."), store=True) == ["gone", "gone"]
+    assert memory.people() == []
+
+
+def test_the_programs_own_receipt_shows_an_erasure_and_takes_the_unstored_replies_along(talk):
+    question, answer, *later = hold("My password is hunter2.", "hunter2 it is.", "Tea?")
+    history = [{**question, "was_stored": True}, call_tool("c1", secret="hunter2"), answer, *later]
+    assert sync(talk, history) == ["gone", "gone", "gone", "unknown"]
+
+
+def test_a_new_answer_that_repeats_a_gone_message_is_withdrawn(ann, talk):
+    history = hold("My refund account is XX6666 at Fenwick Bank.", "Noted.", "Again?", "It is XX6666 at Fenwick Bank.")
+    talk.delete_message(talk.sync(history[:2], store=True)[0].id)
+    assert sync(talk, history, store=True) == ["gone", "stored", "stored", "gone"]
+    assert "XX6666" not in ann.context("refund account at Fenwick Bank").text
+
+
+def test_a_fork_abandons_the_end_and_a_trimmed_history_nothing(talk):
+    history = hold("Tea?", "Green.", "Cake?", "Lemon.", "Milk?", "No.")
+    talk.sync(history, store=True)
+    talk.sync(history[:1] + history[4:])
+    talk.sync(history[:2], is_whole=False)
+    talk.sync(hold("Tea?", "Green.", refs=False))
+    assert len(list_standing(talk)) == 6
+    talk.sync(history[:2] + hold("Pie?", "Apple."), store=True)
+    assert list_standing(talk) == ["Tea?", "Green.", "Pie?", "Apple."]
+    assert sync(talk, history, is_whole=False) == ["stored"] * 2 + ["abandoned"] * 4
+
+
+def test_a_return_to_a_branch_reinstates_it_and_abandons_the_other(talk):
+    first, second = hold("Dose?", "5000 mg.", "Sure?", "Yes."), hold("Dose?", "250 mg.")
+    for history in (first, second, first[:2], second, first):
+        talk.sync(history, store=True)
+        assert list_standing(talk) == [message["content"] for message in history]
+
+
+def test_an_undo_also_holds_for_a_branch_that_was_abandoned_before_it(ann, talk):
+    first = hold("Where do refunds go?", "To XX6666.")
+    talk.sync(first, store=True)
+    talk.sync(hold("Where do refunds go?", "To your card."), store=True)
+    ann.undo(conversation="chat").apply()
+    assert sync(talk, first, store=True) == ["gone", "gone"]
+    assert list_standing(talk) == []
+
+
+def test_without_refs_texts_are_matched_in_order(ann, talk):
+    added = talk.add_many(hold("Yes", "Fine.", "My account is XX6666.", "Noted.", "Yes", "Good.", refs=False))
+    ann.undo(conversation="chat", since=added[2].created, until=added[3].created).apply()
+    history = hold(
+        "Yes", " Fine.\n", "My account is XX6666.", "Noted.", "Yes", "<think>Hm</think>Good.", "Yes", refs=False
+    )
+    result = talk.sync(history)
+    assert [held.id for held in result] == [*(message.id for message in added), None]
+    assert [held.state for held in result] == ["stored", "stored", "gone", "gone", "stored", "stored", "unknown"]
+    assert sync(talk, [{"role": "user", "text": "Yes", "is_new": True}]) == ["unknown"]
+
+
+def test_a_history_that_cannot_be_followed_is_refused(talk):
+    with pytest.raises(Invalid, match="needs a `ref`"):
+        talk.sync(hold("Tea?", refs=False), store=True)
+    with pytest.raises(Invalid, match="several have 'Tea"):
+        talk.sync(hold("Tea?", "Tea?"))
+    with pytest.raises(Invalid, match="1000"):
+        talk.sync(hold(*map(str, range(1_001))))
+    assert talk.sync([], store=True) == talk.messages() == []

@@ -1,0 +1,23 @@
+"""Replies and checks that the tests of turns share."""
+
+from __future__ import annotations
+
+import json
+
+
+def call_tool(call_id, words=None, **arguments):
+    """Return a reply of OpenAI's form that calls the tool `track`."""
+    call = {"type": "function", "function": {"name": "track", "arguments": json.dumps(arguments or {"order": 7})}}
+    return {"role": "assistant", "content": words, "tool_calls": [call | ({"id": call_id} if call_id else {})]}
+
+
+def list_standing(talk):
+    """Return the texts of a conversation's messages that are not withdrawn."""
+    return [message.text for message in talk.messages(withdrawn=False)]
+
+
+def check_prompt(messages):
+    """Assert what strict model APIs demand: at most one system message, then alternating roles, and no empty text."""
+    dialogue = messages[messages[0]["role"] == "system" :]
+    assert [message["role"] for message in dialogue] == ["user", "assistant"] * (len(dialogue) // 2) + ["user"]
+    assert all(message["content"].strip() for message in messages)

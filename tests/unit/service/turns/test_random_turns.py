@@ -1,0 +1,168 @@
+"""Random turns with steps, retries, edits, regenerations, pending questions, undos, erasures and overlapping requests.
+
+After each action, every prompt is valid, each turn has at most one standing answer, no acknowledged text is lost, and no
+erased text is in a prompt or an export. Each text is one made-up word, so that a search for it tells where it is.
+"""
+
+import json
+import random
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client import NotFound
+from tests.support.turns import call_tool, check_prompt
+
+pytestmark = pytest.mark.unit
+PROMPTS = ({}, {"window": 8_000}, {"window": 256}, {"recent": 3})
+
+
+@dataclass(eq=False)
+class Request:
+    """A turn as its program knows it. `replay` sends again all that it has sent, as after a crash."""
+
+    begin: Any
+    question: str
+    key: str | None
+    turn: Any = None
+    writes: list = field(default_factory=list)
+    is_finished: bool = False
+
+    def write(self, call):
+        self.writes.append(call)
+        return call(self.turn)
+
+    def replay(self):
+        turn = self.begin()
+        check_prompt(turn.messages)
+        for call in self.writes:
+            call(turn)
+
+
+class Chat:
+    """A conversation, and what must be true of it."""
+
+    def __init__(self, person, seed):
+        self.random = random.Random(seed)  # noqa: S311 -- seeded
+        self.person, self.talk = person, person.conversation("chat")
+        self.requests = []
+        self.turns = {}
+        """The acknowledged texts of each question, which comes first."""
+        self.erased, self.withdrawn, self.pending, self.replaceable = set(), set(), set(), set()
+
+    def make_word(self):
+        return "".join(self.random.choices("bcdfghjklmnpqrstvwxz", k=12))
+
+    def choose_open(self):
+        return self.random.choice([request for request in self.requests if not request.is_finished] or [None])
+
+    def choose_question(self):
+        standing = [question for question in self.turns if question not in self.erased | self.withdrawn]
+        question = self.random.choice(standing or [None])
+        return next((message for message in self.talk.messages() if message.text == question), None)
+
+    def start(self, question, begin):
+        key = self.random.choice([None, self.make_word()])
+        options = self.random.choice(PROMPTS)
+        request = Request(lambda: begin(idempotency_key=key, threshold=0, **options), question, key)
+        request.turn = request.begin()
+        self.requests.append(request)
+        self.check_hidden(request.turn.messages, question)
+
+    def acknowledge(self, request, *texts):
+        self.turns[request.question] += texts
+        self.pending.discard(request.question)
+        self.withdrawn.update(texts if request.question in self.withdrawn else ())
+
+    def ask(self, edits=None):
+        question, pending = self.make_word(), self.random.random() < 0.4
+        self.turns[question] = [question]
+        self.pending.update([question] * pending)
+        self.start(question, lambda **options: self.talk.begin_turn(question, pending=pending, edits=edits, **options))
+
+    def edit(self):
+        if edited := self.choose_question():
+            questions = [*self.turns]
+            self.withdrawn.update(*(self.turns[later] for later in questions[questions.index(edited.text) :]))
+            self.ask(edits=edited.id)
+
+    def regenerate(self):
+        if question := self.choose_question():
+            self.start(question.text, lambda **options: self.talk.regenerate(question.id, **options))
+
+    def use_tool(self):
+        if request := self.choose_open():
+            call_id, words, result = self.make_word(), self.make_word(), self.make_word()
+            with suppress(NotFound):
+                request.write(lambda turn: turn.finish(call_tool(call_id, words)))
+                request.write(lambda turn: self.talk.add_results(turn, {call_id: result}))
+                self.acknowledge(request, words, result)
+
+    def answer(self):
+        if request := self.choose_open():
+            request.is_finished, text = True, self.make_word()
+            if request.turn.replaces is not None:
+                self.replaceable.update(self.turns[request.question][1:])
+            with suppress(NotFound):
+                if request.write(lambda turn: turn.finish(text)).text == text:
+                    self.acknowledge(request, text)
+
+    def retry(self):
+        if keyed := [request for request in self.requests if request.key]:
+            before = {message.id for message in self.talk.messages()}
+            with suppress(NotFound):
+                self.random.choice(keyed).replay()
+            assert {message.id for message in self.talk.messages()} <= before
+
+    def undo(self):
+        if messages := self.talk.messages(withdrawn=False):
+            since = self.random.choice(messages).created
+            self.person.undo(conversation="chat", since=since).apply()
+            self.withdrawn.update(message.text for message in messages if message.created >= since)
+
+    def erase(self):
+        if messages := self.talk.messages():
+            text = self.random.choice(messages).text
+            self.erased.update(item.text for item in self.person.plan_erasure(containing=text).items)
+            self.person.plan_erasure(containing=text).apply()
+
+    def check_hidden(self, messages, own_question=None):
+        check_prompt(messages)
+        hidden = (self.erased | self.withdrawn | self.pending) - {own_question}
+        assert not [text for text in hidden if text in str(messages)]
+
+    def check(self):
+        messages = self.talk.messages()
+        stored = Counter(message.text for message in messages)
+        acknowledged = {text for texts in self.turns.values() for text in texts}
+        assert set(stored.values()) <= {1}
+        assert acknowledged - self.erased - self.replaceable <= stored.keys() <= acknowledged - self.erased
+        answers = [one for one in messages if one.role == "assistant" and not one.calls and not one.withdrawn]
+        assert set(Counter(answer.question for answer in answers).values()) <= {1}
+        assert not [text for text in self.erased if text in json.dumps(self.person.export(), default=str)]
+        for options in PROMPTS:
+            turn = self.talk.begin_turn("Well?", pending=True, threshold=0, **options)
+            self.talk.delete_message(turn.question.id)
+            self.check_hidden(turn.messages)
+            if options in PROMPTS[:2]:
+                assert all(answer.text in str(turn.messages[turn.system != "" :]) for answer in answers)
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing") as opened:
+        yield opened
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_random_turns_keep_every_rule(memory, seed):
+    chat = Chat(memory.for_user(f"person {seed}"), seed)
+    actions = {chat.ask: 4, chat.use_tool: 4, chat.answer: 6, chat.retry: 3, chat.regenerate: 2}
+    actions |= {chat.edit: 1, chat.undo: 0.5, chat.erase: 1}
+    for action in chat.random.choices([*actions], [*actions.values()], k=30):
+        action()
+        chat.check()
