@@ -61,7 +61,7 @@ def test_steps_of_a_server_that_reuses_or_omits_call_ids_are_all_stored_once(tal
 def test_a_result_for_another_call_is_refused_with_the_known_ids(talk):
     turn = talk.begin_turn("Where is my order?")
     turn.finish(call_tool("c1"))
-    with pytest.raises(Invalid, match="no call 'c2'.*c1"):
+    with pytest.raises(Invalid, match=r"no call 'c2'.*c1"):
         talk.add_results(turn, {"c1": "late", "c2": "lost"})
     for results in ({}, ["late"], {"c1": {(1, 2): 3}}):
         with pytest.raises(Invalid, match="results"):

@@ -1,7 +1,7 @@
 """Random turns with steps, retries, edits, regenerations, pending questions, undos, erasures and overlapping requests.
 
-After each action, every prompt is valid, each turn has at most one standing answer, no acknowledged text is lost, and no
-erased text is in a prompt or an export. Each text is one made-up word, so that a search for it tells where it is.
+After each action, every prompt is valid, each turn has at most one standing answer, no acknowledged text is lost, and
+no erased text is in a prompt or an export. Each text is one made-up word, so that a search for it tells where it is.
 """
 
 import json
@@ -47,7 +47,7 @@ class Chat:
     """A conversation, and what must be true of it."""
 
     def __init__(self, person, seed):
-        self.random = random.Random(seed)  # noqa: S311 -- seeded
+        self.random = random.Random(seed)
         self.person, self.talk = person, person.conversation("chat")
         self.requests = []
         self.turns = {}

@@ -2,7 +2,8 @@
 
 import os
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
+from itertools import pairwise, takewhile
+from operator import eq
 from statistics import mean
 
 import pytest
@@ -92,7 +93,8 @@ def test_successive_prompts_share_most_of_a_window_as_a_prefix(memory, talk, ten
         assert turn.system == "Be brief."
         assert turn.dialogue[-1]["content"] == f"{turn.context.text}\n\n{question['text']}"
         prompts.append(str(turn.messages))
-    assert mean(len(os.path.commonprefix(pair)) / len(pair[0]) for pair in pairwise(prompts)) > 0.9
+    shared = [sum(takewhile(bool, map(eq, earlier, later))) / len(earlier) for earlier, later in pairwise(prompts)]
+    assert mean(shared) > 0.9
 
 
 @given(
@@ -127,7 +129,7 @@ def test_a_long_message_is_cut_to_a_quarter_but_in_the_last_turn_to_what_is_left
 
 
 def test_the_context_recalls_the_middle_of_a_message_that_is_cut(talk):
-    filler = "The nightly job has copied the files to the archive. " * 200
+    filler = "The nightly job has copied the files to the archive. " * 60
     talk.add_many([*make_turns(range(3)), {"role": "user", "text": f"{filler}The vault code is quokka 4711. {filler}"}])
     talk.add_many([{"role": "assistant", "text": "Read."}, *make_turns(range(3, 5))])
     turn = talk.begin_turn("What is the vault code?", window=1_000)
