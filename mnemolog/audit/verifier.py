@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import io
 import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -402,6 +403,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if verb != "heads":
             command.add_argument("--heads", type=Path, metavar="FOLDER", help="a folder of signed heads")
     options = parser.parse_args(arguments)
+    if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
+        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # Windows would take its legacy code page
     try:
         sys.stdout.write(f"{_run_checks(options)}\n")
     except Refused as refused:

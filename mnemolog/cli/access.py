@@ -23,7 +23,7 @@ from mnemolog.cli.terminal.tables import read_by_a_person, table
 from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.domain.values.schema import Json
 from mnemolog.domain.values.times import DAY, to_text
-from mnemolog.folder.first_start import address
+from mnemolog.folder.first_start import address, format_variables
 from mnemolog.server.command_signing import NO_AUTHORITY, Signatory, new_seed
 from mnemolog.service.errors import ServiceError
 from mnemolog.settings.settings import BadConfiguration, Settings
@@ -105,7 +105,7 @@ async def _create_token(call: _CallUseCase, options: argparse.Namespace) -> str:
     token = await call("create_token", {"name": options.name, "user": options.user, **_read_limits(options)})
     if token["user"] is None:
         del token["user"]
-    exports = "" if options.json else f"export MNEMOLOG_URL={options.url} MNEMOLOG_TOKEN={token['token']}\n"
+    exports = "" if options.json else f"{format_variables(options.url, token['token'])}\n"
     return _format_credential(token, as_json=options.json) + exports
 
 

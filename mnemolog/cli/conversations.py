@@ -82,4 +82,7 @@ def _format_message(message: Message) -> str:
 
 
 def _format_time(time: datetime) -> str:
-    return f"{time.astimezone():%Y-%m-%d %H:%M}"
+    try:
+        return f"{time.astimezone():%Y-%m-%d %H:%M}"
+    except (OSError, OverflowError):  # Windows knows no local time before 1970.
+        return f"{time:%Y-%m-%d %H:%M %Z}"

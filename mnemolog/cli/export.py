@@ -34,10 +34,9 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         except NotFound:
             warn_of_default_user(options)
             raise
-    if options.out is None:  # Escapes survive any pipe's encoding.
-        is_utf8 = (sys.stdout.encoding or "").lower() == "utf-8"
-        lines = json.dumps(export, ensure_ascii=not is_utf8, indent=2).split("\n")
-        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in lines)
-        return 0
-    write_file(options.out, json.dumps(export, ensure_ascii=False, indent=2) + "\n")
+    text = json.dumps(export, ensure_ascii=False, indent=2)
+    if options.out is None:
+        sys.stdout.writelines(f"{escape_controls(line)}\n" for line in text.split("\n"))
+    else:
+        write_file(options.out, f"{text}\n")
     return 0

@@ -10,7 +10,7 @@ import os
 import sqlite3
 import sys
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from importlib import import_module
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from mnemolog.cli.terminal.options import add_subcommand
 from mnemolog.cli.terminal.parser import Parser, configure_streams, normalize_arguments
 from mnemolog.cli.terminal.tenant import announce_second_tenant, describe_unknown_tenant, find_only_tenant
 from mnemolog.domain.values.errors import MnemologError
+from mnemolog.files import explain_descriptor_shortage, raise_open_files_limit
 from mnemolog.monitoring import logs
 from mnemolog.process import setup, threads
 from mnemolog.process.extras import explain_missing_module
@@ -120,6 +121,7 @@ def _run_command(argv: Sequence[str]) -> int:
         if isinstance(value, Path):
             setattr(options, name, expand_home(value))
     os.umask(0o077)  # files made here are readable by their owner only
+    raise_open_files_limit()
     try:
         settings = _load_settings(options)
         logs.configure(settings.log_level, settings.log_format)
@@ -142,6 +144,11 @@ def _run_command(argv: Sequence[str]) -> int:
     except BrokenPipeError:
         sys.stderr.close()  # the reader of the pipe has ended, so there is nobody to tell
         return 0
+    except OSError as error:
+        if (shortage := explain_descriptor_shortage(error)) is None:
+            raise
+        sys.stderr.write(f"mnemolog: {shortage}\n")
+        return 1
     except KeyboardInterrupt:
         return _EXIT_INTERRUPTED
 
@@ -150,7 +157,8 @@ def _explain_database_error(error: sqlite3.DatabaseError) -> str:
     from mnemolog.workers.log.sqlite_packing import REMEDY
 
     if isinstance(error, sqlite3.OperationalError):
-        return f"the data folder cannot be read or written ({error}); check its owner and free space"
+        advice = explain_descriptor_shortage(error) or "check its owner and free space"
+        return f"the data folder cannot be read or written ({error}); {advice}"
     return f"the data folder's mnemolog.db is damaged ({error}); {REMEDY}"
 
 
@@ -169,10 +177,16 @@ def parser(arguments: Sequence[str] | None = None) -> argparse.ArgumentParser:
     for name in [command_name] if command_name and arguments and arguments[0] == command_name else _COMMANDS:
         command = add_subcommand(commands, name, _COMMANDS[name])
         command.set_defaults(command_name=name)
-        if arguments is None or name == command_name:
-            add_options = getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")
-            add_options(command)
+        if name == command_name:
+            _add_options(name, command)
+        elif arguments is None:
+            with suppress(ModuleNotFoundError):  # Without its extra, a command cannot run, and needs no options.
+                _add_options(name, command)
     return top
+
+
+def _add_options(name: str, command: argparse.ArgumentParser) -> None:
+    getattr(import_module(f"mnemolog.cli.{_MODULES.get(name, name)}"), f"add_{name}")(command)
 
 
 def _load_settings(options: argparse.Namespace) -> Settings:

@@ -7,7 +7,9 @@ import logging
 import os
 import sys
 import threading
+from contextlib import suppress
 from dataclasses import replace
+from importlib import import_module
 
 from mnemolog.cli.terminal.options import add_common_options, add_subcommand, add_verbs
 from mnemolog.domain.values.errors import Unavailable
@@ -45,6 +47,8 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     disable_onnx_telemetry()
     if options.attached:
         logging.getLogger("mnemolog").addHandler(logging.StreamHandler(sys.stdout))  # the server repeats it
+        with suppress(ImportError):  # On Windows, SciPy hangs while it loads if another thread reads standard input.
+            import_module("sentence_transformers")
         threading.Thread(target=_exit_with_parent, daemon=True).start()
     models = new_models(settings)
     try:

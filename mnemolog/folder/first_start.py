@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import secrets
 import shlex
 import shutil
@@ -22,7 +23,7 @@ from mnemolog.domain.aggregates.access import SECRET_BYTES, CreateToken, NewToke
 from mnemolog.domain.ports.queries import Commands, Filter
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.streams import name_singleton
-from mnemolog.files import FileLock
+from mnemolog.files import WINDOWS, FileLock
 from mnemolog.projections.queries import StoreQueries
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.operator import envelope_of, require_accepted
@@ -93,7 +94,7 @@ def print_first_token(commands: Commands, url: str, tenant: str = DEFAULT) -> No
         return
     sys.stdout.write(
         f"This is the first start on this folder. An API token for the tenant {tenant}, shown only now:\n\n"
-        f"  export MNEMOLOG_URL={url} MNEMOLOG_TOKEN={token}\n\n"
+        f"  {format_variables(url, token)}\n\n"
     )
     if sys.stdout.isatty():
         sys.stdout.write(
@@ -103,8 +104,22 @@ def print_first_token(commands: Commands, url: str, tenant: str = DEFAULT) -> No
     sys.stdout.flush()
 
 
+def format_variables(url: str, token: str) -> str:
+    """Return a command to paste that sets the server's address and a token."""
+    if _uses_powershell():
+        return f"$env:MNEMOLOG_URL='{url}'; $env:MNEMOLOG_TOKEN='{token}'"
+    return f"export MNEMOLOG_URL={url} MNEMOLOG_TOKEN={token}"
+
+
+def _uses_powershell() -> bool:
+    return WINDOWS and "SHELL" not in os.environ  # Git Bash sets it.
+
+
 def _format_first_program() -> str:
     """Return a shell command for the first program, with the Python that has this package installed."""
+    if _uses_powershell():  # Its version 5 drops double quotes within an argument.
+        quoted_python, program = sys.executable.replace("'", "''"), _PROGRAM.replace('"', "'")
+        return f"& '{quoted_python}' -c \"{program}\""
     python = Path(sys.executable)
     on_path = shutil.which("python")
     if on_path is not None and Path(on_path) == python:

@@ -40,7 +40,7 @@ class ServerProcess:
             [*_COMMAND, "serve", "--data", str(data), "--port", str(port), *options],
             stdout=subprocess.PIPE,
             stderr=self._log,
-            text=True,
+            encoding="utf-8",
             env={**(os.environ if environment is None else environment), "MNEMOLOG_FIRST_TOKEN": "false"},
         )
         try:
@@ -104,7 +104,7 @@ def _drain_pipe(stdout: IO[str]) -> None:
 def run(*arguments: str) -> str:
     """Run a mnemolog command and return its output. Raises Unavailable with its error message."""
     process = subprocess.run(  # noqa: S603 -- our own command
-        [*_COMMAND, *arguments], capture_output=True, text=True, check=False, env=os.environ
+        [*_COMMAND, *arguments], capture_output=True, encoding="utf-8", check=False, env=os.environ
     )
     if process.returncode:
         raise Unavailable(process.stderr.strip())

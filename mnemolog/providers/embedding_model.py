@@ -158,7 +158,8 @@ def _export(model: str, models: Path) -> None:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            text=True,
+            encoding="utf-8",
+            errors="replace",
         ) as process:  # not `communicate`, which would close the pipe and end the process
             *warnings, last = (process.stdout.read() if process.stdout else "").strip().split("\n")
             if process.wait():

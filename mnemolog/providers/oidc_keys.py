@@ -23,7 +23,7 @@ from urllib.parse import parse_qsl
 import jwt
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.gateway.auth.oidc import ALGORITHMS, Issuer
+from mnemolog.gateway.auth.oidc import ALGORITHMS, Issuer, IssuerKey
 from mnemolog.providers.oidc_provider import IssuerProvider, fetch_description, fetch_json, get_endpoint
 from mnemolog.settings.settings import Settings
 from mnemolog.settings.tls import tls
@@ -48,12 +48,12 @@ class IssuerKeys:
         self._pause = pause
         self._lifetime = lifetime
         self._outage_seconds = away
-        self._keys: dict[str | None, jwt.PyJWK] | None = None
+        self._keys: dict[str | None, IssuerKey] | None = None
         self._tried_at = float("-inf")
         self._fetched_at = float("-inf")
         self._fetching: asyncio.Task[None] | None = None
 
-    async def key(self, identifier: str | None) -> jwt.PyJWK | None:
+    async def key(self, identifier: str | None) -> IssuerKey | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
         if self._keys is None or identifier not in self._keys or self._is_older_than(self._lifetime):
             await self._await_refresh()
@@ -90,12 +90,12 @@ class IssuerKeys:
             self._fetched_at = time.monotonic()
 
 
-def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK]:
+def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, IssuerKey]:
     """Return the keys for checking signatures, by id. A single key is also used for tokens that name none.
 
     Raises ValueError, TypeError.
     """
-    keys: dict[str | None, jwt.PyJWK] = {}
+    keys: dict[str | None, IssuerKey] = {}
     for jwk in key_set["keys"] if isinstance(key_set.get("keys"), list) else ():
         if not isinstance(jwk, dict) or jwk.get("kty") not in ALGORITHMS or jwk.get("use", "sig") != "sig":
             continue
@@ -105,7 +105,9 @@ def select_usable_keys(key_set: Mapping[str, Any]) -> dict[str | None, jwt.PyJWK
         except (jwt.PyJWTError, ValueError, TypeError) as error:
             _log.warning("a key of the issuer cannot be used: %s", type(error).__name__)
             continue
-        keys[key.key_id] = key
+        # PyJWT's `algorithm_name` would guess one algorithm for a key that names none.
+        algorithms = frozenset(name for name in ALGORITHMS[jwk["kty"]] if jwk.get("alg") in (None, name))
+        keys[key.key_id] = IssuerKey(key.key, algorithms)
     if not keys:
         message = "what the issuer answered holds no public key that checks signatures"
         raise ValueError(message)

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import logging
 import os
 import signal
 import socket
@@ -32,10 +33,12 @@ from uvicorn.middleware.proxy_headers import ProxyHeadersMiddleware
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.files import explain_descriptor_shortage
 from mnemolog.gateway.call import GatewaySettings
 from mnemolog.settings.checks import allowed_origins
 from mnemolog.settings.settings import Settings
 
+_log = logging.getLogger(__name__)
 MAX_HEAD_BYTES = 256 << 10
 """Bytes. A filter by three names of 4,096 characters, percent-encoded with twelve characters each, has 144 KiB."""
 
@@ -158,6 +161,7 @@ class QuietServer(uvicorn.Server):
     """
 
     _ending = False
+    _lacks_descriptors = False
     _woken: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
 
     @property
@@ -178,9 +182,18 @@ class QuietServer(uvicorn.Server):
         woken = asyncio.Event()
         self._woken = asyncio.get_running_loop(), woken
         while not await self.on_tick(0):
+            self._warn_of_descriptor_shortage()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_TICK_SECONDS):
                     await woken.wait()
+
+    def _warn_of_descriptor_shortage(self) -> None:
+        """Log when connections have used up the descriptors, since the event loop then drops new ones in silence."""
+        count = len(self.server_state.connections)
+        shortage = explain_descriptor_shortage() if count else None
+        if shortage and not self._lacks_descriptors:
+            _log.warning("%d connections are open, and new ones are dropped: %s", count, shortage)
+        self._lacks_descriptors = shortage is not None
 
 
 def http_server(app: ASGIApp) -> uvicorn.Server:

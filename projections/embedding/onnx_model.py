@@ -114,6 +114,8 @@ class OnnxEmbedder:
             )
         except Exception as error:
             message = f"the export in {folder} cannot be loaded: {error}"
+            if "DLL load failed" in message:
+                message += "; on Windows, ONNX Runtime needs Microsoft's Visual C++ Redistributable"
             raise UnusableModelError(message) from error
         self._has_tokens = len(self._by_all.get_outputs()) > 1
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="mnemolog-embedding")

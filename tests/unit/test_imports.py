@@ -53,7 +53,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "domain": (),
     "consumers": ("domain",),
     "producers": ("domain", "http_client"),
-    "workers": ("domain",),
+    "workers": ("domain", "files"),
     "projections": ("domain", "files", "http_client"),
     "audit": ("domain", "files"),
     "extraction": ("domain", "projections.words"),

@@ -31,6 +31,7 @@ from mnemolog.domain.values.records import (
     page_of,
 )
 from mnemolog.domain.values.times import DAY
+from mnemolog.files import explain_descriptor_shortage
 from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
@@ -141,7 +142,7 @@ def translate_errors(label: str) -> Iterator[None]:
     try:
         yield
     except sqlite3.OperationalError as error:
-        message = f"{label} cannot be read or written now: {error}"
+        message = f"{label} cannot be read or written now: {explain_descriptor_shortage(error) or error}"
         raise Unavailable(message) from error
 
 

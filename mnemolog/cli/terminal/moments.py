@@ -232,12 +232,19 @@ def _resolve_local_time(local_time: datetime, zone: tzinfo | None, *, late: bool
 
 
 def _attach_zone(local_time: datetime, zone: tzinfo | None) -> datetime:
-    return local_time.astimezone() if zone is None else local_time.replace(tzinfo=zone)
+    try:
+        return local_time.astimezone() if zone is None else local_time.replace(tzinfo=zone)
+    except OSError:  # Windows knows no local time before 1970.
+        return local_time.replace(tzinfo=UTC)
 
 
 def _to_local_time(timestamp: int, zone: tzinfo | None) -> datetime:
-    """Return the local time at a moment."""
-    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=timestamp)).astimezone(zone)
+    """Return the local time at a timestamp, or UTC if the system knows none."""
+    utc_time = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=timestamp)
+    try:
+        return utc_time.astimezone(zone)
+    except OSError:
+        return utc_time
 
 
 def _describe_time(timestamp: int, zone: tzinfo | None) -> ParsedTime:

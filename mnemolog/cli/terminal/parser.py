@@ -217,13 +217,13 @@ def _suggest_name(typed: str, names: Sequence[str]) -> str | None:
 
 
 def configure_streams(*, as_json: bool) -> None:
-    """Make sure that all text can be printed, even if a terminal or pipe does not use UTF-8.
+    """Write UTF-8 to files and pipes, which on Windows would get the legacy code page. JSON is always UTF-8.
 
-    Characters that it does not support are replaced. JSON is always in UTF-8.
+    A terminal keeps its encoding, and characters that it lacks are replaced.
     """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            if as_json and stream is sys.stdout:
+            if not stream.isatty() or (as_json and stream is sys.stdout):
                 stream.reconfigure(encoding="utf-8", errors="backslashreplace")
             else:
                 stream.reconfigure(errors="replace")

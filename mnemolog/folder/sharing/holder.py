@@ -243,7 +243,8 @@ class HolderThread(threading.Thread):
     """Holds a folder within a program, until it is stopped, a server asks for the folder, or a part fails."""
 
     def __init__(self, settings: Settings, folder: FolderFiles, lock: SequencingLock, reserved_for: int | None) -> None:
-        """The caller has taken `lock`; the thread releases it."""
+        """The caller has taken `lock`; the thread releases it. Raises Unavailable."""
+        folder.require_descriptors()
         super().__init__(name="mnemolog-memory", daemon=True)
         self.folder = folder
         self.dispatcher: Future[Dispatcher] = Future()
@@ -294,6 +295,7 @@ class HolderThread(threading.Thread):
 @contextmanager
 def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
     """Take the sequencing lock. A program that has it becomes a guest. Raises FolderInUse, Unavailable."""
+    folder.require_descriptors()
     lock = SequencingLock(folder)
     precedence = FileLock(folder.path / HANDOVER_LOCK)
     guest = Guest(folder.path, settings.model)

@@ -32,7 +32,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MemoryClosed, MnemologError, Unavailable
-from mnemolog.files import FileLock, call_after_fork, detach_descriptors, make_private_folder
+from mnemolog.files import (
+    FileLock,
+    call_after_fork,
+    detach_descriptors,
+    explain_descriptor_shortage,
+    make_private_folder,
+    raise_open_files_limit,
+)
 from mnemolog.folder.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
 from mnemolog.folder.sharing.helper import HelperProcess
 from mnemolog.folder.sharing.idle import IdleLearningRequest
@@ -322,7 +329,8 @@ class _SharedFolder:
                 with self._lock:
                     self._take_over(create=create)
             except OSError as error:
-                message = f"the data folder {self._settings.data} cannot be opened ({error}); check its path and owner"
+                advice = explain_descriptor_shortage(error) or "check its path and owner"
+                message = f"the data folder {self._settings.data} cannot be opened ({error}); {advice}"
                 raise Unavailable(message) from error
             except ImportError as error:
                 if create:
@@ -351,6 +359,7 @@ class _SharedFolder:
         if not create and not self.exists():
             message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
             raise MemoryClosed(message)
+        raise_open_files_limit()  # A helper process inherits it.
         make_private_folder(path)
         if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
             return

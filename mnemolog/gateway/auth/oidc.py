@@ -36,10 +36,18 @@ _QUOTED_CHARACTERS = 200
 """Characters of a token's content in a reason."""
 
 
+@dataclass(frozen=True, slots=True)
+class IssuerKey:
+    """A public key, and the algorithms that it may be used with: those of its type, or the one that it names."""
+
+    key: Any
+    algorithms: frozenset[str]
+
+
 class Keys(Protocol):
     """The issuer's public keys."""
 
-    async def key(self, identifier: str | None) -> jwt.PyJWK | None:
+    async def key(self, identifier: str | None) -> IssuerKey | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
         ...
 
@@ -124,13 +132,12 @@ async def verify_token(
     if not isinstance(identifier, str | None):
         return Invalid("its key has no valid id")
     key = await issuer.keys.key(identifier)
-    algorithms = _list_algorithms(key)
     if key is None:
         return Invalid(f"the issuer does not show its key {_shorten_for_log(identifier)}, or not any more")
-    if header.get("alg") not in algorithms:
+    if header.get("alg") not in key.algorithms:
         return Invalid(
             f"it is signed with {_shorten_for_log(header.get('alg'))},"
-            f" and its key is for {', '.join(sorted(algorithms))}"
+            f" and its key is for {', '.join(sorted(key.algorithms))}"
         )
     # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}
@@ -138,7 +145,7 @@ async def verify_token(
     options["verify_aud"] = "aud" in unverified_claims or not (isinstance(client, str) and client in client_ids)
     try:
         claims: dict[str, Any] = jwt.decode(
-            credential, key.key, sorted(algorithms), options, audience=audience, issuer=issuer.url
+            credential, key.key, sorted(key.algorithms), options, audience=audience, issuer=issuer.url
         )
     except jwt.MissingRequiredClaimError as error:
         hint = (
@@ -153,15 +160,6 @@ async def verify_token(
         return Invalid(f"its signature or a claim is not valid ({type(error).__name__})")
     time_problem = _explain_untimely(claims, now // SECOND)
     return Invalid(time_problem) if time_problem else claims
-
-
-def _list_algorithms(key: jwt.PyJWK | None) -> frozenset[str]:
-    """Return the algorithms that a key may be used with: those of its type, or the one that it names."""
-    if key is None:
-        return frozenset()
-    type_algorithms = ALGORITHMS.get(str(key.key_type), frozenset())
-    key_algorithm = key._jwk_data.get("alg")  # noqa: SLF001 -- `algorithm_name` guesses if the key names none
-    return type_algorithms if key_algorithm is None else type_algorithms & {key_algorithm}
 
 
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:

@@ -28,8 +28,8 @@ class CarefulServer(MCPServer[Any]):
         self, name: str, arguments: dict[str, Any], context: Context[Any, Any] | None = None
     ) -> CallToolResult | InputRequiredResult:
         """Call a tool. Raises ToolError."""
-        tool = self._tool_manager.get_tool(name)
-        parameters = [] if tool is None else list(tool.parameters["properties"])
+        tool = next((tool for tool in await self.list_tools() if tool.name == name), None)
+        parameters = [] if tool is None else list(tool.input_schema["properties"])
         unknown = _find_unknown(arguments, parameters)
         if tool and tool.annotations and not tool.annotations.read_only_hint:
             for argument in unknown:

@@ -100,7 +100,9 @@ def _check_origin(call: Call) -> None:
 def _create_server(*, retire: bool) -> MCPServer[Any]:
     from mnemolog.gateway.mcp import tools
 
-    return tools.server(_find_connection, retire=retire)
+    server = tools.server(_find_connection, retire=retire)
+    server.streamable_http_app()  # This makes `session_manager`, which is the public way to the protocol's server.
+    return server
 
 
 def _find_connection(context: ToolContext[Any, Request]) -> Connection:
@@ -116,7 +118,7 @@ async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Re
 
     # Its public app needs a lifespan, which a mounted app does not get. So each request has a manager of its own.
     manager = StreamableHTTPSessionManager(
-        server._lowlevel_server,  # noqa: SLF001
+        server.session_manager.app,
         json_response=True,
         stateless=True,
         max_request_body_size=max(1, len(body)),

@@ -142,7 +142,7 @@ def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
     as_json: bool, printed: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """JSON is UTF-8 whatever the terminal is: a program reads it."""
-    raw = io.BytesIO()
+    raw = type("Terminal", (io.BytesIO,), {"isatty": lambda _: True})()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(raw, "cp1252"))
     configure_streams(as_json=as_json)
     sys.stdout.write("\U0001f44d café")

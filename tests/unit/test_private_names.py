@@ -1,0 +1,95 @@
+"""The private names of other libraries that the source needs: each is still there, and its library has an upper bound.
+
+Before raising a bound, run this file with the new release. An override whose original is gone would fail in silence.
+"""
+
+import argparse
+import gzip
+import inspect
+import pkgutil
+import re
+import threading
+import tomllib
+from pathlib import Path
+
+import msgpack
+import pytest
+import wordfreq
+from packaging.requirements import Requirement
+
+pytestmark = pytest.mark.unit
+
+PRIVATE_NAMES = {
+    "uvicorn": {
+        "uvicorn.protocols.http.httptools_impl:HttpToolsProtocol": (
+            "_should_upgrade _unsupported_upgrade_warning cycle headers loop parser scope transport url"
+            " on_message_begin on_headers_complete on_body on_message_complete send_400_response"
+        ),
+        "uvicorn:Server": "main_loop on_tick server_state should_exit",
+    },
+    "redis": {"redis.asyncio.connection:Connection": "_connect _connection_arguments"},
+    "aiokafka": {
+        "aiokafka:AIOKafkaProducer": "_message_accumulator _sender _txn_manager",
+        "aiokafka:AIOKafkaConsumer": "_client _coordinator _fetcher",
+        "aiokafka.admin:AIOKafkaAdminClient": "_client",
+        "aiokafka:AIOKafkaClient": "_request_timeout_ms",
+        "aiokafka.consumer.fetcher:Fetcher": "_max_partition_fetch_bytes _pending_tasks",
+        "aiokafka.consumer.fetcher:PartitionRecords": "_unpack_records",
+        "aiokafka.record.default_records:_DefaultRecordBatchPy": "_buffer",
+    },
+    "faust-streaming": {"faust:Worker": "_setup_logging"},
+}
+"""By library and class. Most of uvicorn's have no underscore, but are not documented either."""
+
+
+def has_member(cls, name):
+    """Return whether a class defines a name, or its module sets an attribute of that name."""
+    source = inspect.getsource(inspect.getmodule(cls))
+    return hasattr(cls, name) or re.search(rf"self\.{name}(: [^=\n]+)? = ", source) is not None
+
+
+@pytest.mark.parametrize("library", PRIVATE_NAMES)
+def test_a_library_still_has_the_names(library):
+    for path, names in PRIVATE_NAMES[library].items():
+        cls = pkgutil.resolve_name(path)
+        assert [name for name in names.split() if not has_member(cls, name)] == [], path
+        assert not has_member(cls, "_no_such_name")
+
+
+@pytest.mark.parametrize("library", [*PRIVATE_NAMES, "transformers", "wordfreq"])
+def test_a_library_has_an_upper_bound(library):
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))["project"]
+    requirements = [Requirement(line) for extra in project["optional-dependencies"].values() for line in extra]
+    bounds = [requirement.specifier for requirement in requirements if requirement.name == library]
+    assert bounds
+    assert not any("999" in bound for bound in bounds)
+
+
+def test_transformers_still_notes_the_commit_of_a_model(pytorch):
+    from transformers import BertConfig
+
+    assert BertConfig.from_dict({"_commit_hash": "a" * 40})._commit_hash == "a" * 40
+
+
+def test_the_files_of_wordfreq_still_have_their_format():
+    lists = wordfreq.available_languages("small")
+    with gzip.open(lists["en"]) as file:
+        header, *words_by_rarity = msgpack.load(file)
+    assert header == {"format": "cB", "version": 1}
+    assert words_by_rarity == wordfreq.get_frequency_list("en", "small")
+    with gzip.open(Path(lists["zh"]).with_name("_chinese_mapping.msgpack.gz")) as file:
+        assert msgpack.load(file, strict_map_key=False)[ord("東")] == "东"
+
+
+def test_python_still_has_the_names():
+    """Python has no upper bound. Without the hook, a helper process holds folders; without the rest, commands fail."""
+    parser = argparse.ArgumentParser()
+    commands = parser.add_subparsers()
+    owners = {
+        threading: "_register_atexit",
+        argparse: "_SubParsersAction",
+        parser: "_actions _get_option_tuples _get_positional_actions _get_values _option_string_actions",
+        commands: "_get_subactions",
+        argparse.HelpFormatter: "_dedent _format_action _indent",
+    }
+    assert [name for owner, names in owners.items() for name in names.split() if not hasattr(owner, name)] == []
