@@ -81,9 +81,10 @@ async def read_page(
         after = PageEnd(batch[-1]["created"], batch[-1]["id"])
 
 
-async def iterate_rows(read: ReadRows[Row], tenant: str, row_filter: Filter) -> AsyncIterator[Row]:
-    """Yield all rows, oldest first, reading a few at a time."""
-    after = None
+async def iterate_rows(
+    read: ReadRows[Row], tenant: str, row_filter: Filter, after: PageEnd | None = None
+) -> AsyncIterator[Row]:
+    """Yield all rows, or those `after` a place, oldest first, reading a few at a time."""
     while True:
         rows = await read(tenant, row_filter, 0, ROWS_AT_ONCE, after)
         for row in rows:

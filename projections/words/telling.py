@@ -15,6 +15,7 @@ _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
 """It starts only at the first digit of a run, or a long number would take quadratic time."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 _SENTENCE_END = re.compile("(?<=[.!?])\\s+|(?<=\uff1f)|[\n\u3002\uff01]")
+_SPACE = re.compile(r"\s")
 _SPELLING = re.compile(f'([{_UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{_UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
 _FILLERS = (
     "user assistant memory noted yes no not now ok okay please thanks thank hi hello sure don doesn didn isn",
@@ -86,3 +87,16 @@ def is_unspaced(word: str) -> bool:
 def split_sentences(text: str) -> list[str]:
     """Return the sentences and lines of a text."""
     return _SENTENCE_END.split(text)
+
+
+def cut_text(text: str, size: int) -> list[str]:
+    """Return a text in pieces of `size` to twice as many characters, which end with a sentence or else with a word."""
+    pieces = []
+    start = 0
+    while start < len(text):
+        limits = start + size, start + 2 * size
+        border = _SENTENCE_END.search(text, *limits) or (len(text) > limits[1] and _SPACE.search(text, *limits))
+        end = border.end() if border else limits[1]
+        pieces.append(text[start:end])
+        start = end
+    return pieces

@@ -6,19 +6,27 @@ The answer to a question that was itself taken back goes in any case.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import replace
+from itertools import pairwise
 from typing import NamedTuple
 
 from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget
 from mnemolog.domain.ports.queries import MessageRow, get_version
 from mnemolog.domain.speech import strip_machinery
-from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.ids import parse_id, proposal_id, time_in
 from mnemolog.domain.values.outcomes import Rejected
-from mnemolog.projections.words.repeats import Reply, Statement, list_statements
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Message
-from mnemolog.service.corrections.echoes import read_habits
+from mnemolog.service.corrections.comparison import (
+    NEAR,
+    HabitCache,
+    Margins,
+    MessageText,
+    choose_margins,
+    read_statements,
+)
 from mnemolog.service.ports import Ports
 
 _COMPARED_CHARACTERS = 100_000
@@ -33,46 +41,55 @@ class _TakenBack(NamedTuple):
     by_assistant: bool = False
     created: int | None = None
 
-    def list_statements(self, text: str) -> list[Statement]:
-        current_text = self.current_text[:_COMPARED_CHARACTERS]
-        return list_statements(text[:_COMPARED_CHARACTERS], by_assistant=self.by_assistant, current_text=current_text)
-
 
 async def withdraw_late_echo(
     ports: Ports, ctx: Context, question: MessageRow | None, answer: Message, texts: Mapping[str, str | None]
 ) -> Message:
-    """Return a stored answer, withdrawn if it is an echo.
+    """Return a stored answer or step, withdrawn if it is an echo.
 
     An erased source is gone here, so it counts only if the caller names it in `texts`. If the caller has no text for it
-    either, nothing can show that the answer is free of it.
+    either, nothing can show that the answer is free of it. Entries of `texts` that the answer was not `given` are the
+    earlier messages in its prompt.
     """
-    question_texts = {question["id"]: strip_machinery(question["content"])} if question else {}
-    versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *question_texts)}
+    if answer.withdrawn:
+        return answer
+    question_ids = [question["id"]] if question else []
+    versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *question_ids)}
     for given in answer.given or ():
         versions.setdefault(given.id, set()).add(given.version)
-    taken_back = await _find_taken_back(ports, ctx.tenant, answer.user, versions)
-    if answer.withdrawn or not taken_back:
+    # Other people's things count as erased, so that the result tells nothing about them.
+    messages = [
+        row for row in await ports.provenance.read_messages(ctx.tenant, versions) if row["invoker"] == answer.user
+    ]
+    taken_back = await _find_taken_back(ports, ctx.tenant, answer.user, versions, messages)
+    if not taken_back or (row := await ports.queries.message(ctx.tenant, answer.id)) is None:
         return answer
-    reply = Reply(
-        answer.text[:_COMPARED_CHARACTERS], "".join(question_texts.values())[:_COMPARED_CHARACTERS], answer.user
-    )
+    text = await MessageText.read(row, strip_machinery(question["content"]) if question else "")
     times = [source.created for source in taken_back.values() if source.created is not None]
     since = min(times, default=question["created"] if question else ports.clock())
-    habits = await read_habits(
-        ports, ctx.tenant, (answer.agent, answer.user), since, {*question_texts, *taken_back, answer.id}
-    )
+    habits = HabitCache(ports, ctx.tenant, {*question_ids, *taken_back, answer.id}, since)
+    turn_starts = _list_turn_starts(row for row in messages if not versions[row["id"]])
 
-    def is_repeated(identifier: str, source: _TakenBack) -> bool:
-        text = source.given_text or texts.get(identifier)
-        if text is None:
+    async def is_repeated(identifier: str, source: _TakenBack) -> bool:
+        source_text = source.given_text or texts.get(identifier)
+        if source_text is None:
             return identifier in texts
-        matches = reply.find_matches(source.list_statements(text), habits)
-        return any(match.is_echo(reversible=source.undo is not None) for match in matches)
+        statements = await read_statements(
+            source_text[:_COMPARED_CHARACTERS],
+            by_assistant=source.by_assistant,
+            current_text=source.current_text[:_COMPARED_CHARACTERS],
+        )
+        margins = NEAR if versions[identifier] else _choose_window_margins(identifier, source, turn_starts)
+        async with aclosing(text.find_matches(statements, margins, habits)) as matches:
+            async for match in matches:
+                if match.is_echo(reversible=source.undo is not None):
+                    return True
+        return False
 
     undo_ids = [
         source.undo
         for identifier, source in taken_back.items()
-        if identifier in question_texts or is_repeated(identifier, source)
+        if identifier in question_ids or await is_repeated(identifier, source)
     ]
     if not undo_ids:
         return answer
@@ -84,18 +101,34 @@ async def withdraw_late_echo(
     return answer if isinstance(result, Rejected) else answer.model_copy(update={"withdrawn": True})
 
 
+def _list_turn_starts(window: Iterable[MessageRow]) -> list[int]:
+    """Return the time (µs) of each turn's first question."""
+    rows = sorted(window, key=lambda row: (row["created"], row["number"]))
+    return [
+        row["created"]
+        for earlier, row in pairwise([None, *rows])
+        if row and row["role"] == "USER" and not (earlier and earlier["role"] == "USER")
+    ]
+
+
+def _choose_window_margins(identifier: str, source: _TakenBack, turn_starts: Iterable[int]) -> Margins:
+    """Return the margins for an earlier message of the prompt. Of an erased one, only the id still tells the time."""
+    created = source.created or (time_in(identifier) if parse_id(identifier) == identifier else 0)
+    return choose_margins(sum(start > created for start in turn_starts))
+
+
 async def _find_taken_back(
-    ports: Ports, tenant: str, user: str, versions: Mapping[str, set[int]]
+    ports: Ports, tenant: str, user: str, versions: Mapping[str, set[int]], messages: Sequence[MessageRow]
 ) -> dict[str, _TakenBack]:
-    """Other people's things count as erased, so that the result tells nothing about them."""
-    provenance = ports.provenance
-    messages = {row["id"]: row for row in await provenance.read_messages(tenant, versions) if row["invoker"] == user}
-    other_ids = versions.keys() - messages.keys()
-    memories = {row["id"]: row for row in await provenance.read_memories(tenant, other_ids) if row["invoker"] == user}
+    """Return those of the `messages` that are withdrawn, and those of the other ids that are undone or erased."""
+    other_ids = versions.keys() - {row["id"] for row in messages}
+    memories = {
+        row["id"]: row for row in await ports.provenance.read_memories(tenant, other_ids) if row["invoker"] == user
+    }
     taken_back = dict.fromkeys(other_ids - memories.keys(), _TakenBack(None))
     taken_back |= {
         row["id"]: _TakenBack(row.get("undo"), row["content"], "", row["role"] != "USER", row["created"])
-        for row in messages.values()
+        for row in messages
         if row.get("withdrawn")
     }
     changed_ids = [

@@ -11,7 +11,7 @@ from mnemolog.projections.words.repeats import Reply, Statement, list_statements
 from mnemolog.projections.words.telling import spell_words
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Repeat
-from mnemolog.service.corrections.echoes import read_habits
+from mnemolog.service.corrections.comparison import read_habits
 from mnemolog.service.ports import Ports
 
 _COMPARED_CHARACTERS = 20_000

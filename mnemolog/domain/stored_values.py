@@ -1,0 +1,65 @@
+"""List the text that a message stores beside its words: a title, a tool's arguments and result, reasoning, metadata.
+
+Model APIs keep adding fields, so every value is read, whatever its name. Only identifiers and signatures are left out.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from mnemolog.domain.speech import NO_WORDS
+
+_MAX_DEPTH = 64
+_IDENTIFIER_KEY = re.compile(
+    r"id|type|role|status|format|.*(?:call|use)_?id|.*(?:signature|encrypted).*", re.IGNORECASE
+)
+_TOOL_DATA_KEYS = frozenset({"arguments", "args", "input", "output", "result", "response"})
+"""Below these, an `id` or a `type` is the tool's own data, such as a customer number or a blood type."""
+_FIELD_NAME = re.compile("[a-z_][A-Za-z_]*")
+_JSON_START = re.compile(r'\s*+[{\["]')
+
+
+def get_words(row: Mapping[str, Any]) -> str:
+    """Return a message's text, or "" if it has none or is a tool's result."""
+    return "" if row["role"] == "TOOL" or row["content"] == NO_WORDS else row["content"]
+
+
+def iterate_values(row: Mapping[str, Any]) -> Iterator[str]:
+    """Yield all other text of a message. The plain values of one JSON object come together, like a sentence's words."""
+    words = get_words(row)
+    if title := row.get("title"):
+        yield title
+    if row["role"] == "TOOL" and row["content"] != NO_WORDS:
+        yield from _iterate_lines([row["content"]], words, 0, is_data=True)
+    if metadata := row.get("metadata"):
+        yield from _iterate_lines([metadata], words or row["content"], 0, is_data=False)
+
+
+def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int, *, is_data: bool) -> Iterator[str]:
+    """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time."""
+    plain_values = []
+    for key, field in node.items() if isinstance(node, dict) else (("", element) for element in node):
+        if field == known_text or (not is_data and _IDENTIFIER_KEY.fullmatch(key) and isinstance(field, str)):
+            continue
+        if key and is_data and not _FIELD_NAME.fullmatch(key):  # A result may be keyed by names or numbers.
+            plain_values.append(key)
+        value = _parse_json(field) if depth < _MAX_DEPTH else field
+        if isinstance(value, dict | list) and depth < _MAX_DEPTH:
+            yield from _iterate_lines(value, known_text, depth + 1, is_data=is_data or key in _TOOL_DATA_KEYS)
+        elif value and isinstance(value, str):
+            plain_values.append(value)
+    if plain_values:
+        yield ("; " if isinstance(node, dict) else "\n").join(plain_values)
+
+
+def _parse_json(value: Any) -> Any:
+    """Return what a string of JSON holds, with its numbers as strings. Any other value is returned as it is."""
+    if isinstance(value, str) and _JSON_START.match(value):
+        with suppress(ValueError, RecursionError):
+            parsed = json.loads(value, parse_int=str, parse_float=str)
+            return [parsed] if isinstance(parsed, str) else parsed
+    return value

@@ -1,0 +1,151 @@
+"""Compare all that a message stores with statements, in steps so short that other requests are served in between.
+
+More comparisons have more matches by chance. So a match needs a margin, unless it is in the source's own turn, or in
+the words of an answer that was given the source or follows it within five turns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Self
+
+from mnemolog.domain.ports.queries import Filter, PageEnd
+from mnemolog.domain.speech import strip_machinery
+from mnemolog.domain.stored_values import get_words, iterate_values
+from mnemolog.projections.words.rarity import Habits
+from mnemolog.projections.words.repeats import Match, Reply, Statement, iterate_statements
+from mnemolog.projections.words.telling import cut_text
+from mnemolog.service.ports import Ports
+
+NEAR_TURNS = 5
+_PIECE_CHARACTERS = 20_000
+_QUESTION_CHARACTERS = 100_000
+_WORDS_PER_STEP = 200
+_VALUES_PER_STEP = 500
+_HABIT_MESSAGES = 300
+_HABIT_CHARACTERS = 5_000
+
+
+class Margins(NamedTuple):
+    """How much higher a match must score in a message's `words`, and in its other `values`."""
+
+    words: float
+    values: float
+
+
+OWN_TURN = Margins(0, 0)
+NEAR = Margins(0, 1)
+DISTANT = Margins(1, 1)
+
+
+def choose_margins(turns_between: int) -> Margins:
+    """Return the margins for a message whose turn comes so many after its source's."""
+    return OWN_TURN if turns_between == 0 else NEAR if 0 < turns_between <= NEAR_TURNS else DISTANT
+
+
+@dataclass(slots=True)
+class HabitCache:
+    """Each owner's habits `before` a time (µs), without the sources. They are read when first needed."""
+
+    ports: Ports
+    tenant: str
+    source_ids: Container[str]
+    before: int
+    _by_owner: dict[tuple[str, str], Habits] = field(default_factory=dict)
+
+    async def read(self, owner: tuple[str, str]) -> Habits:
+        """Return the habits of an agent and a person."""
+        if owner not in self._by_owner:
+            self._by_owner[owner] = await read_habits(self.ports, self.tenant, owner, self.before, self.source_ids)
+        return self._by_owner[owner]
+
+
+@dataclass(frozen=True, slots=True)
+class MessageText:
+    """The `words` of a message and its other `values`, each in pieces."""
+
+    owner: tuple[str, str]
+    words: Sequence[Reply]
+    values: Sequence[Reply]
+
+    @classmethod
+    async def read(cls, row: Mapping[str, Any], question: str) -> Self:
+        """Split a message into words. Those of its `question` prove nothing."""
+        values: dict[str, None] = {}
+        for count, value in enumerate(iterate_values(row), 1):
+            values[value] = None
+            if count % _VALUES_PER_STEP == 0:
+                await asyncio.sleep(0)
+        question = question[:_QUESTION_CHARACTERS]
+        return cls(
+            (row["agent"], row["invoker"]),
+            await _read_pieces(get_words(row), question, row["invoker"]),
+            await _read_pieces("\n".join(values), question, row["invoker"]),
+        )
+
+    async def find_matches(
+        self, statements: Collection[Statement], margins: Margins, habits: HabitCache
+    ) -> AsyncGenerator[Match]:
+        """Yield the echoes and close calls. Habits are read only if a word is shared."""
+        for pieces, margin in zip((self.words, self.values), margins, strict=True):
+            for piece in pieces:
+                async for statement in _take_turns(statements):
+                    if piece.shares_words([statement]):
+                        for match in piece.find_matches(
+                            [statement], await habits.read(self.owner), margin, len(pieces)
+                        ):
+                            yield match
+
+
+async def read_statements(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Statement]:
+    """Return the statements of a text of any length, as `iterate_statements` finds them."""
+    pieces = cut_text(text, _PIECE_CHARACTERS)
+    return [
+        statement._replace(size=statement.size * len(pieces)) if by_assistant else statement
+        for piece in pieces
+        async for statement in _take_turns(
+            iterate_statements(piece, by_assistant=by_assistant, current_text=current_text)
+        )
+    ]
+
+
+async def read_habits(
+    ports: Ports, tenant: str, owner: tuple[str, str], before: int, source_ids: Container[str]
+) -> Habits:
+    """Count the words of an owner's last messages before a time (µs), which cannot come from what was said later.
+
+    If those are few, the person's later messages fill in, never the answers: a lie must not become common by spreading.
+    """
+    habits = Habits()
+    earlier = await ports.provenance.find_before(tenant, *owner, before, _HABIT_MESSAGES)
+    for row in earlier:
+        await asyncio.sleep(0)
+        if row["id"] not in source_ids and not row.get("withdrawn"):
+            habits.add_earlier(row["content"][:_HABIT_CHARACTERS])
+    if missing := _HABIT_MESSAGES - len(earlier):
+        for row in await ports.queries.messages(tenant, Filter(*owner, role="USER"), 0, missing, PageEnd(before, "")):
+            await asyncio.sleep(0)
+            if row["id"] not in source_ids and not row.get("withdrawn"):
+                habits.add_later(strip_machinery(row["content"][:_HABIT_CHARACTERS]), row["group"])
+    return habits
+
+
+async def _read_pieces(text: str, question: str, name: str) -> list[Reply]:
+    pieces = []
+    for piece in cut_text(text, _PIECE_CHARACTERS):
+        await asyncio.sleep(0)
+        pieces.append(Reply(piece, question, name))
+    return pieces
+
+
+async def _take_turns(statements: Iterable[Statement]) -> AsyncIterator[Statement]:
+    """Yield statements, and let other tasks run after every few and at the end."""
+    words = 0
+    for statement in statements:
+        yield statement
+        if (words := words + len(statement.words)) >= _WORDS_PER_STEP:
+            words = 0
+            await asyncio.sleep(0)
+    await asyncio.sleep(0)

@@ -1,0 +1,261 @@
+"""Find the messages whose writers have seen a source, or may have.
+
+1. The turns that were given it: the answer that records this, and the turn's steps.
+2. All later messages of its conversation. No record says how much history a prompt had.
+3. What an erased echo may have reached: the later turns that were given something now erased, and the messages after a
+   question whose answer was given the source and has replaced an earlier one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from typing import NamedTuple, cast
+
+from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, PageEnd
+from mnemolog.domain.values.ids import parse_id, time_in
+from mnemolog.projections.words.repeats import Statement
+from mnemolog.service.corrections.comparison import DISTANT, NEAR, NEAR_TURNS, OWN_TURN, Margins
+from mnemolog.service.paging import ROWS_AT_ONCE, iterate_rows
+from mnemolog.service.ports import Ports
+
+_PLAIN_TURN_ROWS = 3
+_MILLISECOND = 1_000
+
+
+class Source(NamedTuple):
+    """A memory or message with its statements, by version. An echo has only those that it repeats."""
+
+    row: MemoryRow | MessageRow
+    statements: Mapping[int, frozenset[Statement]]
+    is_echo: bool = False
+
+
+class Reading(NamedTuple):
+    """A message, the `statements` to compare it with at each margin, and the sources that it records as given."""
+
+    row: MessageRow
+    statements: Mapping[Margins, AbstractSet[Statement]]
+    given_ids: AbstractSet[str] = frozenset()
+
+
+class _Start(NamedTuple):
+    """A message after which a conversation may repeat statements. Unless it `has_said` them, a lost answer has."""
+
+    row: MessageRow
+    statements: AbstractSet[Statement]
+    has_said: bool = True
+
+
+@dataclass(slots=True)
+class _History:
+    """The statements so far in one pass over a conversation: by turn, and those that `distant` messages still need."""
+
+    by_turn: dict[int, set[Statement]] = field(default_factory=dict)
+    distant: set[Statement] = field(default_factory=set)
+    turn: int = 0
+    _turns_by_question: dict[str, int] = field(default_factory=dict)
+    _follows_question: bool = False
+
+    def advance(self, row: MessageRow) -> None:
+        """Count the turns up to a message. Several questions in a row are one turn."""
+        is_question = row["role"] == "USER"
+        self.turn += is_question and not self._follows_question
+        self._follows_question = is_question
+        if is_question:
+            self._turns_by_question[row["id"]] = self.turn
+
+    def add_statements(self, row: MessageRow, statements: AbstractSet[Statement]) -> None:
+        """Note what the current message says."""
+        self.by_turn.setdefault(self.turn, set()).update(statements)
+        if "question" in row:
+            self._turns_by_question.setdefault(row["question"], self.turn)
+
+    def list_seen(self, row: MessageRow) -> dict[Margins, AbstractSet[Statement]]:
+        """Return the statements before a message. A regenerated answer belongs to the turn of its question."""
+        turn = self._turns_by_question.get(row["question"], -1) if "question" in row else self.turn
+        near = set[Statement]().union(*(self.by_turn.get(earlier, ()) for earlier in range(turn - NEAR_TURNS, turn)))
+        return {OWN_TURN: self.by_turn.get(turn, set()), NEAR: near, DISTANT: self.distant}
+
+    def is_spent(self) -> bool:
+        """Tell whether no later message needs any of the statements."""
+        return not self.distant and self.turn > max(self.by_turn, default=-1) + NEAR_TURNS
+
+
+class Readers:
+    """Finds the readers for one plan. With `reader`, a person's credential, other people's messages are left out.
+
+    `get_repeated` returns what a message was found to repeat, so that one pass follows a chain within a conversation.
+    """
+
+    def __init__(
+        self, ports: Ports, tenant: str, reader: str | None, get_repeated: Callable[[str], AbstractSet[Statement]]
+    ) -> None:
+        self._ports = ports
+        self._tenant = tenant
+        self._reader = reader
+        self._get_repeated = get_repeated
+        self._questions: dict[str, MessageRow | None] = {}
+        self._turns: dict[tuple[Filter, str | None], list[MessageRow]] = {}
+        self._followed: dict[str, set[Statement]] = defaultdict(set)
+        self._compared_since: dict[Filter, dict[Statement, int]] = defaultdict(dict)
+
+    async def find(self, sources: Collection[Source]) -> AsyncGenerator[Reading]:
+        """Yield the readers of sources. A message may come several times."""
+        given = await self._list_given(sources)
+        starts: dict[Filter, list[_Start]] = defaultdict(list)
+        async for reading in self._add_steps(given):
+            yield reading
+        for row, statements, _ in given:
+            if row.get("regenerated") and statements[NEAR] and (question := await self.read_question(row)):
+                starts[_make_filter(row)].append(_Start(question, statements[NEAR], has_said=False))
+        for source in sources:
+            if "role" in source.row and not source.statements[1] <= self._followed[source.row["id"]]:
+                message = cast("MessageRow", source.row)
+                starts[_make_filter(message)].append(_Start(message, source.statements[1]))
+        for conversation, conversation_starts in starts.items():
+            async for reading in self._find_later(conversation, conversation_starts):
+                yield reading
+        originals = [source for source in sources if not source.is_echo and any(source.statements.values())]
+        for user in dict.fromkeys(source.row["invoker"] for source in originals):
+            orphans = await self._list_orphans(user, [source for source in originals if source.row["invoker"] == user])
+            async for reading in self._add_steps(orphans):
+                yield reading
+
+    async def read_question(self, message: MessageRow) -> MessageRow | None:
+        """Return the question that a message names, or else the person's last message before it."""
+        if message["id"] not in self._questions:
+            named = await self._ports.provenance.read_messages(self._tenant, filter(None, [message.get("question")]))
+            # A publisher may name any id.
+            named = [row for row in named if row["role"] == "USER" and _make_filter(row) == _make_filter(message)]
+            question = named[0] if named else await self._ports.provenance.find_question(self._tenant, message)
+            self._questions[message["id"]] = question
+        return self._questions[message["id"]]
+
+    async def _list_given(self, sources: Collection[Source]) -> list[Reading]:
+        """Return the messages that record any of the sources as given, each with the statements of those versions."""
+        rows: dict[str, MessageRow] = {}
+        statements: dict[str, set[Statement]] = defaultdict(set)
+        given_ids: dict[str, set[str]] = defaultdict(set)
+        for source in sources:
+            await asyncio.sleep(0)  # Reads from a cache never give way to other callers.
+            row_filter = Filter(invoker=self._reader, given=source.row["id"])
+            async for row in iterate_rows(self._ports.queries.messages, self._tenant, row_filter):
+                await asyncio.sleep(0)
+                for given in row["given"]:
+                    if given["id"] == source.row["id"] and given["version"] in source.statements:
+                        rows[row["id"]] = row
+                        statements[row["id"]] |= source.statements[given["version"]]
+                        given_ids[row["id"]].add(given["id"])
+        return [Reading(row, {NEAR: statements[key]}, given_ids[key]) for key, row in rows.items()]
+
+    async def _add_steps(self, readings: Sequence[Reading]) -> AsyncIterator[Reading]:
+        """Yield readings, and then the other messages of their turns, which had the same context."""
+        seen = {reading.row["id"]: next(iter(reading.statements.values())) for reading in readings}
+        turns: dict[tuple[Filter, str | None], tuple[MessageRow, AbstractSet[Statement]]] = {}
+        for reading in readings:
+            await asyncio.sleep(0)
+            yield reading
+            if statements := seen[reading.row["id"]]:
+                question = await self.read_question(reading.row)
+                key = _make_filter(reading.row), reading.row.get("question", question["id"] if question else None)
+                turns[key] = reading.row, turns[key][1] | statements if key in turns else statements
+        for key, (member, statements) in turns.items():
+            if key not in self._turns:
+                self._turns[key] = await self._read_turn(member, key[1])
+            for row in self._turns[key]:
+                await asyncio.sleep(0)
+                yield Reading(row, {DISTANT: statements - seen[row["id"]] if row["id"] in seen else statements})
+
+    async def _read_turn(self, member: MessageRow, question_id: str | None) -> list[MessageRow]:
+        """Return the steps and answers of a message's turn, up to the next question after that message."""
+        question = await self.read_question(member)
+        last_question_id = question["id"] if question else None
+        after = PageEnd(question["created"], question["id"]) if question else None
+        turn: list[MessageRow] = []
+        count = _PLAIN_TURN_ROWS
+        while True:
+            rows = await self._ports.queries.messages(self._tenant, _make_filter(member), 0, count, after)
+            for row in rows:
+                if row["role"] == "USER" and row["created"] > member["created"]:
+                    return turn
+                if row["role"] == "USER":
+                    last_question_id = row["id"]
+                elif row.get("question", last_question_id) == question_id:
+                    turn.append(row)
+            if len(rows) < count:
+                return turn
+            await asyncio.sleep(0)
+            after, count = PageEnd(rows[-1]["created"], rows[-1]["id"]), ROWS_AT_ONCE
+
+    async def _find_later(self, conversation: Filter, starts: Sequence[_Start]) -> AsyncIterator[Reading]:
+        """Yield the messages after the starts in one conversation, as far as an earlier pass has not compared them."""
+        starts_by_id: dict[str, list[_Start]] = defaultdict(list)
+        for start in starts:
+            starts_by_id[start.row["id"]].append(start)
+        history, compared_since = _History(), self._compared_since[conversation]
+        after = PageEnd(min(start.row["created"] for start in starts), "")
+        async for row in iterate_rows(self._ports.queries.messages, self._tenant, conversation, after):
+            await asyncio.sleep(0)
+            history.advance(row)
+            if not starts_by_id and history.is_spent():
+                return
+            yield Reading(row, history.list_seen(row))
+            for _, statements, has_said in (
+                *starts_by_id.pop(row["id"], ()),
+                _Start(row, self._get_repeated(row["id"])),
+            ):
+                if has_said and (new_statements := statements - self._followed[row["id"]]):
+                    self._followed[row["id"]] |= new_statements
+                    history.add_statements(row, new_statements)
+                for statement in statements:
+                    if statement not in compared_since or compared_since[statement] > row["created"]:
+                        compared_since[statement] = row["created"]
+                        history.distant.add(statement)
+
+    async def _list_orphans(self, user: str, sources: Collection[Source]) -> list[Reading]:
+        """Return a person's answers that were given something now erased, each with the statements from before that."""
+        since = min(source.row["created"] for source in sources)
+        answers: list[tuple[int, MessageRow]] = []
+        is_erased: dict[str, bool] = {}
+        row_filter = Filter(invoker=user, role="ASSISTANT")
+        async for row in iterate_rows(self._ports.queries.messages, self._tenant, row_filter, PageEnd(since, "")):
+            await asyncio.sleep(0)
+            is_erased[row["id"]] = False
+            times = {key: time for key, time in _date_given(row).items() if time >= since}
+            if unknown_ids := times.keys() - is_erased.keys():
+                is_erased |= await self._check_erased(unknown_ids)
+            if erased_times := [time for key, time in times.items() if is_erased[key]]:
+                answers.append((max(erased_times), row))
+        waiting = sorted(sources, key=lambda source: -source.row["created"])
+        statements: frozenset[Statement] = frozenset()
+        readings = []
+        for time, row in sorted(answers, key=lambda answer: answer[0]):
+            earlier: list[frozenset[Statement]] = []
+            while waiting and waiting[-1].row["created"] <= time:
+                earlier += waiting.pop().statements.values()
+            statements = statements.union(*earlier) if earlier else statements
+            readings.append(Reading(row, {DISTANT: statements}))
+        return readings
+
+    async def _check_erased(self, ids: AbstractSet[str]) -> dict[str, bool]:
+        """Return for each id whether no message or memory has it any more."""
+        missing_ids = ids - {row["id"] for row in await self._ports.provenance.read_messages(self._tenant, ids)}
+        missing_ids -= {row["id"] for row in await self._ports.provenance.read_memories(self._tenant, missing_ids)}
+        return {identifier: identifier in missing_ids for identifier in ids}
+
+
+def _make_filter(row: MessageRow) -> Filter:
+    return Filter(row["agent"], row["invoker"], row["group"])
+
+
+def _date_given(answer: MessageRow) -> dict[str, int]:
+    """Return the latest time (µs) at which each given text can have been written. An id dates only a first version."""
+    return {
+        given["id"]: time_in(given["id"]) + _MILLISECOND if given["version"] == 1 else answer["created"]
+        for given in answer.get("given", ())
+        if parse_id(given["id"]) == given["id"]
+    }
