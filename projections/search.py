@@ -28,7 +28,7 @@ from mnemolog.projections.recall.message_table import MessageTable
 from mnemolog.projections.recall.message_vectors import MessageVectors
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.recent_queries import RecentQueries
-from mnemolog.projections.recall.small_talk import SmallTalk
+from mnemolog.projections.recall.small_talk import add_small_talk_level
 from mnemolog.projections.recall.topic import Topic, read_topic
 from mnemolog.projections.vectors.freshness import WaitIndexed
 from mnemolog.projections.vectors.message_indexer import MessageIndexer, MessageIndexing
@@ -67,7 +67,6 @@ class ScopedSearch:
         self._embedder = embedder
         self._behind = behind
         self._queries = QueryBatcher(embedder)
-        self._small_talk = SmallTalk(embedder, self._queries)
         self._wait = wait
         self._partitions = partitions
         self._words = WordSearch(store, cache_bytes // 4)
@@ -159,7 +158,8 @@ class ScopedSearch:
         query = self._encode_once(text, recent)
 
         async def encode_with_level(embedded_text: str) -> Encoding:
-            return await self._small_talk.add_level(embedded_text, await query.get())
+            encoding = await query.get()  # The model's name is known once it is loaded.
+            return add_small_talk_level(self._embedder.model, embedded_text, encoding)
 
         return LazyEncoding(encode_with_level, query.text, self._wait)
 

@@ -24,9 +24,17 @@ class ModelTraits(NamedTuple):
         return 1 - len(_LATIN.sub("", letters).encode()) / max(len(letters.encode()), 1)
 
 
-_TRAITS = {"all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True, small_talk=(0.17, 0.62))}
+_TRAITS = {
+    "all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True, small_talk=(0.17, 0.62)),
+    "paraphrase-multilingual-MiniLM-L12-v2": ModelTraits(small_talk=(0.3, 0.75)),
+}
+
+
+def shorten_model_name(model: str) -> str:
+    """Return a model's name without its owner and revision."""
+    return model.partition("@")[0].rpartition("/")[2]
 
 
 def find_traits(model: str) -> ModelTraits:
     """Return the traits of a model by its name, with or without its owner and revision."""
-    return _TRAITS.get(model.partition("@")[0].rpartition("/")[2], ModelTraits())
+    return _TRAITS.get(shorten_model_name(model), ModelTraits())

@@ -1,51 +1,41 @@
 """Tell how near a turn is to small talk, in whatever words. `wording` knows only the usual phrases.
 
 "I enjoyed our talk" matches every earlier farewell as well as a question matches its answer, and needs none of them.
+A turn is compared with two centres: the mean vectors of the English greetings and of the English thanks. They are
+stored for each built-in model, so that no process has to embed those phrases. `tools.small_talk_centres` makes them.
 """
 
 from __future__ import annotations
 
-import asyncio
+import json
+from functools import cache
+from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.domain.ports.storage import Embedder
 from mnemolog.projections.embedding.encoding import Encoding
-from mnemolog.projections.embedding.model_traits import find_traits
-from mnemolog.projections.embedding.query_batcher import QueryBatcher
-from mnemolog.projections.recall.languages import ENGLISH
+from mnemolog.projections.embedding.model_traits import find_traits, shorten_model_name
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import has_question
 
+CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
 
-class SmallTalk:
-    """The mean vectors of greetings and of thanks, made when they are first needed. Belongs to one event loop."""
 
-    def __init__(self, embedder: Embedder, batcher: QueryBatcher) -> None:
-        self._embedder = embedder
-        self._batcher = batcher
-        self._lock = asyncio.Lock()
-        self._centres: NDArray[np.float64] | None = None
+def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
+    """Return the encoding of a turn with its level of small talk. Only a built-in model gives a level."""
+    scale = find_traits(model).small_talk
+    # A question has no level, since "Who am I?" is as near to a greeting as many greetings are.
+    if scale is None or has_question(text):
+        return encoding
+    centres = load_centres(shorten_model_name(model))
+    if centres.shape[1] != len(encoding.vector):  # another model under a built-in model's name
+        return encoding
+    cosine = float(np.vecdot(centres, np.asarray(encoding.vector)).max())
+    return encoding._replace(small_talk_level=float(np.interp(cosine, scale, (0.0, WEIGHTS.small_talk_level))))
 
-    async def add_level(self, text: str, encoding: Encoding) -> Encoding:
-        """Return the encoding of a turn with its level of small talk. Raises what the model raises."""
-        scale = find_traits(self._embedder.model).small_talk
-        # A question has no level, since "Who am I?" is as near to a greeting as many greetings are.
-        if scale is None or has_question(text):
-            return encoding
-        async with self._lock:
-            if self._centres is None:
-                self._centres = np.array(
-                    [await self._embed_centre(ENGLISH.greetings), await self._embed_centre(ENGLISH.thanks)]
-                )
-        cosine = float(np.vecdot(self._centres, np.asarray(encoding.vector)).max())
-        level = float(np.interp(cosine, scale, (0.0, WEIGHTS.small_talk_level)))
-        return encoding._replace(small_talk_level=level)
 
-    async def _embed_centre(self, phrases: str) -> NDArray[np.float64]:
-        encodings = await asyncio.gather(
-            *(self._batcher.encode(phrase.replace("_", " ")) for phrase in phrases.split())
-        )
-        total: NDArray[np.float64] = np.sum([encoding.vector for encoding in encodings], axis=0)
-        return total / float(np.linalg.norm(total))
+@cache
+def load_centres(model: str) -> NDArray[np.float64]:
+    """Return the stored centres of a built-in model, by its short name."""
+    return np.array(json.loads(CENTRES_FILE.read_bytes())[model]["centres"])

@@ -1,51 +1,42 @@
-"""How near a turn is to small talk."""
+"""How near a turn is to small talk, and whether the stored centres are current."""
 
-import asyncio
+import json
 
+import numpy as np
 import pytest
 
-from mnemolog.projections.embedding.query_batcher import QueryBatcher
-from mnemolog.projections.recall.small_talk import SmallTalk
+from mnemolog.projections.embedding.encoding import Encoding
+from mnemolog.projections.embedding.model_traits import shorten_model_name
+from mnemolog.projections.recall.small_talk import CENTRES_FILE, add_small_talk_level, load_centres
 from mnemolog.projections.recall.weights import WEIGHTS
+from mnemolog.providers.embedding_model import load_embedder
+from mnemolog.settings.settings import Settings
+from tools.small_talk_centres import MODELS, compute_centres, hash_inputs
 
 pytestmark = pytest.mark.unit
+ADVICE = "run `python -m tools.small_talk_centres`"
 
 
-class Embedder:
-    """Texts about taxes point one way, and all others another."""
-
-    dimension = 2
-
-    def __init__(self, model):
-        self.model = model
-        self.texts = []
-
-    def embed(self, texts):
-        self.texts += texts
-        return [[1.0, 0.0] if "tax" in text else [0.0, 1.0] for text in texts]
+@pytest.mark.parametrize("model", MODELS)
+def test_neither_a_request_nor_a_question_has_a_level(model):
+    greeting = load_centres(shorten_model_name(model))[0]
+    turns = [("I enjoyed our talk", greeting), ("File my taxes", -greeting), ("Who am I?", greeting)]
+    levels = [add_small_talk_level(f"{model}@1", text, Encoding(vector)).small_talk_level for text, vector in turns]
+    assert levels == [WEIGHTS.small_talk_level, 0, 0]
 
 
-def measure_levels(embedder, *turns):
-    async def encode():
-        batcher = QueryBatcher(embedder)
-        small_talk = SmallTalk(embedder, batcher)
-        encodings = await asyncio.gather(*map(batcher.encode, turns))
-        return await asyncio.gather(*map(small_talk.add_level, turns, encodings))
-
-    return [encoding.small_talk_level for encoding in asyncio.run(encode())]
+def test_another_model_has_no_level():
+    greeting = load_centres("all-MiniLM-L6-v2")[0]
+    for model, vector in (("api:other", greeting), ("/models/all-MiniLM-L6-v2", greeting[:100])):
+        assert add_small_talk_level(model, "I enjoyed our talk", Encoding(vector)).small_talk_level == 0
 
 
-def test_neither_a_request_nor_a_question_has_a_level_and_the_phrases_are_embedded_once():
-    embedder = Embedder("all-MiniLM-L6-v2@1")
-    assert measure_levels(embedder, "I enjoyed our talk", "File my taxes", "Who am I?") == [
-        WEIGHTS.small_talk_level,
-        0,
-        0,
-    ]
-    assert embedder.texts.count("thank you") == 1
+def test_the_centres_were_made_from_the_present_phrases_and_models():
+    stored = {name: entry["inputs"] for name, entry in json.loads(CENTRES_FILE.read_bytes()).items()}
+    assert stored == {shorten_model_name(name): hash_inputs(model) for name, model in MODELS.items()}, ADVICE
 
 
-def test_an_unknown_model_is_sent_only_the_turn():
-    embedder = Embedder("api:other")
-    assert measure_levels(embedder, "I enjoyed our talk") == [0]
-    assert embedder.texts == ["I enjoyed our talk"]
+def test_the_default_model_computes_the_stored_centres(exported_models, tmp_path):
+    embedder = load_embedder(Settings(data=tmp_path, models=exported_models, model_precision="float32"))
+    stored = load_centres(shorten_model_name(embedder.model))
+    assert np.abs(compute_centres(embedder) - stored).max() < 0.001, ADVICE
