@@ -177,5 +177,6 @@ def _ask_for_memories(question: MessageQuestion, topic: Topic) -> SearchQuestion
         periods=None if (since, until) == _ALL_TIMES else [Period(since, until)],
         named_periods=topic.periods if topic.selects else None,
         named_days=topic.days,
+        newest_first=topic.is_overview,
         for_prompt=True,
     )

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
-from functools import cache
+from functools import cache, cached_property
 from typing import NamedTuple
 
 from mnemolog.domain.ports.search import Period
@@ -22,7 +22,7 @@ _UNIT_DAYS = (1, 7, 31, 366, 7)
 _SATURDAY = 5
 _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
 _WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
-_UNITS_AGO = {"this": "0", "before_last": "2"}
+_UNITS_AGO = {"this": 0, "before_last": 2}
 _OPEN_KINDS = frozenset({"today", "this", "weekday"})
 """These may mean what is still to come."""
 _MOST_MENTIONS = 4
@@ -56,28 +56,51 @@ class TimeMentions(NamedTuple):
     """Whether the mentions are dates with a day, such as "13 March"."""
 
 
-class _Grammar:
+class Grammar:
     """The patterns of a language, compiled."""
 
     def __init__(self, language: Language) -> None:
-        self._spaced = language.spaced
+        self._language = language
         lists = {"count": language.counts, "unit": language.units, "weekday": language.weekdays}
         self.numbers = {name: _number_forms(entries) for name, entries in (lists | {"month": language.months}).items()}
         self._groups = {name: "|".join(sorted(forms, key=len, reverse=True)) for name, forms in self.numbers.items()}
         self._groups["count"] += r"|\d{1,3}"
         self._groups |= {"day": r"\d\d?", "number": r"\d\d?", "year": r"(?:19|20)\d\d"}
-        self.day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _HAN_DAYS, JAPANESE: _HAN_DAYS}.get(language, {})
-        self._groups["day"] += "".join(f"|{word}" for word in sorted(self.day_words, key=len, reverse=True))
+        self._day_words = {ENGLISH: _ENGLISH_DAYS, CHINESE: _HAN_DAYS, JAPANESE: _HAN_DAYS}.get(language, {})
+        self._groups["day"] += "".join(f"|{word}" for word in sorted(self._day_words, key=len, reverse=True))
         self.dates = [self._compile(pattern) for pattern in language.dates]
         self.times = {kind: self._compile(pattern) for kind, pattern in language.times.items()}
+
+    @cached_property
+    def coming(self) -> dict[str, re.Pattern[str]]:
+        """The patterns of coming days."""
+        return {kind: self._compile(pattern) for kind, pattern in self._language.coming.items()}
+
+    def read_count(self, text: str) -> int:
+        """Return the number that a `<count>` has matched."""
+        return int(text) if text.isdigit() else self.numbers["count"][text] + 1
+
+    def read_day(self, text: str) -> int:
+        """Return the number that a `<day>` has matched."""
+        return self._day_words.get(text) or int(text)
 
     def _compile(self, pattern: str) -> re.Pattern[str]:
         filled = re.sub(r"<(\w+)>", lambda name: f"(?P{name[0]}{self._groups[name[1]]})", normalize_text(pattern))
         # Not `\b`, which finds no end of an ISO date among Chinese characters.
-        return re.compile(rf"(?<![a-z\d])(?:{filled})(?![a-z\d])" if self._spaced else rf"(?<!\d)(?:{filled})")
+        return re.compile(rf"(?<![a-z\d])(?:{filled})(?![a-z\d])" if self._language.spaced else rf"(?<!\d)(?:{filled})")
 
 
-_load_grammar = cache(_Grammar)
+_load_grammar = cache(Grammar)
+
+
+def load_grammars(languages: Iterable[Language]) -> list[Grammar]:
+    """Return the grammars of some languages and of English, whose times are understood in any text."""
+    return [_load_grammar(language) for language in dict.fromkeys([*languages, ENGLISH])]
+
+
+def normalize_phrase(text: str) -> str:
+    """Return a text in the form that the patterns of times expect."""
+    return " ".join(normalize_text(text).replace("\u2019", "'").split())
 
 
 def _number_forms(entries: str) -> dict[str, int]:
@@ -87,12 +110,13 @@ def _number_forms(entries: str) -> dict[str, int]:
 
 def find_times(query: str, languages: Iterable[Language], now: datetime, years: Sequence[int]) -> TimeMentions:
     """Return the dates that a query names or, without any, its relative times. A date may be in any of `years`."""
-    text = " ".join(normalize_text(query).replace("\u2019", "'").split())
-    grammars = [_load_grammar(language) for language in dict.fromkeys([*languages, ENGLISH])]
+    text = normalize_phrase(query)
+    grammars = load_grammars(languages)
     forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
     for form, grammar in sorted(forms, key=lambda form_and_grammar: "day" not in form_and_grammar[0].groupindex):
         matches = list(form.finditer(text))[:_MOST_MENTIONS]
-        choices = [periods for match in matches if (periods := _read_date(match, grammar, now, years))]
+        readings = [spans for match in matches if (spans := read_date(match, grammar, years))]
+        choices = [[_to_period(days, now) for days in spans] for spans in readings]
         if choices:
             rest = form.sub(" ", text)
             for any_grammar in grammars:  # "on Monday, 8 May"
@@ -103,7 +127,7 @@ def find_times(query: str, languages: Iterable[Language], now: datetime, years: 
     return _find_relative_times(text, grammars, now)
 
 
-def _find_relative_times(text: str, grammars: Sequence[_Grammar], now: datetime) -> TimeMentions:
+def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) -> TimeMentions:
     choices = []
     kinds = set()
     for grammar in grammars:
@@ -112,27 +136,28 @@ def _find_relative_times(text: str, grammars: Sequence[_Grammar], now: datetime)
                 kinds.add(kind)
                 if kind not in {"future", "last_time"}:
                     with suppress(ValueError, OverflowError):  # before the year 1
-                        choices.append([_to_period(_count_back(kind, match, grammar, now.date()), now)])
+                        choices.append([_to_period(count_back(kind, match, grammar, now.date()), now)])
             if kind in kinds:  # What a pattern has taken is not read again. A time to come stays as a subject.
                 text = form.sub(" upcoming " if kind == "future" else " ", text)
     return TimeMentions(choices, text, "last_time" in kinds, is_past=kinds.isdisjoint(_OPEN_KINDS))
 
 
-def _read_date(match: re.Match[str], grammar: _Grammar, now: datetime, years: Sequence[int]) -> list[Period]:
+def read_date(match: re.Match[str], grammar: Grammar, years: Sequence[int]) -> list[Days]:
+    """Return the day, month or year that a date pattern has matched. Without a year, return it for each of `years`."""
     parts = {name: value for name, value in match.groupdict().items() if value}
     month = grammar.numbers["month"][parts["month"]] + 1 if "month" in parts else int(parts.get("number", -1))
-    periods = []
+    spans = []
     for year in [int(parts["year"])] if "year" in parts else years:
         with suppress(ValueError, OverflowError):  # such as 30 February
             if "day" in parts:
-                days = _span(date(year, month, grammar.day_words.get(parts["day"]) or int(parts["day"])), 1)
+                days = _span(date(year, month, grammar.read_day(parts["day"])), 1)
             else:
                 days = _find_unit(date(year, abs(month), 1), _YEAR if month < 0 else _MONTH, 0)
-            periods.append(_to_period(days, now))
-    return periods
+            spans.append(days)
+    return spans
 
 
-def _count_back(kind: str, match: re.Match[str], grammar: _Grammar, today: date) -> Days:
+def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -> Days:
     """Return the days that a relative time means."""
     parts = {name: value for name, value in match.groupdict().items() if value}
     if kind in _DAYS_AGO:
@@ -142,8 +167,7 @@ def _count_back(kind: str, match: re.Match[str], grammar: _Grammar, today: date)
         back = days_since + 7 * _WEEKS_AGO[kind] if kind in _WEEKS_AGO else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
     unit = grammar.numbers["unit"][parts["unit"]]
-    count_text = parts.get("count", _UNITS_AGO.get(kind, "1"))
-    count = int(count_text) if count_text.isdigit() else grammar.numbers["count"][count_text] + 1
+    count = grammar.read_count(parts["count"]) if "count" in parts else _UNITS_AGO.get(kind, 1)
     if kind == "recent" and unit != _WEEKEND:
         return today - timedelta(count * _UNIT_DAYS[unit]), today + timedelta(1)
     if kind == "ago" and unit == _WEEK:  # Nobody counts calendar weeks.

@@ -80,7 +80,9 @@ class MemoryRanking:
         """Return the best memories; without an encoding, by words."""
         count = limit = self._question.limit
         while True:
-            if self._question.mode == "meaning":
+            if self._question.newest_first:
+                candidates, exhausted = self._score_dates(count)
+            elif self._question.mode == "meaning":
                 candidates, exhausted = await self._score_meaning(query, count) if query else ([], True)
             else:
                 candidates, exhausted = await self._score_both(query, count)
@@ -110,6 +112,14 @@ class MemoryRanking:
             if len(hits) >= self._question.limit:
                 break
         return hits, refused
+
+    def _score_dates(self, count: int) -> tuple[list[Candidate], bool]:
+        """Return the newest memories with scores that fall from 1 to 0.5, and whether there are no others."""
+        dates, eligible = self._words.dates, self._filter.eligible
+        places = np.arange(len(dates)) if eligible is None else np.flatnonzero(eligible)
+        newest = places[np.argsort(dates[places], kind="stable")[::-1][:count]]
+        names = self._list_names(newest.tolist())
+        return [Candidate(name, 1 - rank / (2 * count), None) for rank, name in enumerate(names)], len(places) <= count
 
     async def _score_meaning(self, query: Encoding, count: int) -> tuple[list[Candidate], bool]:
         """Return the nearest memories, and whether there are no others."""

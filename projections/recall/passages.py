@@ -10,9 +10,15 @@ from mnemolog.projections.words.scoring import TermIndex
 from mnemolog.projections.words.terms import MAX_TEXT_CHARACTERS
 
 _SENTENCE_END = re.compile("(?<=[.!?] )|(?<=[\n\u3002\uff01\uff1f])")
+_SENTENCE_END_AFTER_WORD = re.compile(rf"(?<!\d\. )(?:{_SENTENCE_END.pattern})")
 _CUT = "…"
 _MAX_QUERY_CHARACTERS = 2_000
 _QUESTION_BYTES = 150
+
+
+def split_sentences(text: str) -> list[str]:
+    """Return the sentences and lines of a text. The dot of "12. März" or "2026. 5. 4." ends no sentence."""
+    return [sentence for sentence in _SENTENCE_END_AFTER_WORD.split(text) if sentence.strip()]
 
 
 def find_passage(text: str, query: str, most_bytes: int) -> str:

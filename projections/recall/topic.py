@@ -1,4 +1,4 @@
-"""The periods that a query names, among one owner's messages.
+"""What a query is about, apart from its words: the periods that it names, the plans for a day, or the whole person.
 
 A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
 the period is only a hint, since people tell of things later.
@@ -6,8 +6,8 @@ the period is only a hint, since people tell of things later.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime, timedelta, tzinfo
+from collections.abc import Collection, Iterable, Sequence
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import NamedTuple
 
 import numpy as np
@@ -19,6 +19,8 @@ from mnemolog.projections.recall.dates import TimeMentions, find_times
 from mnemolog.projections.recall.day_names import name_day
 from mnemolog.projections.recall.languages import Language
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
+from mnemolog.projections.recall.overview import asks_for_overview
+from mnemolog.projections.recall.plans import find_asked_days
 from mnemolog.projections.recall.query import keep_ends
 from mnemolog.projections.recall.thread import PAUSE_MICROSECONDS
 from mnemolog.projections.recall.wording import Words, detect_languages, find_subject, load_vocabulary, split_words
@@ -38,6 +40,10 @@ class Topic(NamedTuple):
     selects: bool = False
     days: Sequence[DayName] = ()
     """The dates that it selects. What names one of them may have been said at any time."""
+    plan_days: Collection[date] = ()
+    """The days whose plans the query asks for."""
+    is_overview: bool = False
+    """Whether the query looks back and names neither a subject nor a time."""
 
 
 class _Wording(NamedTuple):
@@ -50,8 +56,20 @@ class _Wording(NamedTuple):
 
 
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
-    """Return the periods that a question names, and whether they select the messages or only favour them."""
+    """Return what a question is about. A caller's threshold asks for similar texts only, so it rules out the rest."""
     text = keep_ends(question.text, _READ_CHARACTERS)
+    topic = _read_periods(text, question, table)
+    # Later in a sparing conversation, "What did we decide?" means that conversation, which its model still has.
+    may_be_overview = question.for_prompt and question.threshold is None and not topic.periods
+    if may_be_overview and asks_for_overview(text, about_talk=question.sparing != "later"):
+        return Topic(is_overview=True)
+    if question.now is None or question.threshold:
+        return topic
+    return topic._replace(plan_days=find_asked_days(text, question.now.date()))
+
+
+def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> Topic:
+    """Return the periods that a question names, and whether they select the messages or only favour them."""
     words = split_words(text)
     languages = detect_languages(words)
     now = question.now or _EPOCH

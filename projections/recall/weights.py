@@ -85,6 +85,14 @@ class Weights:
     """The least score of a message next to a hit, compared with that hit."""
     cost: float = 0.6
     """What a line loses by the logarithm of its tokens."""
+    inherited_messages: int = 3
+    """How many messages a turn gets from the search for an earlier turn, which may have had another subject."""
+    plan: float = 2.0
+    """By how much a plan for the asked day leads the best other hit."""
+    overview_step: float = 2.0
+    """What each message of an overview loses against the next newer one. It exceeds any difference in `cost`."""
+    statements_per_question: int = 3
+    """An overview has one of the person's questions after so many of their statements."""
 
     # A sparing context
     later_strength: float = 0.5

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from functools import cache
+from functools import cache, cached_property
 
 from mnemolog.projections.recall.languages import (
     CHINESE,
@@ -70,6 +70,7 @@ class Vocabulary:
     """The lists of a language, ready to be matched. English small talk is understood in every language."""
 
     def __init__(self, language: Language) -> None:
+        self._language = language
         languages = (language, ENGLISH)
         greetings = [*(source.greetings for source in languages), OTHER_GREETINGS]
         thanks = [source.thanks for source in languages]
@@ -82,7 +83,28 @@ class Vocabulary:
         self.since = Phrases(language.since)
         self.between = Phrases(language.between)
         plain = (language.fillers, language.function_words, language.talking, language.past)
-        self.plain = Phrases(*plain, language.thanks, "hi hello hey ok okay please")
+        self._plain_lists = (*plain, language.thanks, "hi hello hey ok okay please")
+        self.plain = Phrases(*self._plain_lists)
+
+    @cached_property
+    def recalling(self) -> Phrases:
+        """The phrases that name no subject in a question about the person or about all earlier talk."""
+        return Phrases(*self._plain_lists, self._language.greetings, self._language.recalling)
+
+    @cached_property
+    def about_person(self) -> re.Pattern[str]:
+        """The pattern of a question about the person in general."""
+        return re.compile(normalize_text(self._language.about_person).replace("<verb>", r"(?P<verb>\w+(?: \w+)?)"))
+
+    @cached_property
+    def about_talk(self) -> re.Pattern[str]:
+        """The pattern of a question about earlier talk."""
+        return re.compile(normalize_text(self._language.about_talk))
+
+    @cached_property
+    def about_plans(self) -> re.Pattern[str]:
+        """The pattern of a question for plans."""
+        return re.compile(normalize_text(self._language.about_plans))
 
 
 @cache
@@ -94,6 +116,11 @@ def load_vocabulary(language: Language) -> Vocabulary:
 def split_words(text: str) -> Words:
     """Return the words of a text without case and accents. Each Chinese, Japanese or Korean character is a word."""
     return tuple(_WORD.findall(_SYLLABLE.sub(r" \g<0> ", normalize_text(text))))
+
+
+def join_words(words: Words, language: Language) -> str:
+    """Return words as the text that a language's patterns of questions are matched against."""
+    return (" " if language.spaced else "").join(words)
 
 
 @cache

@@ -46,7 +46,7 @@ class SearchQuestion:
     search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
     corrected in one of them are returned. The same holds for `named_periods`, except for memories that match strongly
     or name one of the `named_days`. `for_prompt` returns only the newest of equal texts, and leaves out similarities
-    that the ranking does not need.
+    that the ranking does not need. `newest_first` orders by date, whatever the text is.
     """
 
     text: str
@@ -59,6 +59,7 @@ class SearchQuestion:
     for_prompt: bool = False
     named_periods: Sequence[Period] | None = None
     named_days: Sequence[DayName] = ()
+    newest_first: bool = False
 
     def __post_init__(self) -> None:
         """Refuse a threshold in a search by words."""

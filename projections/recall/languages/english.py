@@ -62,10 +62,51 @@ ENGLISH = Language(
         "ago": r"<count> <unit> (?:ago|back)",
         "recent": r"(?:past|(?<=in the )last|(?<=over the )last|last(?= \w+ (?:day|week|month|year)s))"
         r" (?:<count> )?<unit>",
-        "weekday_of_last_week": r"<weekday> (?:of )?last week",
+        "weekday_of_last_week": r"(?:last week,? (?:on )?|(?=\w+ (?:of )?last week))<weekday>(?: (?:of )?last week)?",
         "last_weekday": r"(?:last|past) <weekday>",
         "last": r"(?:last|previous|(?:over|at|on) the(?= weekend)) <unit>",
         "this": r"this <unit>",
         "weekday": r"<weekday>(?: morning| afternoon| evening| night)?",
     },
+    coming={
+        "in_two_days": r"day after tomorrow",
+        "tomorrow": r"tomorr?ow|tommorr?ow|tmrw?",
+        "day_of_month": r"(?:the|on|from|(?=\w+ of this month)) ?<day>(?:st|nd|rd|th)"
+        r"(?: of this month|(?! (?!(?:at|in|on|to|for|from|with|and|but|so|or|i|we|is|please)\b)[a-z]))",
+        "in": r"in <count> <unit>",
+        "from_now": r"<count> <unit> from now",
+        "weekday_of_next_week": r"(?:next week,? (?:on )?|(?=\w+ (?:of )?next week))<weekday>(?: (?:of )?next week)?",
+        "next_weekday": r"next <weekday>",
+        "weekday": r"<weekday>",
+        "next_weekend": r"next weekend",
+        "weekend": r"(?:this|the|coming|upcoming) weekend",
+    },
+    coming_words="""today tonight morning afternoon evening tomorrow tomorow tommorow tommorrow tmr tmrw days week
+        weeks weekend""",
+    recalling="""known knows learn learned learnt remembered memorized memorised memory memories store stored save saved
+        keep kept noted notes record records recorded gathered collected found got info information facts fact details
+        data knowledge profile personal describe description overview rundown display view see check retrieve history
+        past previous previously prior last recent recently lately far already ever yet currently current until till
+        point time times moment session sessions interactions exchanges regarding based actually still whole entire
+        full complete user person before preferences""",
+    about_person=r"\b(?:what|everything|anything)\b.*\byou <verb> about me\b"
+    r"|\b(?:know\w*|rememb\w+|recall|learn\w*|tell|told|said|shared?|mentioned|stored?|saved?|have|got"
+    r"|info\w*|facts?|details|data|memor\w+|notes|summar\w+|everything)\b.* (?:about|of|on|regarding) (?:me|myself)\b"
+    r"|\b(?:do you (?:\w+ )?(?:know|remember|recall)|^remember|describe) (?:me|myself)\b|\bwho (?:am i|i am)\b"
+    r"|\b(?:what|everything|anything|all)\b.*\byou (?:\w+ )?"
+    r"(?:remember|recall|memori[sz]ed|stored|saved|learn(?:ed|t))\b"
+    r"|\b(?:what|which|show|list|display|summar\w+)\b.*"
+    r" (?:memories|(?:your|my) memory|my (?:profile|preferences))\b",
+    about_talk=r"\b(?:what|which)\b.*\b(?:did|have|had|were|was) (?:we|i|you and i)\b.*"
+    r"\b(?:talk|discuss|sa[yi]|t[eo]l[ld]|mention|ask|chat|sp[eo]|decide|agree|cover|share|work)(?<!\bto ....)"
+    r"|(?:^what|\b(?:remind|remember|recall|tell|show|list|summar\w+|recap))\b.*\b(?:we|i) (?:\w+ ){0,2}"
+    r"(?:talk(?:ed|ing)|discuss(?:ed|ing)|said|told|mentioned|asked|chatted|spoken?|decided|agreed|covered|shared)\b"
+    r"|\b(?:what|remind|remember|recall|show|list|summar\w+|recap|overview)\b.*"
+    r"\b(?:our|my|past|previous|earlier) (?:\w+ )?(?:conversation|chat|discussion|talk|interaction)s?\b"
+    r"|\b(?:summari[sz]e|recap) (?:the|this) (?:conversation|chat)|\b(?:conversation|chat) (?:history|summary)\b",
+    about_plans=r"\b(?:plan(?:s|ned)|schedul\w+|agenda|calendar|appointments?|meetings?|reminders?|to ?dos?|tasks)\b"
+    r"|\b(?:do|did|am|was|are|were|have|must|should|will) (?:i|we)\b"
+    r"|\b(?:what|where|when|if|anything|things(?: that)?) (?:i|we)\b"
+    r"|\b(?:what|anything)\b.*\b(?:happening|going on|coming up|due|lined up|in store)\b|\blooks? like(?: for me)?$"
+    r"|^(?:and|(?:and )?(?:what|how) about|(?:is there )?anything|what i?s on)(?: (?:on|for))*$",
 )

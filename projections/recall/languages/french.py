@@ -44,4 +44,26 @@ FRENCH = Language(
         "this": r"(?:ce|cette) <unit>(?:-ci)?",
         "weekday": r"<weekday>",
     },
+    coming={
+        "in_two_days": r"après[ -]demain",
+        "tomorrow": r"demain",
+        "day_of_month": r"le <day>(?! ?[%\w])",
+        "in": r"dans <count> <unit>",
+        "weekday_of_next_week": r"<weekday> de la semaine prochaine",
+        "next_weekday": r"<weekday> prochain",
+        "weekday": r"<weekday>",
+        "next_weekend": r"week-?end prochain",
+        "weekend": r"ce week-?end",
+    },
+    coming_words="aujourd'hui matin soir midi demain jours semaine semaines week weekend",
+    recalling="""sais savez connais connaissez souvenez souvenirs rappelles retenu appris enregistré informations infos
+        données mémoire propos dis dites dire parle décris montre déjà jusqu ici présent maintenant avant précédemment
+        précédentes conversations discussions choses""",
+    about_person=r"\b(?:sais|savez|connais|souviens|souvenez|rappelles|retenu|appris|info\w+|parle|dire)\b.*"
+    r" (?:(?:de|sur) moi|à mon sujet)\b|\bqui (?:suis je|je suis)\b|\bme connais|\bdécris moi$|\bquoi te souviens\b",
+    about_talk=r"\b(?:quoi|que?|quels?)\b.*\b(?:nous|on|je|j)\b.*\b(?:parlions|(?:a|ai|avons)\b.*"
+    r"\b(?:parlé|discuté|dit|raconté|décidé|abordé))\b|\b(?:quoi|qu|quels?)\b.*\b(?:ai je|avons nous|a t on)\b.*"
+    r"\b(?:parlé|discuté|dit|raconté|décidé|abordé)\b|\brésume\b.*\b(?:notre|nos) (?:conversation|discussion)",
+    about_plans=r"\b(?:prévus?|programme|planning|agenda|rendez vous|réunions|tâches)\b"
+    r"|\b(?:ai|dois|suis|fais) je\b|\b(?:que?|quoi|où) (?:je|j|on|nous)\b|^et(?: pour)?$",
 )

@@ -48,4 +48,30 @@ GERMAN = Language(
         "this": r"diese[nmrs]? <unit>",
         "weekday": r"<weekday>",
     },
+    coming={
+        "in_two_days": r"übermorgen",
+        "tomorrow": r"(?<!guten )(?<!am )(?<!jeden )(?<!der )(?<!den )(?<!tag )(?<!woch )morgen",
+        "day_of_month": r"am <day>\.",
+        "in": r"in <count> <unit>",
+        "weekday_of_next_week": r"(?:nächste woche (?:am )?|(?=\w+ nächster woche))<weekday>(?: nächster woche)?",
+        "next_weekday": r"nächste[nmr]? <weekday>",
+        "weekday": r"<weekday>(?:morgen|vormittag|mittag|nachmittag|abend)?",
+        "next_weekend": r"nächste[ns] wochenende",
+        "weekend": r"(?:am|diese[sm]|kommende[ns]) wochenende",
+    },
+    coming_words="heute morgen übermorgen tagen woche wochen wochenende",
+    recalling="""weißt wissen kennst kennen erinnern erinnerungen gemerkt gespeichert gelernt erfahren informationen
+        infos daten fakten gedächtnis beschreibe beschreib erzähl erzähle sag sage zeige nenne liste bisher bislang
+        bisherigen bisherige bereits früher früheren letzten zuletzt jetzt gespräche gesprächen unterhaltungen unseren
+        deinem alle bitte""",
+    about_person=r"\b(?:weißt|wissen|hast|haben|erzähl\w*|info\w+)\b.* (?:über mich|von mir)\b"
+    r"|\bwer (?:bin ich|ich bin)\b"
+    r"|\büber mich (?:weißt|wissen|gespeichert)|\b(?:kennst du|beschreibe?) mich\b|\berinnerst du dich\b.*\ban mich\b"
+    r"|\bworan erinnerst\b|\bwas hast du\b.*\bgemerkt\b",
+    about_talk=r"\b(?:was|welche|wor\w+|wovon)\b.*\b(?:wir|ich)\b.*"
+    r"\b(?:[gb]esprochen|geredet|gesagt|erzählt|erwähnt|gefragt|diskutiert|entschieden|beschlossen|unterhalten)\b"
+    r"|\b(?:fasse?|zusammenfassung)\b.*\bunser.*\b(?:gespräch|unterhaltung)",
+    about_plans=r"\b(?:termine?|pläne|geplant|kalender|aufgaben)\b|\bsteht\b.*\ban\b"
+    r"|\b(?:habe?|haben|muss|müssen|mache|machen|bin|sind|hatte|war|wollte) (?:ich|wir)\b"
+    r"|^(?:und|was ist(?: mit| los)?)(?: am)?$",
 )

@@ -43,3 +43,17 @@ class Language:
     """The most exact first."""
     times: dict[str, str]
     """A pattern for each kind of relative time that `dates.py` knows. They are tried in this order."""
+    coming: dict[str, str]
+    """A pattern for each kind of coming day that `days.py` knows. They are tried in this order."""
+    coming_words: str
+    """Words by which the index finds a text with such a pattern, apart from weekdays and the numbers of dates."""
+
+    # The following patterns are matched against words without punctuation, separated by spaces if the language has any.
+    recalling: str
+    """Further words that name no subject in a question about the person or about all earlier talk."""
+    about_person: str
+    """A pattern for questions such as "What do you know about me?". `<verb>` takes up to two unknown words."""
+    about_talk: str
+    """A pattern for questions such as "What have we talked about?"."""
+    about_plans: str
+    """A pattern for questions such as "What do I have to do?", from which the day has been removed."""

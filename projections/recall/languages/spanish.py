@@ -44,4 +44,26 @@ SPANISH = Language(
         "this": r"est[ea] <unit>",
         "weekday": r"<weekday>",
     },
+    coming={
+        "in_two_days": r"pasado mañana",
+        "tomorrow": r"(?<!la )(?<!cada )(?<!una )mañana",
+        "day_of_month": r"el (?:día )?<day>(?! ?[%\w])",
+        "in": r"(?:en|dentro de) <count> <unit>",
+        "weekday_of_next_week": r"<weekday> de la (?:próxima semana|semana que viene)",
+        "next_weekday": r"(?:próximo |(?=\w+ (?:que viene|próximo)))<weekday>",
+        "weekday": r"<weekday>",
+        "next_weekend": r"próximo fin de semana",
+        "weekend": r"(?:este|el) fin de semana(?! pasado)",
+    },
+    coming_words="hoy mañana tarde noche días semana semanas",
+    recalling="""sabes sabe conoces recuerda recuerdos acuerdas aprendido guardado guardada tienes información datos
+        memoria acerca dime cuéntame háblame muéstrame descríbeme decirme contarme contado mencionado discutido hasta
+        ahora antes anteriormente anteriores conversaciones nuestras cosas temas""",
+    about_person=r"\b(?:sabes?|conoces|recuerdas?|acuerdas|aprendido|guardado|tienes|dime|cuéntame|háblame)\b.*"
+    r" (?:de|sobre) mí$|\bquién soy\b|\bme (?:conoces|recuerdas)\b|\bdescríbeme$|\bqué recuerdas\b",
+    about_talk=r"^(?:\w+ ){0,3}qué\b.*\b(?:hablamos|hablado|hablando|dije|he dicho|conté|he contado|discutimos"
+    r"|discutido|decidimos)\b|\bresumen?\b.*\bnuestras? conversaci",
+    about_plans=r"\b(?:planes|agenda|citas?|reuniones|calendario|tareas|pendientes?)\b"
+    r"|\b(?:qué|dónde|cuándo)\b.*\b(?:tengo|tenemos|tenía|debo|hago|hice|voy|toca)\b|^(?:tengo algo|estoy libre)"
+    r"|^(?:y|qué hay)(?: para)?(?: el)?$",
 )

@@ -108,6 +108,18 @@ def test_replies_do_not_drown_their_request(memory, user):
     assert "sesame" in talk.context(replies[1], budget=300).text
 
 
+def test_a_new_subject_inherits_only_a_few_messages_and_no_half_of_an_exchange(memory, user):
+    for number in range(20):
+        exchange = [{"role": "user", "text": f"Water garden bed {number}?"}, {"role": "assistant", "text": "Yes."}]
+        memory.conversation(number, user=user).add_many(exchange)
+    talk = memory.conversation("today", user=user)
+    talk.add_many([{"role": "user", "text": "Water my garden"}, {"role": "assistant", "text": "Anything else?"}])
+    inherited = list_texts(talk.context("Convert 70 Fahrenheit"))
+    assert 4 <= len(inherited) <= 8
+    assert inherited[1::2] == ["Yes."] * len(inherited[::2])
+    assert len(talk.context("yes please").items) > 20
+
+
 def test_filters_and_further_agents(memory, user):
     for agent in ("assistant", "cook"):
         for topic in ("food", "work"):
