@@ -16,15 +16,20 @@ _WITH_ZONE = re.compile(r"(.+)\[([A-Za-z0-9_+/-]+)\]")
 _YEARS = range(1900, 3000)
 
 
-def parse_now(text: str) -> datetime:
-    """Parse an ISO-8601 time, which the name of a zone may follow in brackets (RFC 9557). Raises ValueError."""
+def parse_now(text: str, timezone: str | None = None) -> datetime:
+    """Parse an ISO-8601 time, which the name of a zone may follow in brackets (RFC 9557). Raises ValueError.
+
+    With `timezone`, the result is in that zone, and so is a time that has neither an offset nor a zone.
+    """
     zone_match = _WITH_ZONE.fullmatch(text)
     moment = datetime.fromisoformat(zone_match[1] if zone_match else text)
     if moment.year not in _YEARS:
         message = f"must be between the years {_YEARS.start} and {_YEARS.stop}"
         raise ValueError(message)
-    zone = parse_timezone(zone_match[2]) if zone_match else moment.tzinfo or UTC
-    return moment.astimezone(zone) if moment.tzinfo else moment.replace(tzinfo=zone)
+    name = zone_match[2] if zone_match else timezone
+    zone = parse_timezone(name) if name else moment.tzinfo or UTC
+    moment = moment.astimezone(zone) if moment.tzinfo else moment.replace(tzinfo=zone)
+    return moment.astimezone(parse_timezone(timezone)) if timezone else moment
 
 
 def _check_now(text: str) -> str:
@@ -49,9 +54,9 @@ Timezone = Annotated[
 ]
 
 
-def resolve_now(text: str | None, clock: int) -> datetime:
-    """Return the caller's present; without one, that of the clock (µs) in UTC."""
-    return parse_now(text or to_text(clock))
+def resolve_now(text: str | None, clock: int, timezone: str | None = None) -> datetime:
+    """Return the caller's present, or else that of the clock (µs). Its zone is `timezone`, that of `text`, or UTC."""
+    return parse_now(text or to_text(clock), timezone)
 
 
 def resolve_range(since: str | None, until: str | None, zone: tzinfo | None) -> tuple[int | None, int | None]:

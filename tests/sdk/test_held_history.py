@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from mnemolog import Memory
-from mnemolog.client import Invalid
+from mnemolog.client import Invalid, turns
 from tests.support.turns import call_tool, list_standing
 
 pytestmark = pytest.mark.sdk
@@ -74,7 +74,21 @@ def test_a_resent_history_does_not_bring_back_an_erased_person(memory, ann, talk
     talk.sync(hold("Tea?", "Green."), store=True)
     ann.forget()
     assert sync(talk, hold("Tea?", "Green."), store=True) == ["gone", "gone"]
+    talk.sync([{**message, "was_stored": True} for message in hold("Cake?")], store=True)
     assert memory.people() == []
+
+
+def test_a_message_that_is_added_with_a_ref_gets_a_receipt(talk):
+    talk.delete_message(talk.add("user", "Tea?", metadata={"mnemolog.ref": "Tea?"}).id)
+    assert sync(talk, hold("Tea?")) == ["gone"]
+
+
+def test_a_first_turn_can_be_discarded_and_reinstated(memory, talk):
+    talk.sync(hold("Tea?", "Green."), store=True)
+    memory.send(turns.sync([], discarded=["Tea?", "Green.", "never stored"], name="chat", user="ann"))
+    assert list_standing(talk) == []
+    talk.sync(hold("Tea?", "Green."))
+    assert list_standing(talk) == ["Tea?", "Green."]
 
 
 def test_the_programs_own_receipt_shows_an_erasure_and_takes_the_unstored_replies_along(talk):

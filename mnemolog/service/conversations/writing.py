@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from mnemolog.domain.aggregates import message
 from mnemolog.domain.ports.queries import Filter, MessageRow
+from mnemolog.domain.refs import RECEIPTS, RECEIPTS_AT_ONCE
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.values.ids import proposal_id
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import ConversationName, NewMessage
 from mnemolog.service.models import make_part
@@ -32,6 +36,16 @@ async def store_messages(
     target = message.Conversation.model_validate({"agent": chat.agent, "invoker": chat.invoker, "group": chat.group})
     command = message.AddMessages(target=target, parts=tuple(parts))
     return await read_added_messages(ports, ctx.tenant, command, await ports.bus.send(ctx, command))
+
+
+async def store_receipts(ports: Ports, ctx: Context, chat: Filter, receipts: Sequence[str]) -> None:
+    """Add receipts to the hidden conversation of a person and an agent. A retry adds nothing."""
+    for start in range(0, len(receipts), RECEIPTS_AT_ONCE):
+        batch = [*receipts[start : start + RECEIPTS_AT_ONCE]]
+        key = ctx.idempotency_key and proposal_id("receipts", ctx.idempotency_key, *batch)
+        new = NewMessage(role="system", text=NO_WORDS, metadata={RECEIPTS: batch})
+        keyed_ctx = replace(ctx, idempotency_key=key, request_bytes=None)
+        await store_messages(ports, keyed_ctx, replace(chat, group=RECEIPTS), [new])
 
 
 def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:

@@ -13,7 +13,7 @@ from mnemolog.service.conversations.models import Message, Role
 from mnemolog.service.memories.models import Where
 from mnemolog.service.models import DEFAULT_AGENT, Agent, Identifier, RequestModel, ResultModel, Text, Timestamp, User
 from mnemolog.service.paging import DEFAULT_LIMIT, MAX_LIMIT, Cursor, Limit
-from mnemolog.service.recall_times import Now
+from mnemolog.service.recall_times import Now, Timezone
 
 _MOST_AGENTS = 8
 _MOST_EXCLUDED = 1_000
@@ -26,7 +26,8 @@ Status = Literal["unchanged", "changed", "retired", "withdrawn", "erased"]
 class RecallOptions(RequestModel):
     """With `prefer_user`, the person's messages count more than the assistant's.
 
-    Only what was said from `since` to `until` is found, both included. A day means all of it, in the zone of `now`.
+    Only what was said from `since` to `until` is found, both included. A day means all of it, in the person's zone:
+    `timezone`, or else that of `now`, or else UTC.
     """
 
     user: User = None
@@ -35,10 +36,11 @@ class RecallOptions(RequestModel):
     since: Instant | None = None
     until: Instant | None = None
     now: Now = None
+    timezone: Timezone = None
 
 
 class MessageSearchRequest(RecallOptions):
-    """Which messages to search: those said from `since` to `until`, both included, in the zone of `now` or UTC."""
+    """Which messages to search: those said from `since` to `until`, both included, in the person's zone."""
 
     query: Text
     conversation: Identifier | None = None

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from mnemolog.domain.ports.queries import Filter, MessageRow
-from mnemolog.domain.refs import RECEIPTS, RECEIPTS_AT_ONCE, REF, get_ref, make_receipt
+from mnemolog.domain.refs import RECEIPTS, REF, get_ref, make_receipt
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.steps import extract_calls
 from mnemolog.domain.transcript import order_rows
@@ -19,8 +19,8 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.projections.owner_paging import gather
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.late_echoes import withdraw_late_echo
-from mnemolog.service.conversations.models import Message, NewMessage
-from mnemolog.service.conversations.writing import store_messages
+from mnemolog.service.conversations.models import Message
+from mnemolog.service.conversations.writing import store_messages, store_receipts
 from mnemolog.service.corrections.abandoning import abandon, is_abandoned, reinstate
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.paging import ROWS_AT_ONCE, iterate_rows, measure_row
@@ -47,6 +47,12 @@ class HeldHistory:
         """The stored messages that were compared, in the order of turns."""
         self.matches: list[MessageRow | None] = []
         self.states: list[State] = []
+
+    async def discard(self, refs: Sequence[str]) -> None:
+        """Abandon the messages with these refs. A history that has lost its first turn shows no fork by itself."""
+        found = await self._find_by_refs(refs)
+        rows = [row for rows in found for row in rows if row["group"] == self._chat.group and not row.get("withdrawn")]
+        await abandon(self._ports, self._ctx, rows)
 
     async def compare(self) -> None:
         """Find the stored message and the state of each held message."""
@@ -102,7 +108,7 @@ class HeldHistory:
             if self.states[place] == "gone":
                 self._hide_unknown_replies()
         # Receipts alone must not bring back a person who was erased.
-        if any(self.matches) or any(message.was_stored for message in self._messages):
+        if any(self.matches) or (any(message.was_stored for message in self._messages) and await self._has_memory()):
             await self._keep_receipts()
 
     def list_states(self) -> list[HeldState]:
@@ -137,14 +143,18 @@ class HeldHistory:
 
     async def _look_up(self, places: Sequence[int]) -> list[Sequence[MessageRow]]:
         """Return the rows that have the refs at these places, or their receipts. Note the places with a receipt."""
+        found = await self._find_by_refs([self._messages[place].ref or "" for place in places])
+        for place, rows in zip(places, found, strict=True):
+            self._receipt_places |= {place} if any(row["group"] == RECEIPTS for row in rows) else set()
+        return found
+
+    async def _find_by_refs(self, refs: Sequence[str]) -> list[Sequence[MessageRow]]:
         found: list[Sequence[MessageRow]] = []
-        for start in range(0, len(places), ROWS_AT_ONCE):
-            receipts = map(self._make_receipt, places[start : start + ROWS_AT_ONCE])
+        for start in range(0, len(refs), ROWS_AT_ONCE):
+            receipts = [make_receipt(self._chat.group or "", ref) for ref in refs[start : start + ROWS_AT_ONCE]]
             found += await gather(
                 self._ports.provenance.find_by_receipt(self._ctx.tenant, self._chat, receipt) for receipt in receipts
             )
-        for place, rows in zip(places, found, strict=True):
-            self._receipt_places |= {place} if any(row["group"] == RECEIPTS for row in rows) else set()
         return found
 
     def _hide_unknown_replies(self) -> None:
@@ -199,12 +209,11 @@ class HeldHistory:
                 if place in self._receipt_places:
                     break
                 receipts.append(self._make_receipt(place))
-        receipts.reverse()
-        for start in range(0, len(receipts), RECEIPTS_AT_ONCE):
-            new = NewMessage(
-                role="system", text=NO_WORDS, metadata={RECEIPTS: receipts[start : start + RECEIPTS_AT_ONCE]}
-            )
-            await store_messages(self._ports, self._ctx, replace(self._chat, group=RECEIPTS), [new])
+        await store_receipts(self._ports, self._ctx, self._chat, receipts[::-1])
+
+    async def _has_memory(self) -> bool:
+        owner = Filter(self._chat.agent, self._chat.invoker)
+        return bool(await self._ports.queries.memories(self._ctx.tenant, owner, 0, 1))
 
     def _make_receipt(self, place: int) -> str:
         return make_receipt(self._chat.group or "", self._messages[place].ref or "")

@@ -76,6 +76,16 @@ def test_days_count_in_the_callers_zone(memory, user):
     assert memory.search_messages("What did I say on Sunday?", user=user, now=NOW)[0].conversation == "before"
 
 
+def test_a_zone_needs_no_time_and_overrides_that_of_a_time(memory, user):
+    memory.conversation("earlier", user=user).add("user", "The interview", created="2026-03-09T19:30:00Z")
+    talk = memory.conversation("chat", user=user)
+    assert "[2026-03-10] user: The interview" in talk.begin_turn("Which interview?", timezone="Asia/Seoul").system
+    for now in ("2026-03-10T20:00:00Z", "2026-03-11T05:00", "2026-03-10T13:00[America/Los_Angeles]"):
+        text = memory.context("What did we discuss yesterday?", user=user, now=now, timezone="Asia/Seoul").text
+        assert "Today is Wednesday, 2026-03-11 (Asia/Seoul).\n[2026-03-10] user: The interview" in text
+    assert memory.search_messages("interview", user=user, since="2026-03-10", timezone="Asia/Seoul")
+
+
 def test_a_day_that_is_the_subject_hides_nothing_that_names_it(memory, user):
     memory.add("Dentist on 3 March", user=user, created="2026-02-01")
     memory.add("Likes jazz", user=user, created="2026-02-01")
@@ -190,6 +200,7 @@ def test_a_day_of_expiry_lasts_to_its_end(memory, user):
     [
         {"now": "2026-03-10T20:00[Mars/Olympus]"},
         {"now": "2026-03-10T20:00[America]"},
+        {"timezone": "Mars/Olympus"},
         {"now": "0001-01-01T00:00+05:00"},
         {"threshold": 2},
         {"include": []},
