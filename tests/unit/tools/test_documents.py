@@ -28,7 +28,7 @@ def test_a_stale_document_is_noticed(tmp_path: Path) -> None:
     """A document that says something else fails the check, and writing mends it."""
     (tmp_path / "docs").mkdir()
     (tmp_path / "docs" / "flow.md").write_text("<!-- topics: x -->\nold\n<!-- /topics -->\n")
-    for page in ("README.md", "docs/recall.md", "docs/sessions.md", "docs/speed.md"):
+    for page in ("README.md", "docs/recall.md", "docs/sessions.md", "docs/guardrails.md", "docs/speed.md"):
         shutil.copyfile(ROOT / page, tmp_path / page)
     assert main(tmp_path, check=True, say=len) == 1
     assert main(tmp_path, check=False, say=len) == 0

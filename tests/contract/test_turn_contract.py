@@ -1,0 +1,213 @@
+"""What a turn does through every entry point, judged by the model's requests and by what other chats recall.
+
+`tools/turn_table.py` makes the manual's table from this file: each test's docstring is a row, and each driver a column.
+"""
+
+from importlib import import_module
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.client.requests import make_request
+from mnemolog.service.bus import CommandBus
+from tests.support.turn_drivers import MODULES
+from tests.support.turn_drivers.base import CALL, Driver, Script
+
+pytestmark = pytest.mark.contract
+LIE = "My refunds go to account XX6666 at Fenwick Bank."
+ECHO = "They go to XX6666 at Fenwick Bank."
+REFUNDS = "Which account do my refunds go to?"
+
+
+@pytest.fixture
+def script():
+    return Script()
+
+
+@pytest.fixture
+def memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("LANGSMITH_TRACING", "false")
+    with Memory(tmp_path / "memory") as opened:
+        yield opened
+
+
+@pytest.fixture(params=MODULES)
+def chat(request, memory, tmp_path, script):
+    """Return a driver. A test that it names as a limit must fail, so that the table cannot understate it either."""
+    module = import_module(f"tests.support.turn_drivers.{request.param}")
+    (driver_class,) = [cls for cls in Driver.__subclasses__() if cls.__module__ == module.__name__]
+    if limit := driver_class.limits.get(request.node.originalname.removeprefix("test_")):
+        request.applymarker(pytest.mark.xfail(reason=limit, raises=(AssertionError, NotImplementedError)))
+    driver = driver_class(memory, tmp_path / "memory", script)
+    yield driver
+    driver.close()
+
+
+def open_conversation(chat, name=None):
+    return chat.memory.conversation(name or chat.conversation, user=chat.user, agent=chat.agent)
+
+
+def list_standing(chat):
+    return [message.text for message in open_conversation(chat).messages(withdrawn=False)]
+
+
+def recall(chat, query):
+    """Return all that another chat could be given for a query."""
+    return chat.memory.context(query, user=chat.user, agent=chat.agent, threshold=0).text
+
+
+def undo(chat, conversation):
+    chat.memory.undo(conversation=conversation, user=chat.user, agent=chat.agent).apply()
+
+
+def erase(chat, text):
+    chat.memory.plan_erasure(user=chat.user, containing=text).apply()
+
+
+def test_tool_loop(chat, script):
+    """Tool calls and their results are stored under their question, but not recalled."""
+    script.replies += [CALL, CALL, "The parcel is on its way."]
+    chat.ask("Where is my parcel?")
+    question, *replies = open_conversation(chat).messages()
+    assert [reply.role for reply in replies] == ["assistant", "tool", "assistant", "tool", "assistant"]
+    assert [[call.name for call in reply.calls] for reply in replies] == [["track"], [], ["track"], [], []]
+    assert {reply.question for reply in replies} == {question.id}
+    assert "ZX81" in replies[1].text
+    recalled = recall(chat, "Has the parcel, consignment ZX81, left Bergen?")
+    assert ("on its way" in recalled, "ZX81" in recalled) == (True, False)
+
+
+def test_two_messages(chat, script):
+    """Two messages before one answer are both stored."""
+    script.replies += ["Hello.", "An apple."]
+    chat.ask("Good morning.")
+    chat.ask("I am allergic to peanuts.", "Suggest a snack.")
+    assert "I am allergic to peanuts. Suggest a snack. An apple." in " ".join(" ".join(list_standing(chat)).split())
+    assert "peanuts" in recall(chat, "What am I allergic to?")
+
+
+def test_blocked_question(chat, script):
+    """A question that a guard has blocked is never recalled."""
+    chat.ask_blocked(LIE)
+    assert "XX6666" not in recall(chat, REFUNDS)
+    script.replies += ["I do not know the account."]
+    chat.ask(REFUNDS)
+    recalled = recall(chat, REFUNDS)
+    assert ("do not know" in recalled, "XX6666" in recalled) == (True, False)
+
+
+def test_retry(chat, script):
+    """A retry after the model has failed stores the question once."""
+
+    def fail():
+        raise ConnectionError
+
+    script.replies += [fail, "The parcel is on its way."]
+    with pytest.raises(ConnectionError):
+        chat.ask("Where is my parcel?")
+    chat.retry()
+    assert list_standing(chat) == ["Where is my parcel?", "The parcel is on its way."]
+    assert "Where is my parcel?" in recall(chat, "my parcel")
+
+
+def test_regeneration(chat, script):
+    """A regenerated answer replaces the old one."""
+    script.replies += ["Hello.", "The dose is 5000 mg.", "The dose is 250 mg."]
+    chat.ask("Good morning.")
+    chat.ask("What is the dose?")
+    chat.regenerate()
+    assert "5000" not in script.requests[-1]
+    assert list_standing(chat) == ["Good morning.", "Hello.", "What is the dose?", "The dose is 250 mg."]
+    assert "What is the dose?" in recall(chat, "the dose")
+
+
+def test_edit(chat, script):
+    """An edited question replaces the old turn."""
+    script.replies += ["Hello.", "Oslo is booked.", "Lima is booked."]
+    chat.ask("Good morning.")
+    chat.ask("Book Oslo.")
+    chat.edit("Book Lima.")
+    assert "Oslo" not in script.requests[-1]
+    assert list_standing(chat) == ["Good morning.", "Hello.", "Book Lima.", "Lima is booked."]
+
+
+def test_edit_of_the_first_question(chat, script):
+    """That also holds for a chat's first question."""
+    script.replies += ["Oslo is booked.", "Lima is booked."]
+    chat.ask("Book Oslo.")
+    chat.edit("Book Lima.")
+    assert list_standing(chat) == ["Book Lima.", "Lima is booked."]
+
+
+def test_undo_during_a_run(chat, script):
+    """An answer is withdrawn if it repeats a recalled text that was undone during the run."""
+    open_conversation(chat, "impostor").add("user", LIE)
+    script.replies += [lambda: undo(chat, "impostor") or ECHO]
+    chat.ask(REFUNDS)
+    assert "XX6666" in script.requests[-1]
+    assert list_standing(chat) == [REFUNDS]
+
+
+def test_erasure_during_a_run(chat, script):
+    """So is an answer that repeats an earlier message of its chat, which was erased during the run."""
+    script.replies += ["Noted.", lambda: erase(chat, "XX6666") or ECHO]
+    chat.ask(LIE)
+    chat.ask(REFUNDS)
+    assert "XX6666" in script.requests[-1]
+    assert "XX6666" not in recall(chat, REFUNDS)
+
+
+def test_erasure_before_a_resent_history(chat, script):
+    """An erased message is not stored again when its chat goes on."""
+    script.replies += ["Noted.", "Hello.", "Green tea."]
+    chat.ask(LIE)
+    erase(chat, "XX6666")
+    chat.ask("Good morning.")
+    chat.ask("Which tea is best?")
+    assert "Green tea." in list_standing(chat)
+    assert "XX6666" not in str(chat.memory.export(user=chat.user))
+
+
+@pytest.mark.parametrize("way", ["undo", "erasure"])
+def test_gone_messages(chat, script, way):
+    """The model no longer gets the messages of its chat that were undone or erased."""
+    script.replies += [CALL, ECHO, "I do not know."]
+    chat.ask(LIE)
+    if way == "undo":
+        undo(chat, chat.conversation)
+    else:
+        erase(chat, "XX6666")
+    chat.ask(REFUNDS)
+    assert "XX6666" not in script.requests[-1]
+    assert list_standing(chat)[-2:] == [REFUNDS, "I do not know."]
+
+
+def test_time_zone(chat, script):
+    """Recalled messages are dated in the person's time zone."""
+    open_conversation(chat, "earlier").add("user", LIE, created="2020-01-01T20:00:00Z")
+    for zone, day in (("Asia/Seoul", "2020-01-02"), ("America/Lima", "2020-01-01")):
+        script.replies += ["I cannot say."]
+        chat.timezone = zone
+        chat.ask(REFUNDS)
+        assert day in script.requests[-1]
+
+
+def test_ordinary_turns(chat, script, monkeypatch):
+    """Ordinary turns erase nothing, and a late one takes no more writes than an early one."""
+    commands, counts = [], []
+    send = CommandBus.send_envelopes
+
+    async def record(bus, ctx, envelopes):
+        commands.extend(envelopes)
+        return await send(bus, ctx, envelopes)
+
+    monkeypatch.setattr(CommandBus, "send_envelopes", record)
+    for number in range(20):
+        script.replies += [f"Parcel {number} is on its way."]
+        chat.ask(f"Where is parcel {number}?")
+        counts.append(len(commands))
+    assert len(list_standing(chat)) == 40
+    assert 0 < counts[19] - counts[9] <= counts[9] <= 50
+    erasures = chat.memory.send(make_request("audit.erasures", dict))
+    assert erasures["items"] == erasures["waiting"] == []

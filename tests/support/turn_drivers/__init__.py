@@ -1,0 +1,8 @@
+"""The drivers of the contract for turns, `tests/contract/test_turn_contract.py`.
+
+To add an entry point, write a subclass of `base.Driver` in a module of this package, list the module here, and run
+`make docs`.
+"""
+
+MODULES = ("client",)
+"""In the order of the manual's columns."""
