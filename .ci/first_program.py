@@ -1,4 +1,4 @@
-"""Run the README's first program twice with the installed package, in an empty folder."""  # noqa: INP001 -- a script
+"""Run the README's programs for a folder with the installed package, twice, in an empty folder."""  # noqa: INP001 -- a script
 
 import re
 import subprocess
@@ -6,11 +6,13 @@ import sys
 import tempfile
 from pathlib import Path
 
+EXPECTED = ("My daughter is called Mia.", "withdraw They go to account 6666.", "Ann prefers dark mode.")
+
 readme = (Path(__file__).parents[1] / "README.md").read_text("utf-8")
-program = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0]
+programs = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
 with tempfile.TemporaryDirectory() as folder:
-    for _ in range(2):
+    for program, expected in 2 * list(zip(programs, EXPECTED, strict=True)):
         output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, text=True)  # noqa: S603 -- our own
         sys.stdout.write(output)
-        if "My daughter is called Mia." not in output:
-            sys.exit("The program has not found what it has stored.")
+        if expected not in output:
+            sys.exit(f"A program has not printed {expected!r}.")

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -16,8 +17,10 @@ from hypothesis import HealthCheck, settings
 from deploy.stack.kafka import JAVA_OPTIONS
 from mnemolog.process.setup import disable_onnx_telemetry
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
-from tests.support import brokers, containers
-from tests.support.secured import Secured, started
+
+if TYPE_CHECKING:  # The servers' clients are imported when needed, so that a folder's tests run without them.
+    from tests.support.brokers import Kafka
+    from tests.support.secured import Secured
 
 JAVA_OPTIONS.append("-XX:TieredStopAtLevel=1")  # a test's broker ends before the optimising compiler pays off
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in each of the hundreds of processes that start
@@ -53,14 +56,18 @@ def exported_models(pytestconfig: pytest.Config) -> Path:
 
 
 @pytest.fixture(scope="session")
-def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[brokers.Kafka]:
+def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kafka]:
     """Return the one Kafka of the whole run, its clients set up as the workers' are."""
+    from tests.support import brokers
+
     yield from brokers.kafka(tmp_path_factory.mktemp("kafka"))
 
 
 @pytest.fixture(scope="session")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     """Return the one Kafka and the one Redis of the whole run that let nobody in without TLS and a login."""
+    from tests.support.secured import started
+
     with started(tmp_path_factory.mktemp("secured")) as both:
         yield both
 
@@ -79,5 +86,7 @@ def _tls_connections(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 def pytest_sessionstart() -> None:
-    if containers.REQUIRED:
+    if os.environ.get("MNEMOLOG_TEST_CONTAINERS"):
+        from tests.support import containers
+
         containers.require_images()

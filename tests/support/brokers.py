@@ -1,5 +1,6 @@
-"""A real Kafka for tests: servers named in the environment, else a container, else a local broker, else none.
+"""A real Kafka for tests: servers named in the environment, else a local broker, else a container, else none.
 
+Only a local broker's files show that erased bytes are gone. `make test-containers` takes a container all the same.
 What of it a run has used is said at its end, and what could not be had is skipped with the reason.
 """
 
@@ -99,22 +100,24 @@ def kafka(folder: Path) -> Iterator[Kafka]:
         note_server("Kafka", f"{named}, named by {NAMED}")
         yield Kafka(named)
         return
+    no_broker = "containers were asked for"
+    if not containers.REQUIRED:
+        try:
+            broker = Broker(folder, settings=_SETTINGS)
+            broker.start()
+        except CannotStart as error:
+            no_broker = str(error)
+        else:
+            note_server("Kafka", f"a local broker at {broker.servers}")
+            try:
+                yield Kafka(broker.servers, broker)
+            finally:
+                broker.kill()  # nobody needs its files, and closing hundreds of partitions takes long
+            return
     try:
         servers, stop = containers.kafka(_SETTINGS)
     except containers.NotHad as error:
-        not_had = str(error)
-    else:
-        note_server("Kafka", f"a container of {containers.KAFKA_IMAGE} at {servers}")
-        yield Kafka(servers)
-        stop()
-        return
-    try:
-        broker = Broker(folder, settings=_SETTINGS)
-        broker.start()
-    except CannotStart as error:
-        skip_or_fail(f"no Kafka: {not_had}, and {error}; name one in {NAMED}")
-    note_server("Kafka", f"a local broker at {broker.servers} ({not_had})")
-    try:
-        yield Kafka(broker.servers, broker)
-    finally:
-        broker.kill()  # nobody needs its files, and closing hundreds of partitions takes long
+        skip_or_fail(f"no Kafka: {no_broker}, and {error}; name one in {NAMED}")
+    note_server("Kafka", f"a container of {containers.KAFKA_IMAGE} at {servers} ({no_broker})")
+    yield Kafka(servers)
+    stop()

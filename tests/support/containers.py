@@ -1,6 +1,7 @@
 """Servers in containers, where a Docker engine answers and has or gets the images: the second choice of the tests.
 
-The first is a server named in the environment, the last one started from this machine's own programs.
+The first is a server named in the environment, the last one started from this machine's own programs. For Kafka, a
+local broker comes before a container.
 With `MNEMOLOG_TEST_CONTAINERS=1` (`make test-containers`), a server that cannot be had is a failure, never a skip.
 """
 

@@ -40,7 +40,8 @@ class Sandbox:
 
     def __init__(self, root: Path) -> None:
         if not _has_namespaces():
-            pytest.skip("hooks are only run in a network namespace, and `unshare` cannot make one here")
+            end_test = pytest.fail if os.environ.get("TEST_REQUIRE_SANDBOX") else pytest.skip
+            end_test("hooks are only run in a network namespace, and `unshare` cannot make one here")
         self.root = root
         self.home = root / "home"
         self.project = root / "shop"

@@ -14,6 +14,7 @@ SUITE = {
     "system/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
     "system/test_kill.py": "def test_guarantee_9_a(): pass",
     "system/test_killing.py": "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass",
+    "system/test_kafka_log.py": "def test_guarantee_7_what_was_erased_leaves_the_files(): pass",
     "sdk/test_sap_guide.py": "@pytest.mark.parametrize('x', ['kafka'])\ndef test_sdk(x): pytest.skip('no Java')",
 }
 
@@ -21,8 +22,8 @@ SUITE = {
 @pytest.mark.parametrize(
     ("options", "code", "output"),
     [
-        (["--minutes=0"], 0, ["4 passed, 3 skipped", "came first: tests/system/test_late.py", "1 no Java"]),
-        (["--essential", "--rotate=a"], 1, ["1 failed, 5 passed", "essential. Skipped: no Java", "1 no Codex"]),
+        (["--minutes=0"], 0, ["5 passed, 3 skipped", "came first: tests/system/test_late.py", "1 no Java"]),
+        (["--essential", "--rotate=a"], 1, ["1 failed, 6 passed", "essential. Skipped: no Java", "1 no Codex"]),
         (["--essential", "tests/system"], 4, ["no test matches"]),
     ],
 )

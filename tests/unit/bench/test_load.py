@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -55,6 +56,7 @@ def test_the_plot_is_a_picture_with_a_line_for_each_process() -> None:
     assert "a title & more" in "".join(picture.itertext())
 
 
+@pytest.mark.skipif(not Path("/proc/self").exists(), reason="memory is read from /proc")
 def test_memory_is_of_descendants_only() -> None:
     """Looked at from its parent, this process is there, by its name; a process without children has none of it."""
     assert resident(os.getppid())

@@ -67,6 +67,8 @@ def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_pat
 
 def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path) -> None:
     """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
+    if not hasattr(pytest.importorskip("fcntl", reason="Windows truncates no mapped file"), "F_OFD_SETLK"):
+        pytest.skip("this Python has no locks that outlast the closing of another descriptor")
     index = tmp_path / "mnemolog.db-shm"
     with closing(FolderFiles(tmp_path).connection()) as database:
         database.execute("CREATE TABLE notes (text)")

@@ -56,7 +56,7 @@ def test_a_kafka_that_is_away_may_be_tried_for_ever(caplog: pytest.LogCaptureFix
             with pytest.raises(Away, match="does not answer"):
                 Publisher(server, tenant="acme", actor="agent/bot", bootstrap_timeout_ms=200)
             gc.collect()
-            left.append((set(threading.enumerate()), len(list(Path("/proc/self/fd").iterdir()))))
+            left.append((set(threading.enumerate()), len(list(Path("/dev/fd").iterdir()))))
     # Threads and files of earlier tests may end meanwhile.
     (first_threads, first_files), _, (last_threads, last_files) = left
     assert last_threads <= first_threads
