@@ -104,6 +104,7 @@ services:
     environment:
       QDRANT__TELEMETRY_DISABLED: "true"
     volumes: ["qdrant:/qdrant/storage"]
+    ulimits: {nofile: 65536} # Docker allows 1,024, and Qdrant does not raise that.
     restart: unless-stopped
     healthcheck:
       test: ["CMD", "bash", "-c", ": > /dev/tcp/127.0.0.1/6333"]

@@ -22,6 +22,7 @@ Most commands share these options:
   `--tenant` is needed only if a folder has several [tenants](folders.md#tenants).
 - `--config FILE` reads [settings](configuration.md) from a file.
 - `--json` prints the result for programs.
+- Output to a file or a pipe is UTF-8 on every system.
 
 The exit code is 0 for success, 1 if something was refused or has failed, 2 for a wrong command line or setting,
 and 130 after Ctrl-C.

@@ -17,6 +17,7 @@ from typing import NoReturn
 import docker
 import pytest
 from docker.errors import DockerException
+from docker.types import Ulimit
 from requests.exceptions import RequestException
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.wait_strategies import LogMessageWaitStrategy
@@ -126,6 +127,7 @@ def start_qdrant() -> tuple[str, DockerContainer]:
     _image(QDRANT_IMAGE)
     port = free_port()
     container = DockerContainer(QDRANT_IMAGE).with_bind_ports(6333, port).with_env("QDRANT__TELEMETRY_DISABLED", "true")
+    container.with_kwargs(ulimits=[Ulimit(name="nofile", soft=65_536, hard=65_536)])
     _started(container, "Qdrant HTTP listening on 6333")
     return f"http://{container.get_container_host_ip()}:{port}", container
 
