@@ -1,8 +1,9 @@
 """Mask the secrets in a text, by their form.
 
-    assignments  a name with a value: the less the name says, the more the value must look like a secret
-    shapes       what is a secret wherever it stands, such as a private key or the password in a URL
-    values       what a value looks like: a placeholder, a chosen password, or random characters
+    assignments     a name with a value: the less the name says, the more the value must look like a secret
+    password_names  the words for a password in other languages
+    shapes          what is a secret wherever it stands, such as a private key or the password in a URL
+    values          what a value looks like: a placeholder, a chosen password, or random characters
 
 All of it takes linear time, also on a hostile text. A hook runs it in a new process, where compiling a pattern costs
 more than using it. So patterns are kept as texts, and `re` compiles those that a text needs.

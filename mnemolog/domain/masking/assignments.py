@@ -10,6 +10,7 @@ import re
 from enum import IntEnum
 from functools import lru_cache
 
+from mnemolog.domain.masking.password_names import IS_PARTICLES, IS_WORDS, NAMES
 from mnemolog.domain.masking.values import (
     MASK,
     is_hexadecimal,
@@ -22,16 +23,23 @@ from mnemolog.domain.masking.values import (
 _JUDGED_CHARACTERS = 200
 """Only the beginning of a value is judged, or a run of assignments would be read again from each of them."""
 _QUOTE = r"\\?[\"'`]"
+_OPENING_QUOTES = r"\u00ab\u2018\u201c\u201e\u300c\u300e"
+_GAP = r"[ \t\u00a0\u202f\u3000]{0,40}+"
+_QUALIFIER = r"[^\x00-\x7f\s\u3000-\u3002\uff01-\uff1f]{0,10}+(?: [^\s\d:=_\".,\uff1a]{1,20}+){0,5}+(?=\"?\s?[:\uff1a])"
+"""Many languages say whose password it is after the name: "contraseña de la base de datos: …"."""
+_TRANSLATED_NAME = f"(?iu:(?:{NAMES})(?:{_QUALIFIER})?)|"
 _ASSIGNMENT = (
-    r"(?a)(?:\\n|(?<![\w.-]))(?P<docker>(?<=ENV )(?<![^\n]ENV ))?(?P<name>-{0,2}[A-Za-z_][\w.-]{0,80}+)(?:"
+    rf"(?a)(?:\\n|(?<![\w.-])|(?=[^\x00-\x7f]))(?P<docker>(?<=ENV )(?<![^\n]ENV ))?"
+    rf"(?P<name><translated>-{{0,2}}[A-Za-z_][\w.-]{{0,80}}+)(?:"
     r"(?P<tight>=(?![\s>]|=[= ]))"
     r"|(?P<declared>(?(docker) {1,40}+(?![ =])|(?!)))"  # a Dockerfile's `ENV NAME value`
     rf"|(?P<field>\"?\r?\n[ \t]{{1,40}}value: |>(?=[^\s<]{{1,200}}+</))"  # Kubernetes, XML
     # A name may be followed by its own quote, bracket or emphasis, and by a type.
-    rf"|(?:{_QUOTE})?\]?\*{{0,2}}(?:: ?[A-Za-z]{{1,12}}(?= ?=))?[ \t]{{0,40}}+"
-    r"(?::=|=>|=(?!=)|:(?!:|//))(?:\*\*)?[ \t]{0,40}+"
-    r"|(?P<beside>(?:[\"'], ?(?=[\"'])|`? (?:is:? )?+(?!-))(?=[^\s\d]{0,40}+\d))"
-    rf")(?=\S)(?P<quote>{_QUOTE})?"
+    rf"|(?:{_QUOTE})?\]?\*{{0,2}}(?:: ?[A-Za-z]{{1,12}}(?= ?=))?"
+    rf"(?: (?:{IS_WORDS})|{IS_PARTICLES})?{_GAP}(?::=|=>|=(?!=)|:(?!:|//)|[\uff1a\uff1d])(?:\*\*)?{_GAP}"
+    rf"|(?P<beside>(?:[\"'], ?(?=[\"'])|`? (?:(?:is:?|{IS_WORDS}) )?+(?!-)|{IS_PARTICLES} ?)"
+    r"(?=(?:\u00ab )?[^\s\d]{0,40}+\d))"
+    rf")(?=\S)(?:[{_OPENING_QUOTES}] ?|(?P<quote>{_QUOTE}))?"
 )
 _NAME_WORD = r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])"
 _PASSCODE_NAME = r"(?:pass(?:word|wd|phrase|code)|(?<![a-z])(?:pass|pwd?|pin|mnemonic))$"
@@ -43,6 +51,11 @@ _DESCRIPTION = (
 )
 """The last word of a name that is about something public, or about a secret without being it."""
 _CODE_SIGN = r"[(\[{<\\]|[A-Za-z_]\??(?:\.|::|->)[A-Za-z_]"
+_UNSPACED = r"\u0e00-\u0eff\u3005\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af"
+_PUNCTUATION = r"\u00ab\u00bb\u060c\u0964\u2000-\u206f\u3000-\u303f\uff08\uff09\uff0c\uff1b"
+_SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"
+_UNSPACED_PART = rf"(?:(?<![\w!])[{_UNSPACED}]{{1,12}}+|[{_UNSPACED}]{{1,4}}+)(?=[!-~]{{3}})"
+"""A sentence without spaces goes on right after a password. So only a few of its letters count, and not at the end."""
 _LONG_RUN = r"(?=[!-~]{16})\S{0,24}?[A-Za-z\d]{4}"
 _SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"
 _LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"
@@ -64,9 +77,10 @@ _LEAST_CHARACTERS = {_Bar.LONG_RANDOM: 24, _Bar.RANDOM: 16, _Bar.PASSWORD_LIKE: 
 
 def mask_assignments(text: str) -> str:
     """Return a text with `MASK` in place of the values that are secrets."""
-    if not re.search(r"[:=>\d]|ENV ", text):
+    if not re.search(r"[:=>\d\uff1a\uff1d]|ENV ", text):
         return text
-    pattern = re.compile(_ASSIGNMENT)
+    translated = _TRANSLATED_NAME if re.search(NAMES, text.lower()) else ""  # It is slow to compile.
+    pattern = re.compile(_ASSIGNMENT.replace("<translated>", translated))
     pieces = []
     copied = position = 0
     while assignment := pattern.search(text, position):
@@ -103,10 +117,15 @@ def _read_value(extent: re.Pattern[str], text: str, start: int, end: int) -> str
 
 @lru_cache(maxsize=256)
 def _weigh_name(name: str) -> _Bar:
+    translated = re.search(NAMES, name.lower())
+    if translated and translated.end() == len(name):
+        return _Bar.ANY_WORD
     words = " ".join(re.findall(_NAME_WORD, name)).lower()
     if re.search(_PASSCODE_NAME, words) and words not in {"pass", "pin", "pwd"}:  # Alone, these mean other things, too.
         return _Bar.ANY_WORD
     if re.search(_CREDENTIAL_NAME, words) or words == "pwd":
+        return _Bar.PASSWORD_LIKE
+    if translated and not translated.start() and not re.search("[_.]", name):  # The name has a qualifier.
         return _Bar.PASSWORD_LIKE
     return _Bar(bool(re.search(_HINT, words)) - bool(re.search(_DESCRIPTION, words)))
 
@@ -157,10 +176,18 @@ def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
     if not _is_setting(assignment) or not re.search(_LINE_START, before):
         ends = {"?": "&#", "&": "&#", ";": ";"}.get(before[-1:], "") if assignment["tight"] else ""
         # Closing quotes and the punctuation of a sentence belong to the text around, and so does the next pair.
-        return rf"(?:(?![\"'`*.,;:?)\]}}]{{1,6}}+(?:\s|\Z)|[;,&][A-Za-z ]{{2,20}}=|[\"'],|\\n)[!-~](?<![{ends}`]))*+"
+        around = r"[\"'`*.,;:?)\]}]{1,6}+(?:\s|\Z)|[;,&][A-Za-z ]{2,20}=|[\"'],|\\n"
+        return rf"(?:(?!{around})(?:{_choose_characters(assignment, bar)})(?<![{ends}`]))*+"
     if bar >= _Bar.ANY_WORD and _takes_line(assignment):
         return r"(?:\S|[ \t]{1,9}+(?![\s#]|\\\r?\n|\Z|[A-Z_]{2,80}=))*+"
     return r"\S*+"
+
+
+def _choose_characters(assignment: re.Match[str], bar: _Bar) -> str:
+    """Return the pattern of a piece of a value. A password that somebody chose may have any letters."""
+    if bar < _Bar.PASSWORD_LIKE or assignment.string.isascii():
+        return "[!-~]"
+    return _SPACED_CHARACTER if assignment["beside"] else f"{_SPACED_CHARACTER}|{_UNSPACED_PART}"
 
 
 def _takes_line(assignment: re.Match[str]) -> bool:

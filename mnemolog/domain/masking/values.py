@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from mnemolog.domain.masking.password_names import NAMES
+
 MASK = "[masked]"
 _SAMPLE_CHARACTERS = 64
 _RANDOM_SHARE = 0.25
@@ -32,6 +34,7 @@ _EXAMPLE_WORD = (
     r"|redacted)(?![^\W_])"
 )
 _ITS_OWN_NAME = r"(?i)(?:[a-z]+[ _.-])*(?:(?:api)?key|secret|token|pass(?:word|wd)?|pwd)s?(?:[ _.-][a-z]+)*\.?"
+_TRANSLATED_NAME = rf"(?:[^\W\d_]+ )?(?:{NAMES})"
 _SWITCH = r"(?i)true|false|yes|no|on|off|null|nil|none|undefined|empty|unset|required|optional|string|(?:en|dis)abled"
 _LOCATION = r"(?:~|\.{1,2}|[A-Za-z]:)?[/\\](?:[\w.:{}*@-]*[/\\]?)*+(?:\?.*)?"
 
@@ -40,7 +43,11 @@ def is_placeholder(value: str) -> bool:
     """Tell whether a value stands for a secret: as a variable, an omission, or words such as `your-key-here`."""
     if value == MASK or re.fullmatch(_REFERENCE, value) or re.search(_OMISSION, value):
         return True
-    if re.fullmatch(_SWITCH, value) or re.fullmatch(_ITS_OWN_NAME, value):
+    if (
+        re.fullmatch(_SWITCH, value)
+        or re.fullmatch(_ITS_OWN_NAME, value)
+        or re.fullmatch(_TRANSLATED_NAME, value.lower())
+    ):
         return True
     return bool(re.search(_EXAMPLE_WORD, value)) and not is_random(value)
 
@@ -65,4 +72,5 @@ def is_hexadecimal(value: str) -> bool:
 def is_password_like(value: str) -> bool:
     """Tell whether letters are mixed with digits or signs, other than in a name such as `sessions-v2`."""
     is_slug = re.fullmatch(r"[a-z\d]+(?:[_.:/-][a-z\d]+)+|[A-Z\d]+(?:[_-][A-Z\d]+)+", value)
-    return is_random(value) or bool(not is_slug and re.search("[A-Za-z]", value) and re.search(rf"\d|{_SIGN}", value))
+    has_letter = any(map(str.isalpha, value))
+    return is_random(value) or bool(not is_slug and has_letter and re.search(rf"\d|{_SIGN}", value))

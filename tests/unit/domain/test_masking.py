@@ -52,6 +52,34 @@ SECRETS = [
     ("machine example.org\n  login ann\n  password {}\n", "sunshine"),
     ("Log in with password {} and try.", "wint3r!now"),
     ("password: {} now", "wint3r"),
+    *(
+        (f"{name}: {{}}", "Xk29!fjq77z")
+        for name in ("Passwort", "DB-Kennwort", "Contraseña", "senha", "Hasło", "ПАРОЛЬ")
+    ),
+    *(
+        (f"{name}: {{}}", "wint3r!now")
+        for name in ("비밀번호", "root密码", "Mật khẩu", "รหัสผ่าน", "पासवर्ड", "كلمة المرور")
+    ),
+    *(
+        ("password: {}", secret)
+        for secret in ("Größe2026!übel", "Люди2026!", "ñandú€2026", "さくら2026!", "ab密码12345")
+    ),
+    ("Mot de passe\u00a0: {}.", "Été2026!x"),
+    ("Le mot de passe est « {} », merci.", "Été2026!x"),
+    ("Das Passwort ist {}, danke.", "Größe2026!übel"),
+    ("Mein Passwort lautet: {}", "Größe2026!übel"),
+    ("Contraseña de la base de datos: {}", "Invierno26!"),
+    ("Passwort für root: {}", "Größe2026!übel"),
+    ("パスワード: {}", "さくらさくら2026!"),
+    ("Das Passwort steht in DB_PASS={}", "sunshine"),
+    ("DB_PASS={}", "MeinPasswort"),
+    ("DB_PASSWORT={}", "sonnenschein"),
+    ('{{"contraseña": "{}"}}', "girasoles"),
+    ("パスワード\uff1a{}", "Xk29!fjq77z"),
+    ("パスワードは「{}」です。", "Xk29!fjq77z"),
+    ("パスワードは{}です。", "Xk29!fjq77z"),
+    ("数据库密码是{}\uff0c端口是5432", "Xk29!fjq77z"),
+    ("비밀번호는 {}입니다.", "Xk29!fjq77z"),
     ("curl -s -u bob:{} example.org", "Tr0ub4dor&3"),
     ("mysqldump -h db -u root -p{} shop", "hunter2!"),
     ("curl -H 'Cookie: theme=dark; sessionid={}' example.org", f"{RANDOM}; csrf=Zq7x"),
@@ -129,6 +157,11 @@ HARMLESS = [
     "password: z.string().min(8), token: randomUUID(), hasPassword: !!link.password",
     "connect(password=password, api_key=settings.key2)",
     "<li key={item.id}>{`/join?token=${invitation.token}`}</li>",
+    "Passwort: mindestens 8 Zeichen. Das Passwort ist 12 Zeichen lang. La clave es 2026.",
+    "パスワードは8文字以上にしてください。密码\uff1a至少8个字符。비밀번호는 8자 이상입니다.",
+    '{"password": "Neues Passwort", "newPassword": "Contraseña"}',
+    "密码是通过AES256加密的。Passwort zurücksetzen: https://example.org/reset2",
+    "enclave: sgx2-prod!x",
     "Use bearer authentication-with-the-gateway",
 ]
 
@@ -150,7 +183,10 @@ def test_masking_twice_changes_nothing(texts):
     assert mask_secrets(masked) == masked
 
 
-@given(st.lists(st.sampled_from([*"=:\"' \n;&#.(", "DB_PASS", "key", "A", "hunter2!", "is", RANDOM, f"ghp_{RANDOM}"])))
+PIECES = [*"=:\"' \n;&#.(", "DB_PASS", "key", "A", "hunter2!", "is", RANDOM, f"ghp_{RANDOM}"]
+
+
+@given(st.lists(st.sampled_from([*PIECES, *"\uff1a是「»é", "密码", "Passwort"])))
 def test_masking_any_pieces_twice_changes_nothing(pieces):
     masked = mask_secrets("".join(pieces))
     assert mask_secrets(masked) == masked

@@ -1,0 +1,15 @@
+"""The usual words for a password in other languages than English, as a pattern in lower case.
+
+A name that is not here still has its value masked if that is random.
+"""
+
+NAMES = (
+    "passwort|kennwort|contrase[ñn]a|(?<![a-z])clave(?: de acceso)?|mots?[ _-]?de[ _-]?passe|(?<![a-z])mdp"
+    "|(?<![a-z])senha|palavra[ _-]?passe|wachtwoord|has[łl]o|[şs]ifre(?:si)?|parola(?:s\u0131)?|пароль"
+    "|m[ậa]t[ _]?kh[ẩa]u|密[码碼]|口令|パスワード|暗証番号"
+    "|비밀 ?번호|비번|암호|패스워드|पासवर्ड|รหัสผ่าน|كلمة (?:ال)?(?:مرور|سر)"
+)
+IS_WORDS = "ist|lautet|es|est|é|è|это"
+"""The words for "is" that stand between spaces."""
+IS_PARTICLES = "[是为為は는은]"
+"""Those that are written onto the name."""
