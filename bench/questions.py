@@ -89,7 +89,7 @@ def measure_questions(folder: Path, *, tuning: bool) -> Iterator[Figure]:
     }
     for name, turns in others.items():
         searched = [text for text in turns if not is_small_talk(text)]
-        yield Figure(f"overview, taken from {name}", list(filter(asks_for_overview, searched)), len(turns))
+        yield Figure(f"overview, taken from {name}", list(filter(asks_for_overview, turns)), len(turns))
         yield Figure(f"plans, taken from {name}", [t for t in searched if find_asked_days(t, _TODAY)], len(turns))
 
 
@@ -123,6 +123,14 @@ def measure_bookings(folder: Path, *, tuning: bool) -> Iterator[Figure]:
     yield Figure("turns without a date, found for a day", mistaken, len(undated))
 
 
+def measure_chat_plans(folder: Path, *, tuning: bool) -> Iterator[Figure]:
+    """Yield the sentences of people's chats that count as plans for a later day. Nobody has labelled these."""
+    turns = read_chat_turns(folder, tuning=tuning)["REALTALK"]
+    later = [_TODAY + timedelta(ahead) for ahead in range(1, _NOTICE_DAYS + 1)]
+    plans = [sentence for text in turns if (sentence := find_plan(text, _TODAY, later))]
+    yield Figure("REALTALK, found for a later day", plans, len(turns))
+
+
 def measure_languages(folder: Path, *, tuning: bool) -> Iterator[Figure]:
     """Yield for each language how often a day within two weeks is missed or misread in Recognizers-Text's cases."""
     for path in sorted((folder / "Specs").glob("*/DateParser.json")):
@@ -150,7 +158,7 @@ def main() -> None:
     parser.add_argument("--tuning", action="store_true", help="the half that the rules were tuned on, not the other")
     parser.add_argument("--show", action="store_true", help="also print the texts that each figure counts")
     options = parser.parse_args()
-    for measure in (measure_questions, measure_bookings, measure_languages, measure_small_talk):
+    for measure in (measure_questions, measure_bookings, measure_chat_plans, measure_languages, measure_small_talk):
         for label, texts, total in measure(options.folder, tuning=options.tuning):
             sys.stdout.write(f"{label}: {len(texts)} of {total}\n")
             sys.stdout.writelines(f"    {text!r}\n" for text in texts if options.show)

@@ -26,7 +26,7 @@ class ModelTraits(NamedTuple):
 
 _TRAITS = {
     "all-MiniLM-L6-v2": ModelTraits(reads_only_latin=True, small_talk=(0.17, 0.62)),
-    "paraphrase-multilingual-MiniLM-L12-v2": ModelTraits(small_talk=(0.3, 0.75)),
+    "paraphrase-multilingual-MiniLM-L12-v2": ModelTraits(small_talk=(0.25, 0.65)),
 }
 
 

@@ -5,6 +5,7 @@ No text is more similar to such a question than another, so it gets the person's
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import chain
 
@@ -18,6 +19,7 @@ from mnemolog.projections.recall.query import fold_text
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import (
     detect_languages,
+    is_request,
     is_small_talk,
     join_words,
     load_vocabulary,
@@ -25,6 +27,8 @@ from mnemolog.projections.recall.wording import (
 )
 
 _QUESTION_CHARACTERS = 200
+_ADDRESS = re.compile(r"^[A-Z][a-z]+, ")
+"""The assistant's name, as in "Ella, who am I?"."""
 _VERB_WORDS = 2
 """So many unknown words may stand in "What have you … about me?"."""
 _READ_MESSAGES = 1_000
@@ -37,7 +41,7 @@ def asks_for_overview(text: str, *, about_talk: bool = True) -> bool:
     """Tell whether a text asks about the person in general or, with `about_talk`, about all earlier talk."""
     if len(text) > _QUESTION_CHARACTERS:
         return False
-    words = split_words(text)
+    words = split_words(_ADDRESS.sub("", text))
     for language in detect_languages(words):
         vocabulary = load_vocabulary(language)
         unknown = [word for run in vocabulary.recalling.split(words) for word in run]
@@ -46,7 +50,7 @@ def asks_for_overview(text: str, *, about_talk: bool = True) -> bool:
         joined = join_words(words, language)
         match = vocabulary.about_person.search(joined) or (about_talk and vocabulary.about_talk.search(joined))
         if match and set(unknown).issubset((match.groupdict().get("verb") or "").split()):
-            return not is_small_talk(text)
+            return is_request(text) or not is_small_talk(text)
     return False
 
 

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from mnemolog.projections.embedding.encoding import Encoding
 from mnemolog.projections.embedding.model_traits import find_traits, shorten_model_name
 from mnemolog.projections.recall.weights import WEIGHTS
-from mnemolog.projections.recall.wording import has_question
+from mnemolog.projections.recall.wording import is_request
 
 CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
 
@@ -25,8 +25,8 @@ CENTRES_FILE = Path(__file__).with_name("small_talk_centres.json")
 def add_small_talk_level(model: str, text: str, encoding: Encoding) -> Encoding:
     """Return the encoding of a turn with its level of small talk. Only a built-in model gives a level."""
     scale = find_traits(model).small_talk
-    # A question has no level, since "Who am I?" is as near to a greeting as many greetings are.
-    if scale is None or has_question(text):
+    # A request has no level, since "Who am I?" is as near to a greeting as many greetings are.
+    if scale is None or is_request(text):
         return encoding
     centres = load_centres(shorten_model_name(model))
     if centres.shape[1] != len(encoding.vector):  # another model under a built-in model's name

@@ -153,6 +153,15 @@ def has_question(text: str) -> bool:
     return QUESTION_MARK.search(text) is not None
 
 
+def is_request(text: str) -> bool:
+    """Tell whether a text asks for something: by a question mark, or by the words that its language has for that."""
+    if has_question(text):
+        return True
+    words = split_words(text)
+    languages = [language for language in detect_languages(words) if language.requests]
+    return any(re.search(language.requests, join_words(words, language)) for language in languages)
+
+
 def is_steering(text: str) -> bool:
     """Tell whether a text is an order so short that it can only be about the work at hand, such as "push it"."""
     word_count = len(text.split()) + len(_UNSPACED_CHARACTER.findall(text)) // _UNSPACED_WORD_CHARACTERS

@@ -57,3 +57,5 @@ class Language:
     """A pattern for questions such as "What have we talked about?"."""
     about_plans: str
     """A pattern for questions such as "What do I have to do?", from which the day has been removed."""
+    requests: str = ""
+    """A pattern for questions and requests, in a language that marks them by words rather than by a question mark."""

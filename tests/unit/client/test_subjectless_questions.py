@@ -40,7 +40,7 @@ def recall(memory, user):
     ]
 
 
-@pytest.mark.parametrize("question", [ABOUT_ME, "What have we talked about?", "私について何を知っていますか"])
+@pytest.mark.parametrize("question", [ABOUT_ME, "What have we talked about?", "你了解我吗"])
 def test_an_overview_has_the_persons_statements_without_small_talk_and_copies(say, recall, question):
     for days_ago, text in enumerate(
         ["I live in Ghent.", "ok thanks", "Who am I?", "i live in ghent.", "I play cello."]

@@ -16,7 +16,7 @@ WEDNESDAY = date(2026, 3, 11)
 
 ABOUT_PERSON = (
     "What do you know about me?|hi, tell me everything you remember about me|Who am I?|Do you remember me?|"
-    "What do you remember?|What's in your memory?|What information have you stored about me so far?|"
+    "Ella, who am I?|What do you remember?|What's in your memory?|What information have you stored about me so far?|"
     "Was weißt du über mich?|¿Qué sabes de mí?|Que sais-tu de moi ?|你对我了解多少|你还记得我吗|"
     "私について何を知っていますか|私のこと覚えてる?|나에 대해 뭘 알고 있어?|나를 기억해?"
 )

@@ -25,6 +25,12 @@ def test_neither_a_request_nor_a_question_has_a_level(model):
     assert levels == [WEIGHTS.small_talk_level, 0, 0]
 
 
+@pytest.mark.parametrize("text", ["おやつを提案して", "私の仕事は何ですか。", "간식 추천해 줘", "内容是什么"])
+def test_a_request_in_a_language_that_needs_no_question_mark_has_no_level(text):
+    model = "paraphrase-multilingual-MiniLM-L12-v2"
+    assert add_small_talk_level(model, text, Encoding(load_centres(model)[0])).small_talk_level == 0
+
+
 def test_another_model_has_no_level():
     greeting = load_centres("all-MiniLM-L6-v2")[0]
     for model, vector in (("api:other", greeting), ("/models/all-MiniLM-L6-v2", greeting[:100])):
