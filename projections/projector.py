@@ -4,8 +4,8 @@
 2. A fact of an unknown type stops the projector; it is never skipped.
 3. If the store answers `behind`, it was lost or restored: the projector continues from the store's own checkpoint. This
    is noticed even if no new facts arrive.
-4. A log may lose its end, too (a power failure of the broker, an election among lagging replicas). Views of facts that
-   the log no longer has are discarded and filled again.
+4. A log may be restored, or lose its end (a power failure of the broker, an election among lagging replicas). Views
+   whose checkpoint does not match the log are discarded and filled again.
 """
 
 from __future__ import annotations
@@ -17,11 +17,12 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.ports.checkpoints import advance_checkpoint, matches_log
 from mnemolog.domain.ports.storage import Checkpoint, Log, Store
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.fact_lists import locate
-from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position, is_full_page
+from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, is_full_page
 from mnemolog.domain.values.rules import WORK_LIMIT
 from mnemolog.domain.values.streams import kind_of
 from mnemolog.domain.values.view_ops import Op
@@ -40,8 +41,6 @@ from mnemolog.projections.views import (
 
 _log = logging.getLogger(__name__)
 BATCH = 2 * WORK_LIMIT
-_COMPARED_OFFSETS = 100
-"""Offsets before a checkpoint that are compared with it: enough to find a fact among markers."""
 
 OnApplied = Callable[[Sequence[FactRecord], float], None]
 """Called with the records of a batch and the seconds that it took, for metrics."""
@@ -138,7 +137,7 @@ class Projector:
         """Return the store's checkpoint, after discarding views of facts that the log no longer has."""
         while (checkpoint := await self._store.checkpoint(self._partition)) is not None:
             self._log_end = await self._log.end(self._partition)
-            if checkpoint.offset <= self._log_end and await self._matches_log(checkpoint):
+            if await matches_log(self._log, self._partition, checkpoint):
                 return checkpoint
             _log.error(
                 "partition %d: the views contain facts up to offset %d that the log no longer has; they are rebuilt",
@@ -148,18 +147,6 @@ class Projector:
             await self._store.discard(self._partition)
         self._log_end = 0
         return Checkpoint(0, START)
-
-    async def _matches_log(self, checkpoint: Checkpoint) -> bool:
-        """Return whether the log is the one that a checkpoint came from.
-
-        If it was cut and has grown again, facts before the checkpoint's offset come from later commands.
-        """
-        nearby_records = await self._log.facts(
-            self._partition, max(checkpoint.offset - _COMPARED_OFFSETS, 0), _COMPARED_OFFSETS
-        )
-        return all(
-            record.completed <= checkpoint.position for record in nearby_records if record.offset < checkpoint.offset
-        )
 
     async def _prepare_batch(self, checkpoint: Checkpoint) -> _PreparedBatch | None:
         """Read the facts after a checkpoint and make their changes; None if there are none."""
@@ -194,7 +181,7 @@ class Projector:
         end that the log has reported, so an empty read shows that only markers are left.
         """
         if checkpoint.offset < self._log_end:
-            await self._apply((), Checkpoint(self._log_end, checkpoint.position))
+            await self._apply((), checkpoint._replace(offset=self._log_end))
         else:
             stored = await self._store.checkpoint(self._partition)
             if (stored.offset if stored else 0) < checkpoint.offset:
@@ -211,15 +198,10 @@ class Projector:
 
 
 def _project_batch(records: Sequence[FactRecord], before: Checkpoint) -> tuple[list[Op], Checkpoint]:
-    facts: list[Fact] = []
-    positions = [before.position]
-    for record in records:
-        if record.key == CONTROL_KEY:
-            positions.append(record.completed)
-        elif record.value is not None:
-            facts.append(decode_fact(record, linked=False))
-    if facts:
-        last_source = max(fact.source for fact in facts)
-        positions.append(Position(last_source.epoch, last_source.offset + 1))
+    facts = [
+        decode_fact(record, linked=False)
+        for record in records
+        if record.key != CONTROL_KEY and record.value is not None
+    ]
     ops = [op for fact in facts for op in project(fact)]
-    return [*ops, *locate(records)], Checkpoint(records[-1].offset + 1, max(positions))
+    return [*ops, *locate(records)], advance_checkpoint(before, records)

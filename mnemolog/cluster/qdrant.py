@@ -167,6 +167,7 @@ async def open_index_work(
                 lazy,
                 partition,
                 EmbeddingBudget(threads),
+                partitions=settings.partitions,
                 indexed=note_batch,
                 select_messages=reserving.find_reserved,
             )

@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Protocol, cast, runtime_checkable
 
-from mnemolog.domain.ports.storage import NOT_LOADED, Embedder, Point, Scope, VectorHit, Vectors
+from mnemolog.domain.ports.storage import NOT_LOADED, Checkpoint, Embedder, Point, Scope, VectorHit, Vectors
 from mnemolog.domain.values.errors import MnemologError, Unavailable, Unready
 from mnemolog.files import make_private_folder
 from mnemolog.process.extras import explain_missing_module
@@ -304,7 +304,18 @@ class LazyIndex:
         """Return the next fact offset to index."""
         return await self.require_index().checkpoint(partition)
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def load_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return the whole checkpoint."""
+        return await self.require_index().load_checkpoint(partition)
+
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Delete a partition's points."""
+        async with self._guard_change() as vectors:
+            await vectors.discard(partition, partitions)
+
+    async def apply(
+        self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
+    ) -> None:
         """Change the index."""
         async with self._guard_change() as vectors:
             await vectors.apply(partition, points, gone, checkpoint)

@@ -264,7 +264,16 @@ class IndexThread:
         partition = condition.partition
         record_batch = partial(self._watch.record_batch, "vectors", condition)
         budget = EmbeddingBudget(texts=self._count_allowed_texts)
-        indexer = Indexer(log, store, self.loading, self.loading, partition, budget, indexed=record_batch)
+        indexer = Indexer(
+            log,
+            store,
+            self.loading,
+            self.loading,
+            partition,
+            budget,
+            partitions=len(self._indexed),
+            indexed=record_batch,
+        )
         failed = 0
         while not self._stopping.is_set():
             record_count = await indexer.step()

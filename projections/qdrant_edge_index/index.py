@@ -51,8 +51,9 @@ from mnemolog.projections.qdrant_edge_index.folder import (
     push_out,
     require_disk_space,
 )
-from mnemolog.projections.vectors.in_memory import check_vector, similarity_of
+from mnemolog.projections.vectors.in_memory import check_vector, is_in_partition, similarity_of
 from mnemolog.projections.vectors.points import (
+    CHECKPOINT_FIELDS,
     OFFSET,
     OWNER,
     PARTITION,
@@ -60,7 +61,9 @@ from mnemolog.projections.vectors.points import (
     VERSION,
     ModelMismatchError,
     cut_through_equals,
+    decode_checkpoint,
     decode_tokens,
+    encode_checkpoint,
     lower_threshold,
     make_checkpoint_id,
     newest,
@@ -121,7 +124,7 @@ if TYPE_CHECKING:
 
     from numpy.typing import NDArray
 
-    from mnemolog.domain.ports.storage import Point, Scope
+    from mnemolog.domain.ports.storage import Checkpoint, Point, Scope
 
 _GONE_SECONDS = 3600.0
 _GONE_IDS = 100_000
@@ -188,14 +191,36 @@ class EdgeVectors:
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index, or None if there is none."""
+        stored = await self.load_checkpoint(partition)
+        return stored.offset if stored else None
+
+    async def load_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return the whole checkpoint."""
         with self._state.lock_for_reading():
             return self._read_checkpoint(partition)
 
-    def _read_checkpoint(self, partition: int) -> int | None:
-        records = self._shard.retrieve([make_checkpoint_id(partition)], [OFFSET], False)  # noqa: FBT003
-        return int(records[0].payload[OFFSET]) if records and records[0].payload else None
+    def _read_checkpoint(self, partition: int) -> Checkpoint | None:
+        records = self._shard.retrieve([make_checkpoint_id(partition)], CHECKPOINT_FIELDS, False)  # noqa: FBT003
+        return decode_checkpoint(records[0].payload) if records and records[0].payload else None
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Delete a partition's points and removed ids, and set its checkpoint to 0."""
+        request = engine.ScrollRequest(limit=_FLUSH_POINTS, with_payload=False)
+        while True:
+            with self._state.lock_for_reading():
+                self._require_open()
+                records, next_id = self._shard.scroll(request)
+            own_ids = [str(record.id) for record in records if is_in_partition(str(record.id), partition, partitions)]
+            await self.apply(partition, (), own_ids, 0 if next_id is None else None)
+            if next_id is None:
+                break
+            request = engine.ScrollRequest(offset=next_id, limit=_FLUSH_POINTS, with_payload=False)
+        with self._writing:
+            self._gone.forget(partition, partitions)
+
+    async def apply(
+        self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
+    ) -> None:
         """Insert or replace newer points, remove those in `gone`, then move the checkpoint.
 
         If any vector is invalid, nothing is changed.
@@ -218,8 +243,9 @@ class EdgeVectors:
             added = sum(key not in stored for key in fresh)
             inventory = Inventory(self._inventory.points + added - len(doomed), self._inventory.batches + 1)
             mark = {
-                PARTITION: partition,
-                OFFSET: (self._read_checkpoint(partition) or 0) if checkpoint is None else checkpoint,
+                **encode_checkpoint(
+                    partition, (self._read_checkpoint(partition) or 0) if checkpoint is None else checkpoint
+                ),
                 POINTS: inventory.points,
                 BATCH: inventory.batches,
                 DOOMED: [str(key) for key in doomed],
@@ -402,6 +428,11 @@ class _RemovedIds:
 
     def __contains__(self, key: uuid.UUID) -> bool:
         return key in self._since
+
+    def forget(self, partition: int, partitions: int) -> None:
+        self._since = {
+            key: at for key, at in self._since.items() if not is_in_partition(str(key), partition, partitions)
+        }
 
     def add(self, keys: Iterable[uuid.UUID]) -> None:
         now = self._clock()

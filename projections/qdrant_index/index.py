@@ -25,7 +25,7 @@ from itertools import groupby
 
 from qdrant_client import AsyncQdrantClient, models
 
-from mnemolog.domain.ports.storage import Point, PointKind, Scope, VectorHit
+from mnemolog.domain.ports.storage import Checkpoint, Point, PointKind, Scope, VectorHit
 from mnemolog.projections.qdrant_index.client import (
     GONE,
     Collection,
@@ -36,16 +36,18 @@ from mnemolog.projections.qdrant_index.client import (
     translate_errors,
 )
 from mnemolog.projections.qdrant_index.requests import RequestQueue
-from mnemolog.projections.vectors.in_memory import check_vector, similarity_of
+from mnemolog.projections.vectors.in_memory import check_vector, is_in_partition, similarity_of
 from mnemolog.projections.vectors.points import (
+    CHECKPOINT_FIELDS,
     OFFSET,
     OWNER,
-    PARTITION,
     TENANT,
     TOKENS,
     VERSION,
     cut_through_equals,
+    decode_checkpoint,
     decode_tokens,
+    encode_checkpoint,
     lower_threshold,
     make_checkpoint_id,
     newest,
@@ -65,6 +67,7 @@ _SIZE_CACHE_SECONDS = 60.0
 _CACHED_SCOPES = 10_000
 _REQUEST_BYTES = 8 << 20
 """A quarter of what a Qdrant server accepts by default."""
+_PAGE_IDS = 10_000
 _NUMBER_BYTES = 24
 _PAYLOAD_BYTES = 2_000
 
@@ -96,22 +99,47 @@ class QdrantVectors:
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index; None without a checkpoint or collection. Raises Unavailable."""
+        stored = await self.load_checkpoint(partition)
+        return stored.offset if stored else None
+
+    async def load_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return the whole checkpoint. Raises Unavailable."""
         try:
             with translate_errors():
                 records = await self._client.retrieve(
-                    self._collection.name, [str(make_checkpoint_id(partition))], [OFFSET]
+                    self._collection.name, [str(make_checkpoint_id(partition))], CHECKPOINT_FIELDS
                 )
         except CollectionMissing:
             self._ensured = False
             previous, self._collection = self._collection, await resolve_collection(self._client, self._collection)
             if self._collection != previous:
-                return await self.checkpoint(partition)
+                return await self.load_checkpoint(partition)
             records = []
-        offset = int(records[0].payload[OFFSET]) if records and records[0].payload else None
-        self._seen[partition] = offset
-        return offset
+        stored = decode_checkpoint(records[0].payload) if records and records[0].payload else None
+        self._seen[partition] = stored.offset if stored else None
+        return stored
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Delete a partition's points and markers, then set its checkpoint to 0. Raises Unavailable.
+
+        Only its id says in which partition a point is, so the ids of the whole collection are read.
+        """
+        name, next_id = self._collection.name, None
+        while True:
+            with translate_errors():
+                records, next_id = await self._client.scroll(name, limit=_PAGE_IDS, offset=next_id, with_payload=False)
+                if own_ids := [
+                    record.id for record in records if is_in_partition(str(record.id), partition, partitions)
+                ]:
+                    selector = models.PointIdsList(points=own_ids)
+                    require_completed(await self._client.delete(name, selector, wait=True, ordering=_STRONG))
+            if next_id is None:
+                break
+        await self.apply(partition, (), (), 0)
+
+    async def apply(
+        self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
+    ) -> None:
         """Remove the points in `gone`, insert or replace newer ones, then move the checkpoint. Raises Unavailable.
 
         If any vector is invalid, nothing is changed. After an error, some points may be written, but not the
@@ -140,7 +168,7 @@ class QdrantVectors:
             self._ensured = False
             raise
         if checkpoint is not None:
-            self._seen[partition] = checkpoint
+            self._seen[partition] = checkpoint if isinstance(checkpoint, int) else checkpoint.offset
 
     async def search(
         self, scope: Scope, vector: Sequence[float], top: int, among: Sequence[str] | None = None
@@ -300,12 +328,12 @@ class QdrantVectors:
         ]
         return models.UpsertOperation(upsert=models.PointsList(points=markers))
 
-    def _make_checkpoint_write(self, partition: int, checkpoint: int) -> models.UpsertOperation:
+    def _make_checkpoint_write(self, partition: int, checkpoint: Checkpoint | int) -> models.UpsertOperation:
         """Return the write that moves the checkpoint, if it has not changed since it was read.
 
         The first checkpoint is inserted, every later one only updated.
         """
-        fields = {PARTITION: partition, OFFSET: checkpoint}
+        fields = encode_checkpoint(partition, checkpoint)
         point = models.PointStruct(
             id=str(make_checkpoint_id(partition)), vector=self._make_zero_vector(), payload=fields
         )

@@ -59,6 +59,11 @@ class PartitionKeys:
         """The key of the checkpoint."""
         return self.prefix + "at"
 
+    @property
+    def last_command(self) -> str:
+        """The key of the checkpoint's command."""
+        return self.prefix + "command"
+
     @cached_property
     def rows(self) -> str:
         """The common prefix of the keys of rows."""

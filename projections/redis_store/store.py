@@ -24,6 +24,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Literal
 
+from mnemolog.domain.ports.checkpoints import attach_command, encode_last_command
 from mnemolog.domain.ports.storage import NO_END, Applied, Checkpoint, Match, Row, Span
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.view_ops import Append, Drop, Op
@@ -156,7 +157,7 @@ class RedisStore:
                 if outcome == "applied":
                     start = stored.offset if isinstance(stored, Checkpoint) else 0
                     filling = parse_filling(text) or name_filling(self._list_skips(partition))
-                    if await _write(link, redis_keys, ops, start, text_of(checkpoint, filling)):
+                    if await _write(link, redis_keys, ops, start, checkpoint, filling):
                         self.expect(partition, checkpoint.offset)
                         return "applied"
                     continue
@@ -174,12 +175,14 @@ class RedisStore:
         """Return the stored checkpoint, even if it is lower than expected."""
         for _ in range(_ATTEMPTS):
             redis_keys = await self._versions.names(partition)
-            (text,) = await self._wire.ask(("GET", redis_keys.checkpoint))
+            text, command = await self._wire.ask(("GET", redis_keys.checkpoint), ("GET", redis_keys.last_command))
             stored = parse_checkpoint(text)
             if isinstance(stored, str):
                 self._versions.follow(partition, stored)
             elif stored is not None or not await self._versions.refresh_version(partition):
-                return None if stored == redis_discard.DISCARDED else stored
+                if stored is None or stored == redis_discard.DISCARDED:
+                    return None
+                return attach_command(stored, (command or b"").decode())
         raise _make_moving_error(partition)
 
     async def discard(self, partition: int) -> None:
@@ -449,7 +452,9 @@ def _judge_batch(stored: Checkpoint | None, follows: int, checkpoint: Checkpoint
     return "behind" if (stored.offset if stored else 0) < follows else "applied"
 
 
-async def _write(link: Link, redis_keys: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: str) -> bool:
+async def _write(
+    link: Link, redis_keys: PartitionKeys, ops: Sequence[Op], start: int, checkpoint: Checkpoint, filling: str
+) -> bool:
     """Combine and write a batch; return False if the checkpoint has changed since it was watched at offset `start`."""
     stored: dict[str, bytes | None] = {op.key: None for op in ops if type(op) is not Append}
     keys = list(stored)
@@ -462,7 +467,8 @@ async def _write(link: Link, redis_keys: PartitionKeys, ops: Sequence[Op], start
     plan = Plan(ops, stored, start)
     sizes = await link.ask(*(("ZCARD", redis_keys.index(index)) for index in plan.shrinking))
     commands = list(plan.commands(redis_keys, dict(zip(plan.shrinking, sizes, strict=True))))
-    return await link.transaction([*commands, ("SET", redis_keys.checkpoint, checkpoint)]) is not None
+    commands.append(("SET", redis_keys.last_command, encode_last_command(checkpoint)))
+    return await link.transaction([*commands, ("SET", redis_keys.checkpoint, text_of(checkpoint, filling))]) is not None
 
 
 def _make_moving_error(partition: int) -> Unavailable:

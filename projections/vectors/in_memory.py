@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from mnemolog.domain.ports.storage import VectorHit
+from mnemolog.domain.ports.storage import Checkpoint, VectorHit
+from mnemolog.domain.values.ids import parse_id, slot_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -49,6 +50,11 @@ def check_vector(vector: Sequence[float], dimension: int) -> NDArray[np.float32]
     return row
 
 
+def is_in_partition(identifier: str, partition: int, partitions: int) -> bool:
+    """Return whether a point's id is that of a memory or a message in one of so many partitions."""
+    return parse_id(identifier) is not None and slot_in(identifier) % partitions == partition
+
+
 def similarity_of(cosine: float) -> float:
     """Return a cosine as a similarity in 0..1: negative cosines become 0, and rounding errors above 1 become 1."""
     return min(1.0, max(0.0, cosine))
@@ -72,14 +78,30 @@ class InMemoryVectors:
         self._points: dict[str, _StoredVector] = {}
         self._scopes: dict[tuple[Scope, PointKind], set[str]] = {}
         self._gone: set[str] = set()
-        self._checkpoints: dict[int, int] = {}
+        self._checkpoints: dict[int, Checkpoint] = {}
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index, or None if there is none."""
+        stored = await self.load_checkpoint(partition)
+        return stored.offset if stored else None
+
+    async def load_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return the whole checkpoint."""
         with self._lock:
             return self._checkpoints.get(partition)
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Delete a partition's points and removed ids, and set its checkpoint to 0."""
+        with self._lock:
+            for identifier in [*self._points, *self._gone]:
+                if is_in_partition(identifier, partition, partitions):
+                    self._remove(identifier)
+                    self._gone.discard(identifier)
+            self._checkpoints[partition] = Checkpoint(0)
+
+    async def apply(
+        self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
+    ) -> None:
         """Insert or replace newer points, remove those in `gone`, and move the checkpoint.
 
         If any vector is invalid, nothing is changed.
@@ -92,7 +114,7 @@ class InMemoryVectors:
             for identifier in gone:
                 self._remove(identifier)
             if checkpoint is not None:
-                self._checkpoints[partition] = checkpoint
+                self._checkpoints[partition] = Checkpoint(checkpoint) if isinstance(checkpoint, int) else checkpoint
 
     def _upsert(self, point: Point, vector: NDArray[np.float32]) -> None:
         stored = self._points.get(point.id)

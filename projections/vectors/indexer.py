@@ -12,6 +12,7 @@
    harm.
 6. Points have the version of the fact that set the text, so a late write cannot replace a newer one.
 7. The points of erased messages are removed here, too. `MessageIndexer` makes them.
+8. If the index's checkpoint does not match the log, the partition's points are deleted and made again.
 """
 
 from __future__ import annotations
@@ -27,8 +28,10 @@ from typing import NamedTuple
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted, MemoryErased, MemoryUpdated
 from mnemolog.domain.aggregates.message import MessageErased, message_of
 from mnemolog.domain.codec import decode_fact
+from mnemolog.domain.ports.checkpoints import advance_checkpoint, matches_log
 from mnemolog.domain.ports.storage import (
     EMBEDDED,
+    Checkpoint,
     Embedder,
     Log,
     Point,
@@ -40,7 +43,7 @@ from mnemolog.domain.ports.storage import (
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.fact import Fact
 from mnemolog.domain.values.packing import take_within
-from mnemolog.domain.values.records import CONTROL_KEY, FactRecord
+from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord
 from mnemolog.domain.values.streams import own_id
 from mnemolog.projections.embedding.encoding import Encoding, Steps, advance, encode_in_steps, report_unembedded
 from mnemolog.projections.views import keys as names
@@ -105,6 +108,7 @@ class Indexer:
         partition: int = 0,
         room: EmbeddingBudget = EmbeddingBudget(),  # noqa: B008 -- immutable
         *,
+        partitions: int = 1,
         indexed: OnIndexed = lambda *_: None,
         select_messages: SelectMessages | None = None,
     ) -> None:
@@ -114,6 +118,7 @@ class Indexer:
         self._vectors = vectors
         self._embedder = embedder
         self._partition = partition
+        self._partitions = partitions
         self._budget = room
         self._indexed = indexed
         self._select_messages = select_messages
@@ -121,7 +126,8 @@ class Indexer:
         self.failed = 0
         self.behind = 0
         """How many facts followed the last batch."""
-        self._stored_offset = -1
+        self._stored = self._reached = Checkpoint(-1)
+        """The index's checkpoint, and the one after the last batch."""
         self._lookahead_offset = 0
         self._ahead: dict[str, Point] = {}
         """Points indexed ahead of the checkpoint, by the memory's id."""
@@ -166,13 +172,14 @@ class Indexer:
             return 0
         points = [point for point in points if not self._is_outdated(point)]
         points += [self._ahead[text.id] for text in scoped if self._is_ahead(text)]
-        self.offset = records[-1].offset + 1
+        self._reached = advance_checkpoint(self._reached, records)
+        self.offset = self._reached.offset
         # Move the checkpoint even without points: a search may wait for a text that is gone or cannot be embedded.
-        if removed_ids or any(map(_is_about_memory, records)) or self.offset - self._stored_offset > _CHECKPOINT_FACTS:
+        if removed_ids or any(map(_is_about_memory, records)) or self.offset - self._stored.offset > _CHECKPOINT_FACTS:
             await self._vectors.apply(
-                self._partition, points, await self._list_removals(records, removed_ids), self.offset
+                self._partition, points, await self._list_removals(records, removed_ids), self._reached
             )
-            self._stored_offset = self.offset
+            self._stored = self._reached
         for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
             self._ahead.pop(identifier, None)
         self._indexed(records, time.monotonic() - started_at)
@@ -198,19 +205,30 @@ class Indexer:
 
         It is read before each batch: writing to an index that was lost would hide the loss.
         """
-        stored = await self._vectors.checkpoint(self._partition) or 0
-        if stored == self._stored_offset:
+        stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
+        if stored == self._stored:
             return
-        if stored > await self._log.end(self._partition):
+        if not await self._matches_log(stored):
             _log.error(
                 "partition %d: the index contains facts up to offset %d that the log no longer has; it is rebuilt",
                 self._partition,
-                stored,
+                stored.offset,
             )
-            stored = 0
-            await self._vectors.apply(self._partition, (), (), stored)
-        self.offset = self._stored_offset = self._lookahead_offset = stored
+            await self._vectors.discard(self._partition, self._partitions)
+            stored = Checkpoint(0)
+        projected = await self._store.checkpoint(self._partition)
+        if projected and not await matches_log(self._log, self._partition, projected):
+            # A memory without a row would count as deleted, and get no vector.
+            message = "the views were made from another log; the index waits until a projector has rebuilt them"
+            raise Unavailable(message)
+        self._stored = self._reached = stored
+        self.offset = self._lookahead_offset = stored.offset
         self._ahead.clear()
+
+    async def _matches_log(self, stored: Checkpoint) -> bool:
+        if stored.position == START:  # Up to 0.3.0, an index stored only the offset.
+            return stored.offset <= await self._log.end(self._partition)
+        return await matches_log(self._log, self._partition, stored)
 
     async def _apply_removals(self, end: int) -> None:
         """Apply the removals before `end`, so that no erasure waits for an endpoint that is away."""
@@ -218,7 +236,7 @@ class Indexer:
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
             _, removed_ids = changes(records)
             if removed_ids and (stored := await self._vectors.find_stored(sorted(removed_ids))):
-                await self._vectors.apply(self._partition, (), stored, self._stored_offset)
+                await self._vectors.apply(self._partition, (), stored, self._stored)
             offset = records[-1].offset + 1
 
     async def _look_ahead_if_due(self) -> None:
@@ -254,7 +272,7 @@ class Indexer:
             texts, removed_ids = changes(records)
             if removed_ids:  # Removals come first, as embedding may wait for an endpoint.
                 await self._vectors.apply(
-                    self._partition, (), await self._list_removals(records, removed_ids), self._stored_offset
+                    self._partition, (), await self._list_removals(records, removed_ids), self._stored
                 )
                 self._removed_ids |= removed_ids
             short = {identifier: entry for identifier, entry in texts.items() if len(entry[-1]) <= _PRIORITY_CHARACTERS}
@@ -263,7 +281,7 @@ class Indexer:
             if points is None:
                 return
             if points:
-                await self._vectors.apply(self._partition, points, (), self._stored_offset)
+                await self._vectors.apply(self._partition, points, (), self._stored)
                 self._ahead |= {point.id: point for point in points}
             self._lookahead_offset = records[-1].offset + 1
 

@@ -18,13 +18,16 @@ from typing import Any
 
 import numpy as np
 
-from mnemolog.domain.ports.storage import Point, PointKind, Scope, VectorHit
+from mnemolog.domain.ports.storage import Checkpoint, Point, PointKind, Scope, VectorHit
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.ids import length_prefixed
+from mnemolog.domain.values.records import START, Position
 from mnemolog.projections.vectors.in_memory import check_vector
 
 TENANT, OWNER, VERSION = "tenant", "owner", "version"
 PARTITION, OFFSET = "partition", "offset"
+POSITION, COMMAND = "position", "command"
+CHECKPOINT_FIELDS = [OFFSET, POSITION, COMMAND]
 TOKENS = "tokens"
 _RESERVED = uuid.UUID("6f1c8a0e-94f5-5d7b-8f33-76656374726f")
 
@@ -37,6 +40,17 @@ class ModelMismatchError(MnemologError):
 def make_checkpoint_id(partition: int) -> uuid.UUID:
     """Return the id of a partition's checkpoint. It is a UUID of version 5, which no memory has."""
     return uuid.uuid5(_RESERVED, str(partition))
+
+
+def encode_checkpoint(partition: int, checkpoint: Checkpoint | int) -> dict[str, Any]:
+    """Return the payload of a checkpoint's point."""
+    offset, position, command = Checkpoint(checkpoint) if isinstance(checkpoint, int) else checkpoint
+    return {PARTITION: partition, OFFSET: offset, POSITION: str(position), COMMAND: command}
+
+
+def decode_checkpoint(fields: Mapping[str, Any]) -> Checkpoint:
+    """Return the checkpoint in a payload. Up to 0.3.0, that had only the offset."""
+    return Checkpoint(int(fields[OFFSET]), Position.parse(fields.get(POSITION, str(START))), fields.get(COMMAND, ""))
 
 
 def owner(scope: Scope, kind: PointKind = "memory") -> str:

@@ -91,7 +91,10 @@ class Reindexer:
 
     async def fill(self, index: Index) -> None:
         """Index every partition up to the end that its views have now."""
-        indexers = [Indexer(self._log, self._store, *index, partition) for partition in self._partitions]
+        indexers = [
+            Indexer(self._log, self._store, *index, partition, partitions=len(self._partitions))
+            for partition in self._partitions
+        ]
         ends = [await self._read_view_offset(partition) for partition in self._partitions]
         filling = set(self._partitions)
         while filling:

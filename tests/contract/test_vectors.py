@@ -20,8 +20,10 @@ import numpy as np
 import pytest
 import qdrant_edge as engine
 
-from mnemolog.domain.ports.storage import Point, Scope
+from mnemolog.domain.ports.storage import Checkpoint, Point, Scope
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import make_id
+from mnemolog.domain.values.records import Position
 from mnemolog.projections.qdrant_edge_index.folder import SHARD
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
@@ -78,6 +80,29 @@ def test_an_empty_index_has_no_checkpoint_no_points_and_no_hits(vectors: Vectors
     assert asyncio.run(vectors.checkpoint(0)) is None
     assert asyncio.run(vectors.count()) == 0
     assert search(vectors, vector(1)) == []
+
+
+def test_a_checkpoint_keeps_its_position_and_command(vectors: Vectors) -> None:
+    """Also across a write that leaves the checkpoint as it is."""
+    checkpoint = Checkpoint(7, Position(1, 3), "0123456789abcdef")
+    asyncio.run(vectors.apply(0, [point(1)], (), checkpoint))
+    apply(vectors, [point(2)], checkpoint=None)
+    assert (asyncio.run(vectors.load_checkpoint(0)), asyncio.run(vectors.checkpoint(0))) == (checkpoint, 7)
+
+
+def test_a_discarded_partition_starts_empty_and_the_others_stay(vectors: Vectors, monkeypatch) -> None:
+    """Its ids can be stored again: with a lower version, and although they were removed."""
+    monkeypatch.setattr("mnemolog.projections.qdrant_index.index._PAGE_IDS", 3)
+    monkeypatch.setattr("mnemolog.projections.qdrant_edge_index.index._FLUSH_POINTS", 3)
+    ids = [make_id(0, slot, b"secret", 0) for slot in range(12)]
+    for partition in (0, 1):
+        own = ids[partition::2]
+        asyncio.run(vectors.apply(partition, [Point(name, 5, SCOPE, vector(1)) for name in own], own[:1], 9))
+    asyncio.run(vectors.discard(0, 2))
+    assert [asyncio.run(vectors.checkpoint(partition)) for partition in (0, 1)] == [0, 9]
+    assert found(vectors) == dict.fromkeys(ids[3::2], 5)
+    apply(vectors, [Point(name, 0, SCOPE, vector(1)) for name in ids[:3]])
+    assert found(vectors) == {ids[0]: 0, ids[2]: 0} | dict.fromkeys(ids[3::2], 5)
 
 
 def test_ranks_and_similarities_equal_brute_force(vectors: Vectors) -> None:

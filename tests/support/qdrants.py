@@ -245,7 +245,15 @@ class OwnLoop:
         """Pass on."""
         return self.run(self.inner.checkpoint(partition))
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def load_checkpoint(self, partition: int) -> Any:
+        """Pass on."""
+        return self.run(self.inner.load_checkpoint(partition))
+
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Pass on."""
+        self.run(self.inner.discard(partition, partitions))
+
+    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Any) -> None:
         """Pass on."""
         self.run(self.inner.apply(partition, points, gone, checkpoint))
 

@@ -7,45 +7,26 @@ from collections.abc import Callable
 
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.fold import evolve
-from mnemolog.domain.ports.storage import Log
+from mnemolog.domain.ports.checkpoints import digest_command, matches_log, read_last_record
+from mnemolog.domain.ports.storage import Checkpoint, Log
 from mnemolog.domain.values.errors import Corrupt
-from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position, is_full_page
+from mnemolog.domain.values.records import CONTROL_KEY, FactRecord, Position
 from mnemolog.workers.sequencer.position import lost_commands
 from mnemolog.workers.sequencer.state import Snapshot, State
 
 _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _SAVE_EVERY = 5_000
-_NEARBY_OFFSETS = 100
-"""Offsets to read on either side of a snapshot's end: enough to find a fact among markers."""
-_TAIL_OFFSETS = 8
-"""Offsets in which the last record is looked for first. Markers and aborted records may follow it."""
 
 
 async def load_state(log: Log, partition: int, open_snapshot: Callable[[], Snapshot]) -> State:
     """Return the state in a snapshot, or an empty one if the log does not have the facts that it was made from."""
     state = State(open_snapshot())
-    if await _log_has_state(log, partition, state):
+    if await matches_log(log, partition, Checkpoint(state.offset, state.position, digest_command(state.last_command))):
         return state
-    # The snapshot is of another log, or the log has lost its end since: it cannot be used.
+    _log.warning("partition %d: the snapshot has facts that this log lacks, so all facts are replayed", partition)
     open_snapshot().clear()
     return State(open_snapshot())
-
-
-async def _log_has_state(log: Log, partition: int, state: State) -> bool:
-    """Return whether the log still has the facts that a state was made from, up to its last decided command.
-
-    The log may have grown since it lost them, if only by a marker. If the facts of that command were erased, null
-    records follow after the state's offset.
-    """
-    if state.offset > await log.end(partition):
-        return False
-    nearby_records = await log.facts(partition, max(state.offset - _NEARBY_OFFSETS, 0), 2 * _NEARBY_OFFSETS)
-    positions = [
-        record.completed for record in nearby_records if record.offset < state.offset and record.value is not None
-    ]
-    erased = any(record.value is None for record in nearby_records if record.offset >= state.offset)
-    return not positions or erased or max(positions) >= state.position
 
 
 async def replay(
@@ -93,17 +74,7 @@ async def _fold_to_end(log: Log, partition: int, state: State, on_page: Callable
 
 async def read_inbox_positions(log: Log, partition: int) -> str:
     """Return the inbox's positions in a partition's last record. It has none if an earlier release wrote it."""
-    end = await log.end(partition)
-    reach = _TAIL_OFFSETS
-    last: FactRecord | None = None
-    below = end
-    while last is None and below:
-        start = first = max(end - reach, 0)
-        while start < below:
-            page = await log.facts(partition, start, _PAGE_FACTS)
-            last = next((record for record in reversed(page) if record.offset < end), last)
-            start = page[-1].offset + 1 if is_full_page(page, _PAGE_FACTS) else below
-        below, reach = first, reach * _TAIL_OFFSETS
+    last = await read_last_record(log, partition, await log.end(partition))
     return last.inbox_positions if last else ""
 
 

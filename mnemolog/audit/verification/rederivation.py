@@ -11,6 +11,7 @@
 5. A command that has a dead letter and no facts stays refused: a legal hold in another slot forbade it, or a
    sequencer of an earlier release could not read it. So does one that a hold matches, even that of a namesake in
    another tenant: up to 0.3.0, that refused it.
+6. Torn or not, a finished erasure must have left nothing (`leftovers.py`).
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from mnemolog.audit.log_reader import Differences, Facts, OpenLog, pages
+from mnemolog.audit.verification.leftovers import LeftoverCheck
 from mnemolog.domain.aggregates.state import Delta, StateReader
 from mnemolog.domain.codec import decode_command, decode_fact
 from mnemolog.domain.decider import Sealed, decide
@@ -177,6 +179,7 @@ class Derivation:
         self._holes: Mapping[int, Sequence[tuple[int, int]]] = {}
         self._awaited: dict[tuple[str, int], bytes] = {}
         self._dead_letters: set[str] = set()
+        self._leftovers = LeftoverCheck(state)
         self.done = DerivationCounts()
 
     async def run(self, log: Facts, summary: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
@@ -210,6 +213,8 @@ class Derivation:
         self._fold_unexplained(await facts.below(None), oldest)
         for stream, version in self._awaited:
             self._differences.wrong(f"{stream}@{version} follows from its command, but is missing and was not erased")
+        for text in self._leftovers.describe_leftovers():
+            self._differences.wrong(text)
 
     def _check_last_command(self, commands: Sequence[CommandRecord], summary: ChainSummary) -> None:
         """Check that the last decided command has the id that the facts name."""
@@ -238,6 +243,7 @@ class Derivation:
             own_start = next((n for n, record in enumerate(records) if _parse_source(record) >= source), len(records))
             self._fold_unexplained(records[:own_start], oldest)
             records = records[own_start:]
+        self._leftovers.note_command(command)
         identifier = command.headers.get("ce_id", "")
         for record in records:
             if (record.headers["command"], record.headers["slot"]) != (identifier, command.key):
@@ -355,6 +361,7 @@ class Derivation:
                 link = self._awaited.pop((fact.stream, erased_fact.version), None)
                 if link is not None and link.hex() != erased_fact.link:
                     self._differences.wrong(f"{fact.stream}@{erased_fact.version}: its erasure has kept a wrong link")
+        self._leftovers.note_fact(fact)
         self._state.apply(evolve(self._state, fact))
         if self._state.unsaved > _SAVE_AT:
             self._state.save()

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, Protocol
 
 from mnemolog.domain.values.conditions import Condition
-from mnemolog.domain.values.records import CommandRecord, FactRecord, Position, Transaction
+from mnemolog.domain.values.records import START, CommandRecord, FactRecord, Position, Transaction
 from mnemolog.domain.values.view_ops import Op
 
 
@@ -59,10 +59,15 @@ class Log(Protocol):
 
 
 class Checkpoint(NamedTuple):
-    """The progress of a projection: the next fact offset to read, and the command position that is completed."""
+    """The progress of a projection: the next fact offset to read, and the command position that is completed.
+
+    `command` is the digest of the id of the last completed command, by which the log is recognised (`checkpoints.py`).
+    It is empty if unknown: up to 0.3.0 it was not stored, and an index stored no position either.
+    """
 
     offset: int
-    position: Position
+    position: Position = START
+    command: str = ""
 
 
 Applied = Literal["applied", "duplicate", "behind"]
@@ -119,7 +124,10 @@ class Store(Protocol):
         ...
 
     async def read_checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return the stored checkpoint, for readers: later reads include everything before it."""
+        """Return the stored checkpoint, for readers: later reads include everything before it.
+
+        It may lack `command`.
+        """
         ...
 
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
@@ -248,12 +256,23 @@ class Vectors(Protocol):
         """Return the next fact offset to index; None if this partition was never indexed here."""
         ...
 
-    async def apply(self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: int | None) -> None:
+    async def load_checkpoint(self, partition: int) -> Checkpoint | None:
+        """Return the whole checkpoint, for the indexer."""
+        ...
+
+    async def discard(self, partition: int, partitions: int) -> None:
+        """Delete the points of one of so many partitions, forget its removed ids, then set its checkpoint to 0."""
+        ...
+
+    async def apply(
+        self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
+    ) -> None:
         """Insert or update `points`, remove the ids in `gone`, then write the checkpoint. It is safe to repeat.
 
         1. A point whose id is stored with an equal or higher version changes nothing.
         2. A removed id stays removed, even if a late update for it arrives (ids are never used twice).
-        3. The checkpoint is written after the batch, so a crash between the two only repeats work. None leaves it.
+        3. The checkpoint is written after the batch, so a crash between the two only repeats work. None leaves it, and
+           a number is an offset without a position.
         """
         ...
 

@@ -134,7 +134,7 @@ class World:
         return Projector(self.reader, store, partition)
 
     def _indexer(self, partition: int) -> Indexer:
-        return Indexer(self.reader, self.store, self.vectors, EMBEDDER, partition)
+        return Indexer(self.reader, self.store, self.vectors, EMBEDDER, partition, partitions=self.partitions)
 
     # ---- what may happen ---------------------------------------------------------------------------------------------
 

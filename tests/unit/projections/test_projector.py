@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from mnemolog.domain.ports.checkpoints import digest_command
 from mnemolog.domain.ports.storage import Applied, Checkpoint
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, START, FactRecord, Position
@@ -151,8 +152,8 @@ def test_control_records_advance_the_position() -> None:
         pipeline.ask(delete_memory("no-id"))
     pipeline.project()
     assert pipeline.facts()[-1].key == CONTROL_KEY
-    assert pipeline.projectors[0].checkpoint == Checkpoint(3, Position(0, 3))
-    assert asyncio.run(pipeline.store.checkpoint(0)) == Checkpoint(3, Position(0, 3))
+    assert pipeline.projectors[0].checkpoint == Checkpoint(3, Position(0, 3), digest_command("command-3"))
+    assert asyncio.run(pipeline.store.checkpoint(0)) == pipeline.projectors[0].checkpoint
 
 
 def test_null_records_change_nothing_but_the_offset() -> None:
@@ -163,7 +164,7 @@ def test_null_records_change_nothing_but_the_offset() -> None:
     assert [record.value for record in pipeline.facts()][-2:] == [None, None]
     pipeline.project()
     assert pipeline.store.all_rows == {0: {}}
-    assert pipeline.projectors[0].checkpoint == Checkpoint(5, Position(0, 3))
+    assert pipeline.projectors[0].checkpoint == Checkpoint(5, Position(0, 3), digest_command("command-3"))
 
 
 def test_an_unknown_fact_stops_it() -> None:
@@ -236,7 +237,7 @@ def test_nothing_is_claimed_of_a_store_that_was_lost() -> None:
     assert step(pipeline.projectors[0]) == 1
     assert pipeline.projectors[0].checkpoint == Checkpoint(0, START)
     assert step(pipeline.projectors[0]) == 2
-    assert pipeline.projectors[0].checkpoint == Checkpoint(2, Position(0, 2))
+    assert pipeline.projectors[0].checkpoint == Checkpoint(2, Position(0, 2), digest_command("command-2"))
 
 
 @pytest.mark.parametrize("when", [1, 2, 3])

@@ -1,0 +1,88 @@
+"""Find data that a finished erasure of an owner or a space has left in the log.
+
+A sequencer erases what its state lists, so a state that has missed facts finishes too early. Deciding the commands
+again does not always show that, because an erasure removes what such decisions rest on.
+
+A finished erasure no longer names its owner. So it can be checked only while the log has its command, or the fact that
+began it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import suppress
+
+from mnemolog.domain.aggregates.memory import owner_mark
+from mnemolog.domain.aggregates.space import SpaceErased, make_space_mark
+from mnemolog.domain.aggregates.state import StateReader
+from mnemolog.domain.codec import decode_command
+from mnemolog.domain.erasure import ranges
+from mnemolog.domain.erasure.owner import EraseOwner, OwnerClosed, OwnerErased
+from mnemolog.domain.values.errors import Malformed
+from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import make_id
+from mnemolog.domain.values.records import CommandRecord
+from mnemolog.domain.values.rules import Rules
+from mnemolog.domain.values.streams import own_id
+
+_COUNTED = 1_000
+"""Leftovers of one erasure that are counted at most."""
+_TIMELESS = slice(14, None)
+"""The part of an id that follows from its command alone."""
+_ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRange.TYPE})
+
+
+class LeftoverCheck:
+    """Notes the erasures among a partition's commands and facts, which come in the order of the log."""
+
+    def __init__(self, state: StateReader) -> None:
+        """All facts are folded into `state`."""
+        self._state = state
+        self._begun: dict[str, tuple[bytes, float]] = {}
+        """By an erasure's id: its owner's mark, and the ordinal below which it erases, if it was given one."""
+        self._whole_space_command = ""
+        self._finished: dict[bytes, tuple[float, str]] = {}
+        """By the mark of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
+
+    def note_command(self, record: CommandRecord) -> None:
+        """Note a command, before its facts."""
+        if record.value is None or record.headers.get("ce_type") not in _ERASING_TYPES:
+            return
+        with suppress(Malformed, OverflowError):  # Anybody may publish a command.
+            envelope = decode_command(record)
+            match envelope.command:
+                case EraseOwner(target=owner, parts=bounds):
+                    mark = owner_mark(self._state, envelope.tenant, owner.agent, owner.invoker)
+                    identifier = make_id(0, envelope.slot, envelope.secret, 0)
+                    self._begun.setdefault(identifier[_TIMELESS], (mark, bounds[0].below if bounds else math.inf))
+                # A range of the kind `space`, as in older logs, leaves the sessions on purpose.
+                case ranges.Erase() | ranges.EraseRange(target=ranges.EraseTarget(kind="contents")):
+                    self._whole_space_command = envelope.id
+                case _:
+                    pass
+
+    def note_fact(self, fact: Fact) -> None:
+        """Note a fact."""
+        match fact.payload:
+            case OwnerErased(agent=agent, invoker=invoker) as erasure:
+                mark = owner_mark(self._state, fact.tenant, agent, invoker)
+                self._begun[own_id(fact.stream)[_TIMELESS]] = mark, erasure.bound(fact.ordinal)
+            case OwnerClosed(took=[hiding, *_]) if begun := self._begun.pop(own_id(fact.stream)[_TIMELESS], None):
+                self._note_finished(begun[0], min(begun[1], hiding.ordinal), fact)
+            case SpaceErased(ended=True) if fact.command == self._whole_space_command:
+                self._note_finished(make_space_mark(self._state, own_id(fact.stream)), fact.ordinal, fact)
+            case _:
+                pass
+
+    def _note_finished(self, mark: bytes, below: float, closing: Fact) -> None:
+        self._finished[mark] = max(self._finished.get(mark, (0, "")), (below, closing.stream))
+
+    def describe_leftovers(self) -> Iterator[str]:
+        """Yield a sentence for each finished erasure that has left data which no later erasure covers."""
+        for mark, (below, stream) in self._finished.items():
+            rows = [row for row in ranges.inventory(self._state, Rules(), mark, _COUNTED) if row.ordinal < below]
+            if rows and not ranges.is_erased(self._state, mark, rows[-1].ordinal):
+                count = f"{len(rows)} or more" if len(rows) == _COUNTED else len(rows)
+                first = rows[0].stream
+                yield f"the erasure of {stream} is finished, but has left {count} of its records, first in {first}"

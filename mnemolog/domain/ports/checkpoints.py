@@ -1,0 +1,93 @@
+"""Check that a checkpoint belongs to a log. Snapshots, views and vector indexes are used only if theirs does.
+
+An offset alone proves nothing: a restored log has the same facts at other offsets, and a log that has lost its end gets
+other facts at the same offsets. So the record before a checkpoint must have the checkpoint's position and command.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+
+from mnemolog.domain.ports.storage import Checkpoint, Log
+from mnemolog.domain.values.records import START, FactRecord, is_full_page
+
+_TAIL_OFFSETS = 8
+"""Offsets in which a last record is looked for first. Markers and aborted records may follow it."""
+_PAGE_FACTS = 1_000
+_DIGEST_DIGITS = 16
+
+
+def digest_command(identifier: str) -> str:
+    """Return a command's id as a checkpoint has it: hashed, because publishers choose ids. No id gives ""."""
+    return identifier and hashlib.sha256(identifier.encode()).hexdigest()[:_DIGEST_DIGITS]
+
+
+def encode_last_command(checkpoint: Checkpoint) -> str:
+    """Return the text that a store keeps beside its checkpoint, whose own format 0.3.0 must still read."""
+    return f"{checkpoint.position} {checkpoint.command}"
+
+
+def attach_command(checkpoint: Checkpoint, text: str) -> Checkpoint:
+    """Return a checkpoint with the command in that text, unless a projector of 0.3.0 has moved it on since."""
+    position, _, command = text.partition(" ")
+    return checkpoint._replace(command=command) if position == str(checkpoint.position) else checkpoint
+
+
+def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) -> Checkpoint:
+    """Return the checkpoint after these records, of which there must be at least one."""
+    offset = records[-1].offset + 1
+    last = next(filter(_has_position, reversed(records)), None)
+    if last is None or last.completed < checkpoint.position:
+        return checkpoint._replace(offset=offset)
+    return Checkpoint(offset, last.completed, digest_command(last.headers["command"]))
+
+
+async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
+    """Return whether a checkpoint was made from the facts that a partition has now. Raises Unavailable."""
+    end = await log.end(partition)
+    if checkpoint.offset > end:
+        return False
+    before = await read_last_record(log, partition, checkpoint.offset, _has_position)
+    if before is not None and before.completed >= checkpoint.position:
+        has_same_command = checkpoint.command in {"", digest_command(before.headers["command"])}
+        return before.completed == checkpoint.position and has_same_command
+    if before is not None and before.offset == checkpoint.offset - 1:
+        return False
+    return checkpoint.position == START or await _was_replaced(log, partition, checkpoint, end)
+
+
+async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint, end: int) -> bool:
+    """Return whether compaction may have removed the record before a checkpoint.
+
+    Only a later record causes that: an erasure's fact, or the next control record.
+    """
+    start = checkpoint.offset
+    while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
+        if after := next(filter(_has_position, page), None):
+            starts_same_command = after.completed == checkpoint.position and after.headers.get("index") == "0"
+            is_same_epoch = after.completed.epoch == checkpoint.position.epoch
+            return is_same_epoch and after.completed >= checkpoint.position and not starts_same_command
+        start = page[-1].offset + 1
+    return False
+
+
+async def read_last_record(
+    log: Log, partition: int, below: int, is_wanted: Callable[[FactRecord], bool] = lambda _: True
+) -> FactRecord | None:
+    """Return the last wanted record of the fact topic below an offset, searching backwards in growing steps."""
+    reach = _TAIL_OFFSETS
+    last: FactRecord | None = None
+    while last is None and below > 0:
+        start = first = max(below - reach, 0)
+        while start < below:
+            limit = min(below - start, _PAGE_FACTS)
+            page = await log.facts(partition, start, limit)
+            last = next((record for record in reversed(page) if record.offset < below and is_wanted(record)), last)
+            start = page[-1].offset + 1 if is_full_page(page, limit) else below
+        below, reach = first, reach * _TAIL_OFFSETS
+    return last
+
+
+def _has_position(record: FactRecord) -> bool:
+    return record.value is not None
