@@ -397,7 +397,7 @@ def test_a_file_is_pruned_now_and_then(database: sqlite3.Connection) -> None:
 
 
 @pytest.mark.parametrize("other", ["version", "rules"])
-def test_a_file_of_another_version_or_other_rules_is_cleared(
+def test_a_file_of_another_version_or_window_is_cleared(
     database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, other: str
 ) -> None:
     """Its state is not trusted, nor the window that was pruned by other rules; with it goes the key of its marks."""
@@ -411,6 +411,19 @@ def test_a_file_of_another_version_or_other_rules_is_cleared(
     assert again.start()[1:] == (0, START, "")
     assert again.start()[0] != key
     assert again.slots() == {}
+
+
+@pytest.mark.parametrize("is_of_0_3", [False, True])
+def test_rules_that_change_no_fold_keep_the_snapshot(database: sqlite3.Connection, *, is_of_0_3: bool) -> None:
+    """Another grace period, signed tenant or authority replays nothing, also with a file that 0.3.0 has written."""
+    save(SqliteSnapshot(database, Rules()), slots={5: Slot(3, 9)})
+    if is_of_0_3:
+        provenance = snapshot_sqlite.fingerprint() + bytes.fromhex(Rules().hash)
+        database.execute("UPDATE state_meta SET value = ? WHERE name = 'fingerprint'", [provenance])
+    changed = Rules(grace=1, signers=("acme",), authorities=("ab",), learning=True, never_allowed=True, default_ttl=1)
+    assert not snapshot_sqlite.is_outdated(database, changed)
+    assert SqliteSnapshot(database, changed).slots() == {5: Slot(3, 9)}
+    assert snapshot_sqlite.is_outdated(database, Rules(window_size=4))
 
 
 def test_a_file_that_cannot_take_a_save_keeps_the_one_before(database: sqlite3.Connection) -> None:

@@ -114,7 +114,7 @@ class SnapshotFolder:
 def open_snapshot(
     file: Path, rules: Rules | None = None, is_cancelled: Callable[[], bool] = bool
 ) -> sqlite3.Connection:
-    """Open or create a snapshot file. One that is damaged, or not made under these rules, is deleted.
+    """Open or create a snapshot file. One that is damaged, or outdated for these rules, is deleted.
 
     Raises Unavailable, also if `is_cancelled` becomes true during the check.
     """
@@ -139,7 +139,7 @@ def _find_damage(file: Path, rules: Rules | None, is_cancelled: Callable[[], boo
         return str(error)
     try:
         if rules and is_outdated(database, rules):
-            return "it has another format, or was made under other rules"
+            return "it has another format"
         database.set_progress_handler(is_cancelled, _CHECK_STEPS)
         (verdict,) = database.execute("PRAGMA quick_check(1)").fetchone()
     except sqlite3.OperationalError:

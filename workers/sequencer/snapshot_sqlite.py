@@ -2,7 +2,8 @@
 
 It saves a restart from replaying all facts, and can be lost at any time.
 
-1. A snapshot of another format (`fingerprint`) or made under other rules is cleared, and all facts are replayed.
+1. A snapshot of another format (`fingerprint`) or another size of the idempotency window is cleared, and all facts
+   are replayed. No other rule changes how facts fold.
 2. It is not flushed to disk: after a power loss, an older snapshot is found, and more facts are replayed.
 3. Acceptances that have left the idempotency window are deleted as new ones arrive.
 4. Unavailable means that the disk does not respond, Corrupt that the file is damaged. Neither is the fault of the
@@ -88,6 +89,9 @@ _LOADED = (
     "SELECT s.name, s.row, w.version, w.subject, w.ordinal, w.link, w.command, w.nth, w.time FROM state_streams AS s"
     " LEFT JOIN state_written AS w ON w.stream = s.id WHERE s.name IN (%s) ORDER BY s.name, w.version LIMIT ?"
 )
+_HASH_BYTES = 32
+_FORMER_WINDOW_SIZE = b"10000"
+"""The size of the window up to 0.3.0, which no setting could change."""
 _PRUNINGS = 40
 """How often a slot's window is pruned in the time in which all of it is replaced."""
 _TABLES = ("meta", "slots", "streams", "keys", "groups", "tokens", "window", "written", "erasing", "owned")
@@ -108,16 +112,23 @@ def fingerprint() -> bytes:
 
 
 def _encode_provenance(rules: Rules) -> bytes:
-    """Return what a trusted snapshot was made by: this format and these rules, which set the window."""
-    return fingerprint() + bytes.fromhex(rules.hash)
+    """Return all that a snapshot depends on besides the facts: this format, and the size of the window."""
+    return fingerprint() + str(rules.window_size).encode()
+
+
+def _is_trusted(provenance: bytes, rules: Rules) -> bool:
+    """Return whether a stored provenance fits. Up to 0.3.0, it had the hash of all rules in place of the size."""
+    if len(provenance) == 2 * _HASH_BYTES:
+        provenance = provenance[:_HASH_BYTES] + _FORMER_WINDOW_SIZE
+    return provenance == _encode_provenance(rules)
 
 
 def is_outdated(database: sqlite3.Connection, rules: Rules) -> bool:
-    """Return whether a database has a snapshot of another format or other rules, which would be cleared."""
+    """Return whether a database has a snapshot of another format or window, which would be cleared."""
     if not database.execute("SELECT 1 FROM sqlite_master WHERE name = 'state_meta'").fetchone():
         return False
-    sql = "SELECT 1 FROM state_meta WHERE name = 'fingerprint' AND value != ?"
-    return bool(database.execute(sql, [_encode_provenance(rules)]).fetchone())
+    row = database.execute("SELECT CAST(value AS BLOB) FROM state_meta WHERE name = 'fingerprint'").fetchone()
+    return row is not None and not _is_trusted(row[0] or b"", rules)
 
 
 def _raise_error(error: Unavailable) -> None:
@@ -144,7 +155,7 @@ class SqliteSnapshot:
         self._pruned: dict[int, int] = {}
         with _translate_snapshot_errors():
             self._db.executescript(_SCHEMA)
-        if self._read_meta("fingerprint") != _encode_provenance(rules):
+        if not _is_trusted(self._read_meta("fingerprint") or b"", rules):
             self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
