@@ -4,6 +4,7 @@
    it. Here the name is replaced by `UNREADABLE_HEADER`, and the reader decides what becomes of the record.
 2. Compressed batches may unpack to a thousand times their size. So a fetch ends after `READ_BYTES` of values, and the
    consumer fetches the rest again.
+3. Kafka's cleaner may empty the batch of a transaction's marker, and aiokafka fails on that. Here it is passed over.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from mnemolog.domain.values.records import READ_BYTES, UNREADABLE_HEADER
 
 _LENGTH = slice(8, 12)
 """Where a batch says how many of its bytes follow."""
+_RECORD_COUNT = slice(57, 61)
 
 
 class TolerantRecords:
@@ -40,7 +42,8 @@ class TolerantRecords:
         batch = self._batches.next_batch()
         size = _LENGTH.stop + int.from_bytes(self._unread[_LENGTH])
         packed, self._unread = self._unread[:size], self._unread[size:]
-        return batch if batch.is_control_batch else _TolerantBatch(batch, packed, self._count_bytes)
+        is_marker = batch.is_control_batch and int.from_bytes(packed[_RECORD_COUNT]) > 0
+        return batch if is_marker else _TolerantBatch(batch, packed, self._count_bytes)
 
     def _count_bytes(self, size: int) -> None:
         self._unpacked_bytes += size
@@ -48,6 +51,8 @@ class TolerantRecords:
 
 class _TolerantBatch:
     """A batch that is unpacked by the client's compiled code, and once more in Python if that fails."""
+
+    is_control_batch = False
 
     def __init__(self, batch: Any, packed: memoryview, count_bytes: Callable[[int], None]) -> None:
         self._batch = batch

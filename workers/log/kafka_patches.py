@@ -5,7 +5,7 @@
    has written the markers, and then asks the client to repeat the start of the next one.
 3. A fetch that is not read to its end is freed at once. It and its generator refer to each other, so each seek would
    keep up to 1 MiB until the cycle collector runs, which is rare in our processes.
-4. A header's name that is not UTF-8 does not make its batch unreadable (`kafka_batches`).
+4. Neither a header's name that is not UTF-8 nor an empty control batch stops a reader (`kafka_batches`).
 5. A broker that is not ready yet is not taken at its word, and a cancelled start leaks nothing (`kafka_connections`).
 """
 
