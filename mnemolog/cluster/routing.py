@@ -16,6 +16,7 @@ from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import Settings
+from mnemolog.workers.inbox.arrivals import Arrivals
 from mnemolog.workers.inbox.offsets import has_inbox
 from mnemolog.workers.inbox.router import open_router
 from mnemolog.workers.log.kafka import KafkaLog
@@ -69,11 +70,12 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
     kafka, encode = cluster(settings, "router").for_followers(), Signatory(settings).encode
     # The role's own log closes a partition's readers when the inbox's of that number is revoked.
     log = KafkaLog(cluster(settings, "router"))
+    arrivals = Arrivals(log, settings.partitions)
 
     async def work(condition: PartitionHealth) -> None:
         while True:
             try:
-                async with open_router(kafka, condition.partition, settings.rules(), encode, log) as router:
+                async with open_router(kafka, condition.partition, settings.rules(), encode, arrivals) as router:
                     while True:
                         condition.report_progress(router.position)
                         refused = router.refused

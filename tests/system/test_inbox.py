@@ -26,6 +26,7 @@ from mnemolog.domain.values.topics import COMMANDS, INBOX
 from mnemolog.process.clock import now
 from mnemolog.server.command_signing import Signatory
 from mnemolog.settings.settings import Settings
+from mnemolog.workers.inbox.arrivals import Arrivals
 from mnemolog.workers.inbox.offsets import GROUP, forwarded_offsets, wait_forwarded
 from mnemolog.workers.inbox.router import Router, open_router
 from mnemolog.workers.log.kafka import KafkaLog
@@ -52,7 +53,7 @@ def publish(cluster, records, headers=None):
 async def start_router(cluster, partition=0, rules=RULES, encode=encode_command):
     log = KafkaLog(cluster)
     try:
-        async with open_router(cluster, partition, rules, encode, log) as router:
+        async with open_router(cluster, partition, rules, encode, Arrivals(log, cluster.partitions)) as router:
             yield router
     finally:
         await log.close()

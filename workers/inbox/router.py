@@ -16,7 +16,7 @@ import logging
 import secrets
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
@@ -26,18 +26,17 @@ from mnemolog.domain.codec import Encode, Envelope
 from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.inbox import ORIGIN, TOO_LARGE, admit_record, make_dead_letter
 from mnemolog.domain.inbox_positions import POSITION_HEADER, InboxPosition, InboxPositions, sort_by_age
-from mnemolog.domain.ports.storage import Log
-from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import make_id, partition_of, proposal_id
 from mnemolog.domain.values.outcomes import Reason, Rejected
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.rules import COMMAND_LIMIT, Rules
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, INBOX
+from mnemolog.workers.inbox.arrivals import Arrivals
 from mnemolog.workers.inbox.offsets import GROUP, fetch_commits, identify_inbox
 from mnemolog.workers.log.kafka_cluster import Cluster, let_go
 from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
-from mnemolog.workers.sequencer.replay import read_inbox_positions
 
 _log = logging.getLogger(__name__)
 _BATCH_OFFSETS = 200
@@ -52,18 +51,19 @@ _FIRST_CHECK_SECONDS, _CHECK_SECONDS = 2.0, 600.0
 
 @asynccontextmanager
 async def open_router(
-    cluster: Cluster, partition: int, rules: Rules, encode: Encode, log: Log
+    cluster: Cluster, partition: int, rules: Rules, encode: Encode, arrivals: Arrivals
 ) -> AsyncIterator[Router]:
     """Provide a router at its position. After Unavailable, open another: it may have sent half a batch."""
+    opened_at = time.monotonic()
     try:
         async with AsyncExitStack() as stack:
             offsets = await cluster.start_client(cluster.consumer(group=GROUP))
             stack.push_async_callback(let_go, offsets.stop)
             producer = await cluster.start_client(cluster.producer())
             stack.push_async_callback(let_go, producer.stop)
-            router = Router(cluster, partition, rules, encode, log, offsets, producer)
+            router = Router(cluster, partition, rules, encode, arrivals, offsets, producer)
             stack.push_async_callback(router.close)
-            await router.start()
+            await router.start(opened_at)
             yield router
     except KafkaError as error:
         message = f"{cluster.topic(INBOX)} partition {partition} cannot be forwarded: {error!r}"
@@ -79,7 +79,7 @@ class Router:
         partition: int,
         rules: Rules,
         encode: Encode,
-        log: Log,
+        arrivals: Arrivals,
         offsets: AIOKafkaConsumer,
         producer: AIOKafkaProducer,
     ) -> None:
@@ -88,25 +88,25 @@ class Router:
         self._tp = TopicPartition(cluster.topic(INBOX), partition)
         self._rules = rules
         self._encode = encode
-        self._log = log
+        self._arrivals = arrivals
         self._offsets = offsets
         self._producer = producer
         self._reader = PartitionReader(cluster, INBOX, partition)
         self._inbox = ""
-        self._arrived: list[InboxPositions] = []
+        self._arrived: Sequence[InboxPositions] = []
         """The positions in each partition of the log, when they were last read."""
         self._start = self._end = self.position = 0
         self._committed = self._check_at = time.monotonic()
         self._check_pause = _FIRST_CHECK_SECONDS
         self.refused = 0
 
-    async def start(self) -> None:
-        """Go to the committed offset, or further if the log has seen more."""
+    async def start(self, opened_at: float) -> None:
+        """Go to the committed offset, or further if the log had seen more at `opened_at` (monotonic)."""
         self._offsets.assign([self._tp])
         self._offsets.seek(self._tp, 0)
         self._offsets.pause(self._tp)
         self._inbox = await identify_inbox(self._cluster)
-        arrived = await self._read_arrived()
+        arrived = await self._read_arrived(opened_at)
         commit = (await fetch_commits(self._cluster)).get(self._tp.partition)
         self._end = (await self._offsets.end_offsets([self._tp]))[self._tp]
         if commit:
@@ -130,7 +130,7 @@ class Router:
     async def step(self) -> Sequence[CommandRecord]:
         """Forward the next batch and return its records; wait a little if there are none."""
         if time.monotonic() > self._check_at:
-            await self._announce_position(await self._read_arrived())
+            await self._announce_position(await self._read_arrived(self._check_at - _FIRST_CHECK_SECONDS / 2))
         fetched = await self._reader.read(self.position, _BATCH_OFFSETS, self._end)
         records = [command_of(record) for record in fetched if record.offset < fetched[0].offset + _BATCH_OFFSETS]
         next_offset = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
@@ -213,12 +213,9 @@ class Router:
         await self._offsets.commit({self._tp: (next_offset, str(round(time.time() * 1_000)))})
         self.position, self._committed = next_offset, time.monotonic()
 
-    async def _read_arrived(self) -> list[InboxPosition | None]:
-        """Read how far this partition of the inbox has reached each partition of the log."""
-        self._arrived = [InboxPositions()] * self._cluster.partitions
-        for partition in range(self._cluster.partitions):
-            with suppress(Corrupt):  # A damaged fact stops its own partition, and must not stop the inbox.
-                self._arrived[partition] = InboxPositions(await read_inbox_positions(self._log, partition))
+    async def _read_arrived(self, since: float) -> list[InboxPosition | None]:
+        """Read how far this partition of the inbox has reached each partition of the log, as of `since` or later."""
+        self._arrived = await self._arrivals.read(since)
         return [positions.find(self._inbox, self._tp.partition) for positions in self._arrived]
 
     async def _find_last_batch(self, newest: InboxPosition) -> int:

@@ -1,0 +1,25 @@
+"""The routers of a process read the ends of the facts once."""
+
+import asyncio
+import time
+from unittest.mock import patch
+
+import pytest
+
+from mnemolog.domain.values.records import START, Transaction
+from mnemolog.workers.inbox.arrivals import Arrivals
+from tests.support.doubles.log import MemoryLog
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.anyio
+async def test_routers_that_start_together_share_a_read_and_a_later_one_reads_anew():
+    log = MemoryLog(lambda: 0, partitions=8)
+    arrivals, opened_at = Arrivals(log, 8), time.monotonic()
+    with patch.object(log, "end", wraps=log.end) as end:
+        await asyncio.gather(*(arrivals.read(opened_at) for _ in range(64)))
+    assert end.call_count == 8
+    await log.take(3)
+    await log.commit(3, Transaction(START, "", control=True, inbox_positions="0123abcd/0@5@9"))
+    assert [str(positions) for positions in await arrivals.read(time.monotonic())][2:5] == ["", "0123abcd/0@5@9", ""]
