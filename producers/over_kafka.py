@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -60,6 +61,15 @@ class _Client(KafkaProducer):  # type: ignore[misc] # kafka-python has no types
     """
 
     ended = False
+
+    def __init__(self, **settings: Any) -> None:
+        self._pid = os.getpid()
+        super().__init__(**settings)
+
+    def close(self, *arguments: Any, **options: Any) -> None:
+        """Close the client, except at the exit of a forked process: its sockets and its selector are the parent's."""
+        if self._pid == os.getpid():
+            super().close(*arguments, **options)
 
     def end(self, error: Exception) -> None:
         """Give up all waiting commands, so that nobody waits for them. Called in the client's own thread."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self
 
@@ -20,6 +21,7 @@ from mnemolog.domain.aggregates import maintenance, memory, message, policy, ses
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.schema import Command, Json
 from mnemolog.producers.errors import Invalid, Late, NotPublished, PublishError
+from mnemolog.producers.forking import PerProcess
 from mnemolog.producers.prepared_commands import ABSENT, Absent, build_command, given, prepare_command, set_only
 from mnemolog.producers.receipt import Receipt
 from mnemolog.producers.transport import Transport
@@ -31,7 +33,7 @@ _Strategies = Sequence[Mapping[str, Any]]
 
 
 class Publisher:
-    """Publishes commands as one actor of one tenant. Thread-safe, but not usable in forked processes."""
+    """Publishes commands as one actor of one tenant. Thread-safe; a forked process opens its own connections."""
 
     def __init__(  # noqa: PLR0913 -- where, as whom, how
         self,
@@ -72,7 +74,9 @@ class Publisher:
             if kafka or signing is not None:
                 message_ = f"{', '.join(kafka) or 'signing'}: options of Kafka, but {server} is an HTTP server"
                 raise Invalid(message_)
-            self._transport = OverHttp(server, Credentials(token, client_id, client_secret), tenant)
+            self._transport = PerProcess(
+                partial(OverHttp, server, Credentials(token, client_id, client_secret), tenant)
+            )
         else:
             from mnemolog.producers.over_kafka import OverKafka
 
@@ -86,7 +90,7 @@ class Publisher:
             if not tenant.strip() or not actor.strip():
                 message_ = "on Kafka, a publisher says for which tenant and as which actor: tenant=…, actor=…"
                 raise Invalid(message_)
-            self._transport = OverKafka(server, tenant, actor, topic_prefix, kafka, signs)
+            self._transport = PerProcess(partial(OverKafka, server, tenant, actor, topic_prefix, kafka, signs))
 
     def __enter__(self) -> Self:
         return self

@@ -33,6 +33,7 @@ from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
 from tests.support.brokers import Kafka, mortal
+from tests.support.forking import publish_across_fork
 from tests.support.publishing import InSession
 from tests.support.signing import AUTHORITY, granted
 from tests.support.system import fuzz
@@ -372,3 +373,10 @@ def in_java(cluster: Cluster, *key: str) -> subprocess.CompletedProcess[str]:
         pytest.skip(f"no Kafka client for Java: {error}")
     command = [java, "-cp", f"{jars}/*", "examples/java/Publish.java", cluster.servers, "acme", cluster.prefix, *key]
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+def test_a_forked_process_publishes_through_its_own_connection(cluster: Cluster, deciding: Deciding) -> None:
+    """Each command is stored once, and the parent's connection outlives the child's exit."""
+    del deciding
+    opening = f"Publisher({cluster.servers!r}, tenant='acme', actor='agent/web', topic_prefix={cluster.prefix!r})"
+    assert publish_across_fork(opening) == list(range(5))

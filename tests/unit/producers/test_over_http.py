@@ -17,6 +17,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome
 from mnemolog.domain.values.records import Position
 from mnemolog.producers import Away, Invalid, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, over_http
 from mnemolog.producers.server_connection import Credentials, ServerConnection
+from tests.support.forking import publish_across_fork
 
 pytestmark = pytest.mark.unit
 Answer = tuple[int, Any]
@@ -107,7 +108,7 @@ def refuse(status: int, text: str = "no") -> Callable[[list[Any]], Answer]:
 
 def under_way(agent: Publisher) -> None:
     """Wait until the publisher's thread has sent a request."""
-    while not agent._transport._busy:  # type: ignore[attr-defined]
+    while not agent._transport._connect_once()._busy:  # type: ignore[attr-defined]
         time.sleep(0.001)
 
 
@@ -321,3 +322,9 @@ def test_a_credential_that_goes_in_the_clear_is_told(url: str, warned: bool, cap
     ServerConnection(url, Credentials(client_id="a", client_secret="hunter2"))
     assert ("without TLS" in caplog.text) is warned
     assert "hunter2" not in caplog.text
+
+
+def test_a_forked_process_publishes_through_its_own_connection(fake: Fake) -> None:
+    """What the parent had queued is sent once, by the parent, and the child is told that it cannot wait for that."""
+    assert publish_across_fork(f"Publisher({fake.url!r}, tenant='acme')") == list(range(5))
+    assert sum(map(len, fake.published())) == 5

@@ -1,0 +1,56 @@
+"""Give each process its own transport: a forked process inherits a client's sockets, but not its threads."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+
+from mnemolog.producers.errors import Away
+from mnemolog.producers.prepared_commands import PreparedCommand
+from mnemolog.producers.receipt import Receipt
+from mnemolog.producers.transport import Transport
+
+
+class PerProcess:
+    """Implements `Transport`. A forked process connects with its first command."""
+
+    def __init__(self, connect: Callable[[], Transport]) -> None:
+        """Connect for this process. Raises what `connect` raises."""
+        self._connect = connect
+        # Inherited transports stay here unused, because closing them would disturb the parent's connections.
+        self._by_pid = {os.getpid(): connect()}
+        self._closed = False
+
+    def send(self, prepared: PreparedCommand, /) -> Receipt:
+        """Start sending a command. Raises Away if a forked process cannot connect."""
+        return self._connect_once().send(prepared)
+
+    def flush(self) -> Sequence[Receipt]:
+        """Wait for the commands of this process; return those that were given up."""
+        transport = self._by_pid.get(os.getpid())
+        return transport.flush() if transport else ()
+
+    def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
+        """Receive outcomes. Raises Invalid if one is missing that only the parent process can receive."""
+        for receipt in receipts:
+            if not receipt.heard:
+                receipt.require_own_process()
+        self._connect_once().listen(receipts, deadline)
+
+    def close(self) -> None:
+        """Flush, and close the connections of this process."""
+        self._closed = True
+        if transport := self._by_pid.get(os.getpid()):
+            transport.close()
+
+    def _connect_once(self) -> Transport:
+        pid = os.getpid()
+        if pid not in self._by_pid:
+            if self._closed:
+                message = "this publisher has been closed"
+                raise Away(message)
+            # No lock, as it could be inherited while held. Of two threads that connect at once, the later one yields.
+            transport = self._connect()
+            if self._by_pid.setdefault(pid, transport) is not transport:
+                transport.close()
+        return self._by_pid[pid]
