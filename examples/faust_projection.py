@@ -5,6 +5,7 @@
 
 After a crash Faust delivers the last records again, so every statement here can be repeated.
 """
+# ruff: noqa: SLF001 -- Faust has no setting for how it commits
 
 import os
 import sqlite3
@@ -12,6 +13,7 @@ from typing import Any
 
 import aiokafka
 import faust
+from faust.transport.consumer import Consumer
 
 from mnemolog.consumers import Change, Erasure, MemoryAdded, MemoryRestored, MemoryRetired, MemoryUpdated, decode_record
 
@@ -24,7 +26,19 @@ class CommittedConsumer(aiokafka.AIOKafkaConsumer):  # type: ignore[misc] # aiok
         super().__init__(*topics, **options | {"isolation_level": "read_committed"})
 
 
+def find_next_offset(consumer: Any, partition: faust.types.TP) -> int | None:
+    """Return the offset to commit: the one after the last applied record, as the agent applies them in order.
+
+    Faust's own rule gets stuck at the gaps that transaction markers and compaction leave between offsets.
+    """
+    consumer._gap.pop(partition, None)
+    consumer._acked_index.pop(partition, None)
+    applied = consumer._acked.pop(partition, None)
+    return max(applied) + 1 if applied else None
+
+
 aiokafka.AIOKafkaConsumer = CommittedConsumer
+Consumer._new_offset = find_next_offset  # type: ignore[method-assign, assignment] # as above
 PREFIX = os.environ.get("MNEMOLOG_TOPIC_PREFIX", "")
 
 app = faust.App(

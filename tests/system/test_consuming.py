@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
+from kafka import KafkaConsumer, TopicPartition
 
 from mnemolog import Memory
 from mnemolog.domain.values.topics import FACTS
@@ -34,6 +35,38 @@ async def abort_a_fact(cluster):
         await producer.begin_transaction()
         await producer.send_and_wait(cluster.topic(FACTS), fact.value, b"k", headers=headers_of(fact.headers))
         await producer.abort_transaction()
+
+
+def count_uncommitted(cluster):
+    """Return how many offsets the agent's commits are behind, without the marker that ends each partition."""
+    partitions = [TopicPartition(cluster.topic(FACTS), number) for number in range(cluster.partitions)]
+    group = f"{cluster.prefix}memory-copy"
+    with closing(KafkaConsumer(bootstrap_servers=cluster.servers, group_id=group, enable_auto_commit=False)) as client:
+        return sum(max(end - 1 - (client.committed(tp) or 0), 0) for tp, end in client.end_offsets(partitions).items())
+
+
+def test_the_agent_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch):
+    """A marker follows each fact, and an aborted transaction the first. Faust alone passes one gap with each commit."""
+    cluster = kafka.topics(1)
+    surround(monkeypatch, cluster, "redis://127.0.0.1:1")
+
+    async def write_facts():
+        partition = Partition()
+        async with cluster.producer(transactional_id=cluster.prefix) as producer:
+            for number in range(200):
+                (fact,) = partition.run(add_memory(f"text {number}")).facts
+                await producer.begin_transaction()
+                key, headers = fact.key.encode(), headers_of(fact.headers)
+                await producer.send_and_wait(cluster.topic(FACTS), fact.value, key, headers=headers)
+                await (producer.abort_transaction() if number == 1 else producer.commit_transaction())
+
+    asyncio.run(write_facts())
+    with subprocess.Popen([sys.executable, AGENT, "worker"], cwd=tmp_path) as agent:
+        try:
+            until(lambda: len(read_copy(tmp_path / "memories.db") or ()) == 199, pause=0.2, patience=180)
+            until(lambda: count_uncommitted(cluster) == 0, pause=1)
+        finally:
+            agent.terminate()
 
 
 def test_both_copies_follow_changes_and_erasures_across_a_restart(kafka, redis, tmp_path, monkeypatch):
