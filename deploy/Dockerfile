@@ -24,7 +24,9 @@ RUN tar -xzf /src/sqlite-autoconf-3530400.tar.gz --strip-components=1 -C /src \
 
 FROM ${PYTHON_IMAGE} AS python
 COPY --from=sqlite /src/libsqlite3.so.0 /usr/local/lib/
-RUN ldconfig \
+# On arm64, Debian lists its own libraries before /usr/local/lib.
+RUN echo /usr/local/lib > /etc/ld.so.conf.d/00-local.conf \
+    && ldconfig \
     && python -c 'import sqlite3; assert sqlite3.sqlite_version == "3.53.4", sqlite3.sqlite_version'
 
 # ---- what the environments are built from ------------------------------------------------------------------------------

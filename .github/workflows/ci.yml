@@ -38,6 +38,21 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends redis-server prometheus
       - run: ${{ matrix.command }}
 
+  image:
+    name: Image on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, ubuntu-24.04-arm]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: docker build -f deploy/Dockerfile -t mnemolog .
+      - run: docker run --rm --network none -v "$PWD:/src:ro" mnemolog python /src/.ci/first_program.py
+
   first-program:
     name: First program on ${{ matrix.os }}, Python ${{ matrix.python }}
     runs-on: ${{ matrix.os }}
