@@ -74,17 +74,25 @@ class HybridSearch:
         (encoding, unindexed_count), _ = await asyncio.gather(
             self._wait_for_index(partition, scope, offset, question, query), ranking.prepare()
         )
-        hits = await ranking.rank(encoding)
-        if (
-            encoding is None
-            or unindexed_count
-            or await self._freshness.holds(partition, scope, offset, encoding.vector)
-        ):
-            return SearchAnswer(hits, unindexed_count)
-        if question.strict:
-            message = "the search index was lost during the search and is being filled again; try again shortly"
-            raise Unavailable(message)
-        return SearchAnswer(hits, await self._freshness.count_missing(partition, scope, encoding.vector))
+        try:
+            hits = await ranking.rank(encoding)
+            if (
+                encoding is None
+                or unindexed_count
+                or await self._freshness.holds(partition, scope, offset, encoding.vector)
+            ):
+                return SearchAnswer(hits, unindexed_count)
+            if not question.strict:
+                return SearchAnswer(hits, await self._freshness.count_missing(partition, scope, encoding.vector))
+        except Unavailable:
+            if question.strict or encoding is None:
+                raise
+            # The index has failed during the search, so words must do.
+            return SearchAnswer(
+                await ranking.rank(None), await self._store.count(partition, keys.index("changed", *scope))
+            )
+        message = "the search index was lost during the search and is being filled again; try again shortly"
+        raise Unavailable(message)
 
     async def find_past(
         self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: PastMoment

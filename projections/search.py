@@ -19,6 +19,7 @@ from mnemolog.domain.ports.search import (
 )
 from mnemolog.domain.ports.storage import Embedder, Scope, Store, Vectors
 from mnemolog.domain.values.ids import partition_of, slot_of
+from mnemolog.projections.circuit_breaker import share_wait_budget
 from mnemolog.projections.embedding.encoding import Encoding, encode
 from mnemolog.projections.embedding.query_batcher import LazyEncoding, QueryBatcher
 from mnemolog.projections.memory_search import HybridSearch
@@ -66,7 +67,7 @@ class ScopedSearch:
         self._vectors = vectors
         self._embedder = embedder
         self._behind = behind
-        self._queries = QueryBatcher(embedder)
+        self._queries = QueryBatcher(embedder, wait)
         self._wait = wait
         self._partitions = partitions
         self._words = WordSearch(store, cache_bytes // 4)
@@ -82,23 +83,30 @@ class ScopedSearch:
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
         """Return the best memories for a query, by meaning and words."""
-        return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
+        with share_wait_budget():
+            return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
         """Return what `find` would have at a moment, without the memories that were erased since."""
-        return await self._memories.find_past(
-            self._find_partition(scope), scope, question, self._encode(question.text), past
-        )
+        with share_wait_budget():
+            return await self._memories.find_past(
+                self._find_partition(scope), scope, question, self._encode(question.text), past
+            )
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
         """Return the best messages for a query."""
         partition = self._find_partition(scope)
         topic, recent = await self._messages.read_question(partition, scope, question)
         query = self._encode_once(question.text, recent)
-        return await self._messages.find(partition, scope, question, topic, query)
+        with share_wait_budget():
+            return await self._messages.find(partition, scope, question, topic, query)
 
     async def find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         """Return the best memories and the best messages, of the kinds that the question includes."""
+        with share_wait_budget():
+            return await self._find_both(scope, question)
+
+    async def _find_both(self, scope: Scope, question: MessageQuestion) -> tuple[SearchAnswer, MessageAnswer]:
         partition = self._find_partition(scope)
         if "messages" not in question.include:
             query = self._encode_turn(question.text, RecentQueries())

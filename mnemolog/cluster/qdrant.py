@@ -1,7 +1,8 @@
 """Vectors on a Qdrant server: workers fill it, each for some of the partitions, and gateways search it.
 
 If Qdrant is unavailable, writes and other reads still work. Workers wait for it, searches report it, and what was
-missed is then read from the log.
+missed is then read from the log. A gateway's search waits for Qdrant at most `search_wait` in all, and not at all while
+Qdrant is known to hang.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.process.threads import DetachedThread
 from mnemolog.projections.embedding.model_files import has_files, moves
 from mnemolog.projections.qdrant_index.client import Collection, connect, models_in
+from mnemolog.projections.qdrant_index.guard import QdrantGuard
 from mnemolog.projections.qdrant_index.index import EXACT_UP_TO, QdrantVectors
 from mnemolog.projections.recall.indexed_vectors import IndexedVectors
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
@@ -48,6 +50,7 @@ _POLLS_PER_INDEX_CHECK = 50
 _FIRST_PAUSE_SECONDS = 0.005
 _MAX_PAUSE_SECONDS = 0.05
 _WRITE_SECONDS = 30
+_LEAST_WAIT_SECONDS = 1.0
 
 
 def create_qdrant_client(settings: Settings, seconds: float = _WRITE_SECONDS) -> AsyncQdrantClient:
@@ -64,11 +67,15 @@ def describe_collection(settings: Settings, embedder: Embedder) -> Collection:
     )
 
 
-def open_vectors(settings: Settings, embedder: Embedder, seconds: float = _WRITE_SECONDS) -> Vectors:
+def open_vectors(settings: Settings, embedder: Embedder, guard: QdrantGuard | None = None) -> Vectors:
     """Return the index in the settings for the embedder's model. It does not connect yet."""
     collection = describe_collection(settings, embedder)
     exact_up_to = math.inf if settings.search_exact else EXACT_UP_TO
-    return QdrantVectors(create_qdrant_client(settings, seconds), collection, exact_up_to=exact_up_to)
+    # With a guard, the client's own timeout must not come first.
+    client = create_qdrant_client(settings, _WRITE_SECONDS + (guard.seconds if guard else 0))
+    if guard:
+        client.http.client.add_middleware(guard)
+    return QdrantVectors(client, collection, exact_up_to=exact_up_to)
 
 
 async def models_used(settings: Settings) -> Sequence[str]:
@@ -272,17 +279,16 @@ class RemoteSearch:
 async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
     """Load the model, and close the client at the end."""
 
-    def open_index(embedder: Embedder) -> Vectors:
-        return open_vectors(settings, embedder, settings.search_wait)
-
     def load() -> Embedder:
         return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own
 
-    search = RemoteSearch(LazyIndex(load, open_index, is_remote=True))
+    guard = QdrantGuard(lambda: search.loading.checkpoint(0), max(settings.search_wait, _LEAST_WAIT_SECONDS))
+    search: RemoteSearch = RemoteSearch(LazyIndex(load, partial(open_vectors, settings, guard=guard), is_remote=True))
     search.start()
     probing = asyncio.create_task(search.probe(), name="mnemolog-qdrant-probe")
     try:
         yield search
     finally:
         probing.cancel()
+        await guard.stop()
         await search.loading.close()

@@ -4,11 +4,14 @@
 2. Two batches may run at once, so that a long query does not delay all others.
 3. If the model fails on one query, only that one fails.
 4. Everything except the model's work runs on one event loop.
+5. While both batches are overdue, as when an endpoint hangs, further queries fail at once.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +25,7 @@ _THREADS = 2
 _BATCH_QUERIES = 32
 _LONG_CHARACTERS = 1_000
 """Queries with more characters than this are embedded alone."""
+_LEAST_OVERDUE_SECONDS = 1.0
 
 
 class _PendingQuery(NamedTuple):
@@ -32,8 +36,10 @@ class _PendingQuery(NamedTuple):
 class QueryBatcher:
     """Embeds queries in batches."""
 
-    def __init__(self, embedder: Embedder) -> None:
-        """`embedder` is called on threads of its own."""
+    def __init__(self, embedder: Embedder, seconds: float = math.inf) -> None:
+        """`embedder` is called on threads of its own. A batch is overdue after `seconds`."""
+        self._seconds = max(seconds, _LEAST_OVERDUE_SECONDS)
+        self._start_times: list[float] = []
         self._embedder = embedder
         self._waiting: deque[_PendingQuery] = deque()
         self._running_batches = 0
@@ -42,7 +48,9 @@ class QueryBatcher:
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="mnemolog-query")
 
     async def encode(self, text: str) -> Encoding:
-        """Return the encoding of a query. Raises what the model raises."""
+        """Return the encoding of a query. Raises what the model raises, and TimeoutError while the model hangs."""
+        if len(self._start_times) == _THREADS and time.monotonic() - max(self._start_times) > self._seconds:
+            raise TimeoutError
         query = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
         self._waiting.append(query)
         if self._running_batches < _THREADS:
@@ -59,7 +67,11 @@ class QueryBatcher:
         """Embed batches until no query waits."""
         try:
             while batch := self._take_batch():
-                await self._embed_batch(batch)
+                self._start_times.append(started_at := time.monotonic())
+                try:
+                    await self._embed_batch(batch)
+                finally:
+                    self._start_times.remove(started_at)
         finally:
             self._running_batches -= 1  # no await since the queue was found empty
 

@@ -9,6 +9,7 @@ and because writes must not be repeated by automatic retries.
 3. A command that writes a batch is sent only once. If it is unknown whether it arrived, the checkpoint tells.
 4. Each new connection asks which server it has reached, so a restart or a failover is noticed before the next answer.
 5. A master that is demoted keeps its connections, so those of a reader that must not go back ask again now and then.
+6. After a timeout, requests to that node are refused at once, until it answers again (`circuit_breaker.py`).
 
 Redis Cluster:
 
@@ -48,6 +49,7 @@ from redis.exceptions import (
 from redis.exceptions import ConnectionError as LostConnection
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.projections.circuit_breaker import CircuitBreaker
 
 
 class Pool(BlockingConnectionPool):
@@ -281,12 +283,15 @@ class RedisTransport:
         """
         self._client = client
         self._confirms_server = confirms_server
+        self._breakers: dict[BlockingConnectionPool, CircuitBreaker] = {}
         self._timeout = timeout
 
     @asynccontextmanager
     async def link(self, node: RedisNode | None = None) -> AsyncIterator[Link]:
         """Reserve a connection to the node that has a key, for one exchange. Raises Unavailable."""
         pool = node if isinstance(node, BlockingConnectionPool) else self._client.pool(node)
+        if breaker := self._breakers.get(pool):
+            breaker.check()
         try:
             connection = await pool.get_connection()  # type: ignore[no-untyped-call]
             try:
@@ -296,7 +301,7 @@ class RedisTransport:
                         await self._client.confirm_server(connection)
             except BaseException as error:
                 await connection.disconnect(nowait=True)
-                if isinstance(error, LostConnection | ReadOnlyError):
+                if isinstance(error, LostConnection | ReadOnlyError | TimeoutError):
                     # After a restart, the idle ones are closed, too. After a failover, they lead to the former master.
                     await pool.disconnect(inuse_connections=False)
                 raise
@@ -304,6 +309,9 @@ class RedisTransport:
                 await pool.release(connection)
         except (RedisError, OSError, TimeoutError) as error:
             self._client.failed(pool, error)
+            if isinstance(error, TimeoutError):
+                breaker = CircuitBreaker(lambda: self._ask_owner(pool, lambda link: link.ask(("PING",))), self._timeout)
+                self._breakers.setdefault(pool, breaker).open(str(_explain_error(error)))
             raise _explain_error(error) from error
 
     async def ask(self, *commands: RedisCommand) -> list[Any]:
@@ -346,6 +354,8 @@ class RedisTransport:
 
     async def close(self) -> None:
         """Close every connection."""
+        for breaker in list(self._breakers.values()):
+            await breaker.stop()
         await self._client.aclose(close_connection_pool=True)
 
 

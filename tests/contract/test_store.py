@@ -80,6 +80,14 @@ async def test_a_batch_and_its_checkpoint_are_there_together(store: Store) -> No
 
 
 @story
+async def test_a_projector_gets_its_checkpoint_back_with_the_command(store: Store) -> None:
+    """By that it recognises the log."""
+    checkpoint = at(5)._replace(command="0123456789abcdef")
+    await store.apply(0, 0, [], checkpoint)
+    assert await store.checkpoint(0) == checkpoint
+
+
+@story
 async def test_a_batch_applied_before_is_a_duplicate_and_changes_nothing(store: Store) -> None:
     """A zombie projector's older or equal batch loses, whatever is in it."""
     await store.apply(0, 0, [Put("a", {"n": 1})], at(5))

@@ -91,6 +91,11 @@ class QdrantServer:
         except (urllib.error.URLError, OSError):
             return False
 
+    @property
+    def pid(self) -> int:
+        """The process id; a container has none."""
+        return self._process.pid
+
     def kill(self) -> None:
         """Kill it with -9."""
         self._process.send_signal(signal.SIGKILL)

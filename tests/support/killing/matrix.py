@@ -16,9 +16,12 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.topics import COMMANDS
 from mnemolog.process.clock import now
 from mnemolog.producers import Publisher
+from mnemolog.projections.redis_store.client import TIMEOUT_SECONDS
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka_expiry import delete_old
 from tests.support.killing.load import GATEWAY_TENANT, Load
+from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import PATIENCE, Deployment, Node
 from tests.support.killing.verdict import verdict
 
@@ -124,6 +127,46 @@ def qdrant(deployment: Deployment, load: Load) -> float:
     return time.monotonic() - began
 
 
+def pause_kafka(deployment: Deployment, load: Load) -> float:
+    """Pause the broker: a context is still read, and a turn fails after one wait for its write."""
+    broker = deployment.kafka.broker
+    assert broker is not None, "a Kafka named in the environment is not ours to pause"
+    with pause_server(deployment, broker.pid) as chat:
+        chat.expect("context", 200)
+        chat.expect("turn", 504, Settings().write_wait)
+    began = time.monotonic()
+    _decided(load, range(deployment.cluster.partitions))
+    return _resumed(deployment, load, began)
+
+
+def pause_redis(deployment: Deployment, load: Load) -> float:
+    """Pause Redis: the first request fails after one timeout, and later ones at once."""
+    with pause_server(deployment, deployment.redis.pid) as chat:
+        chat.expect("context", 503, TIMEOUT_SECONDS)
+        chat.expect("context", 503)
+        chat.expect("search", 503)
+    return _resumed(deployment, load, time.monotonic())
+
+
+def pause_qdrant(deployment: Deployment, load: Load) -> float:
+    """Pause Qdrant: the first turn goes on by words after one timeout, and later requests at once."""
+    assert deployment.qdrant is not None
+    with pause_server(deployment, deployment.qdrant.pid) as chat:
+        chat.expect("turn", 201, Settings().search_wait)
+        chat.expect("turn", 201)
+        chat.expect("context", 200)
+        chat.expect("search", 200)
+    return _resumed(deployment, load, time.monotonic())
+
+
+def _resumed(deployment: Deployment, load: Load, began: float) -> float:
+    """Wait until gateways take writes and search by meaning again; return the seconds since `began`."""
+    before = len(load.memories)
+    _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
+    _until(Chat(deployment).searches_by_meaning, load, "no gateway searches by meaning")
+    return time.monotonic() - began
+
+
 def rolling(deployment: Deployment, load: Load) -> float:
     """Restart every process, one after the other, as an upgrade does; return the longest hand-over after a SIGTERM."""
     longest = 0.0
@@ -168,7 +211,10 @@ def _well(node: Node, code: int) -> None:
 
 ACTS: dict[str, Act] = {
     act.__name__: act
-    for act in (sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling)
+    for act in (
+        *(sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling),
+        *(pause_kafka, pause_redis, pause_qdrant),
+    )
 }
 NEEDS_NEW_LOG = frozenset({"rolling"})
 """Each run writes some 70,000 facts, which the auditors and the verdict of every later run would read again."""

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from mnemolog.domain.ports.checkpoints import advance_checkpoint, matches_log
+from mnemolog.domain.ports.checkpoints import advance_checkpoint, attach_command, encode_last_command, matches_log
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import CONTROL_KEY, Position, Transaction
@@ -95,6 +95,13 @@ def test_views_and_indexes_of_0_3_are_kept():
     assert asyncio.run(Projector(pipeline.log, pipeline.store).step()) == 1
     assert asyncio.run(Indexer(pipeline.log, pipeline.store, vectors, EMBEDDER).step()) == 1
     assert asyncio.run(vectors.load_checkpoint(0)) == pipeline.store._checkpoints[0]
+
+
+def test_a_command_does_not_count_once_a_projector_of_0_3_has_moved_the_checkpoint():
+    """That release shares the views during an upgrade, and leaves the stored command as it is."""
+    stored = encode_last_command(Checkpoint(4, Position(0, 2), "abc"))
+    assert attach_command(Checkpoint(5, Position(0, 2)), stored).command == "abc"
+    assert attach_command(Checkpoint(7, Position(0, 3)), stored).command == ""
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -9,10 +9,12 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from mnemolog.domain.aggregates.memory import MemoryAdded
+from mnemolog.domain.ports.search import SearchQuestion
 from mnemolog.domain.ports.storage import Checkpoint, Point, Scope, VectorHit
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import START, FactRecord, Transaction
@@ -28,6 +30,7 @@ from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import Story, given
+from tests.support.pipeline import Pipeline
 
 pytestmark = pytest.mark.unit
 
@@ -117,6 +120,19 @@ async def test_the_best_come_first_and_the_threshold_is_inclusive() -> None:
     assert await bench.search(hit.similarity) == [near, far]
     assert await bench.search(math.nextafter(hit.similarity, 1)) == [near]
     assert await bench.search(top=1) == [near]
+
+
+def test_words_serve_if_the_index_fails_in_the_middle_of_a_search() -> None:
+    """The answer says that the memory was not compared by meaning. A strict search fails instead."""
+    pipeline = Pipeline()
+    memory = pipeline.say(sample_commands.add_memory("10 peanuts"))
+    pipeline.project()
+    vectors = AsyncMock(**{"search.side_effect": Unavailable("no answer")})
+    search = ScopedSearch(pipeline.store, vectors, Directions(), AsyncMock(return_value=True), wait=60)
+    hits, missing = asyncio.run(search.find(SCOPE, SearchQuestion("20 peanuts")))
+    assert ([hit.memory["id"] for hit in hits], missing) == ([memory], 1)
+    with pytest.raises(Unavailable, match="no answer"):
+        asyncio.run(search.find(SCOPE, SearchQuestion("20 peanuts", strict=True)))
 
 
 @told

@@ -9,11 +9,12 @@ import pytest
 from mnemolog.domain.values.records import START, Transaction
 from mnemolog.workers.inbox.arrivals import Arrivals
 from tests.support.doubles.log import MemoryLog
+from tests.support.store_story import story
 
 pytestmark = pytest.mark.unit
 
 
-@pytest.mark.anyio
+@story
 async def test_routers_that_start_together_share_a_read_and_a_later_one_reads_anew():
     log = MemoryLog(lambda: 0, partitions=8)
     arrivals, opened_at = Arrivals(log, 8), time.monotonic()

@@ -128,3 +128,20 @@ def test_a_long_query_goes_alone() -> None:
         assert [long] in gate.calls
 
     asyncio.run(run())
+
+
+def test_queries_fail_at_once_while_the_model_hangs_and_work_again_afterwards(monkeypatch) -> None:
+    """Both threads are taken by overdue batches, so a further query could only wait for its own timeout."""
+    monkeypatch.setattr("mnemolog.projections.embedding.query_batcher._LEAST_OVERDUE_SECONDS", 0)
+
+    async def run() -> None:
+        gate = Gate(is_open=False)
+        batcher = QueryBatcher(gate, 0)
+        overdue = await busy(batcher, gate, "1", "2")
+        with pytest.raises(TimeoutError):
+            await embed(batcher, "3")
+        gate.open.set()
+        await asyncio.gather(*overdue)
+        assert await embed(batcher, "4") == [4.0]
+
+    asyncio.run(run())

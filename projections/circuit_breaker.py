@@ -1,0 +1,98 @@
+"""Keep a hanging server from costing more than one timeout.
+
+1. After a timeout, a `CircuitBreaker` refuses calls to that server at once. A probe in the background closes it again,
+   so no caller waits to find out whether the server is back.
+2. A `WaitBudget` is one time limit for all calls of a search, because a slow server may answer each just in time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from time import monotonic
+
+from mnemolog.domain.values.errors import Unavailable
+
+_PROBE_SECONDS = 2.0
+"""Seconds after which a probe starts again, on a new connection: the address may lead to another server by now."""
+
+
+class CircuitBreaker:
+    """Guards the calls to one server. Errors that come quickly cost no time, and do not open it."""
+
+    def __init__(self, probe: Callable[[], Awaitable[object]], timeout: float) -> None:
+        """`probe` makes a cheap call, which passes while the breaker is open. `timeout` is that of usual calls."""
+        self._probe = probe
+        self._probe_seconds = min(_PROBE_SECONDS, timeout / 2)
+        self._probing: asyncio.Task[None] | None = None
+        self._reason = ""
+
+    def check(self) -> None:
+        """Raise Unavailable while the breaker is open."""
+        if self._probing and not self._probing.done() and self._probing is not asyncio.current_task():
+            raise Unavailable(self._reason)
+
+    def open(self, reason: str) -> None:
+        """Refuse calls with this reason, until the server answers the probe in any way."""
+        if self._probing is None or self._probing.done():
+            self._reason = reason
+            self._probing = asyncio.create_task(self._probe_until_answered(), name="mnemolog-circuit-breaker")
+
+    async def stop(self) -> None:
+        """End the probe."""
+        if self._probing and self._probing.cancel():
+            await asyncio.wait([self._probing])
+
+    async def _probe_until_answered(self) -> None:
+        _budget.set(None)  # The task has inherited that of the search which timed out.
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._probe_seconds):
+                    with suppress(Unavailable):
+                        await self._probe()
+                return
+
+
+class WaitBudget:
+    """Counts how long a search has waited for its index. Calls that overlap count once."""
+
+    def __init__(self) -> None:
+        self._waited = 0.0
+        self._counted_at = 0.0
+        self._pending_calls = 0
+
+    @contextmanager
+    def spend(self, limit: float) -> Iterator[float]:
+        """Count the body as waiting; provide how many of `limit` seconds are left at its start."""
+        self._count(1)
+        try:
+            yield limit - self._waited
+        finally:
+            self._count(-1)
+
+    def _count(self, calls: int) -> None:
+        now = monotonic()
+        if self._pending_calls:
+            self._waited += now - self._counted_at
+        self._counted_at = now
+        self._pending_calls += calls
+
+
+_budget: ContextVar[WaitBudget | None] = ContextVar("wait_budget", default=None)
+
+
+@contextmanager
+def share_wait_budget() -> Iterator[None]:
+    """Give all calls in the body one budget, also those of the tasks that it starts."""
+    token = _budget.set(WaitBudget())
+    try:
+        yield
+    finally:
+        _budget.reset(token)
+
+
+def get_wait_budget() -> WaitBudget:
+    """Return the budget of the current search; outside a search, a new one."""
+    return _budget.get() or WaitBudget()

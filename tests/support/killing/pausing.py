@@ -1,0 +1,63 @@
+"""Pause a server with its connections open, and time what a chat's requests cost meanwhile."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import httpx
+
+from tests.support.killing.processes import PATIENCE, Deployment
+
+_WORK_SECONDS = 4.0
+"""What a request may take besides its timeout, under load. It is less than any timeout, so a second one shows."""
+
+
+class Chat:
+    """The requests of one person's chat, to the first gateway."""
+
+    def __init__(self, deployment: Deployment) -> None:
+        self._url = deployment.gateways[0].url
+
+    def post(self, path: str, **body: object) -> httpx.Response:
+        """Send a request about the person."""
+        return httpx.post(self._url + path, json={"user": "chatter", **body}, timeout=PATIENCE, trust_env=False)
+
+    def ask(self, kind: str) -> httpx.Response:
+        """Begin a turn, or ask for a context or a search."""
+        if kind == "turn":
+            return self.post(f"/conversations/{uuid.uuid4()}/turns", question="Any peanuts?")
+        return self.post({"context": "/context", "search": "/memories/search"}[kind], query="Any peanuts?")
+
+    def expect(self, kind: str, status: int, timeout: float = 0.0) -> None:
+        """Check a request's status, and that it has cost at most this timeout."""
+        began = time.monotonic()
+        answer = self.ask(kind)
+        seconds = time.monotonic() - began
+        assert answer.status_code == status, f"a {kind} got {answer.status_code}: {answer.text[:300]}"
+        assert seconds < timeout + _WORK_SECONDS, f"a {kind} took {seconds:.1f} s, and may wait for {timeout:g} s"
+
+    def searches_by_meaning(self) -> bool:
+        """Tell whether a search compares all memories by meaning."""
+        answer = self.ask("search")
+        return answer.is_success and answer.json()["missing"] == 0
+
+
+@contextmanager
+def pause_server(deployment: Deployment, pid: int) -> Iterator[Chat]:
+    """Give a person something to recall, then keep a server paused during the body."""
+    chat = Chat(deployment)
+    chat.post("/memories", text="Is allergic to peanuts.").raise_for_status()
+    chat.post(
+        "/conversations/earlier/messages", messages=[{"role": "user", "text": "I bought peanuts."}]
+    ).raise_for_status()
+    chat.ask("turn").raise_for_status()
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield chat
+    finally:
+        os.kill(pid, signal.SIGCONT)

@@ -1,0 +1,112 @@
+"""A server that hangs or crawls costs one timeout, is then left alone, and is used again once it answers."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.circuit_breaker import share_wait_budget
+from mnemolog.projections.qdrant_index.client import connect as connect_qdrant
+from mnemolog.projections.qdrant_index.client import translate_errors
+from mnemolog.projections.qdrant_index.guard import QdrantGuard
+from mnemolog.projections.redis_store.client import RedisTransport, connect
+from tests.support.store_story import story
+
+pytestmark = pytest.mark.unit
+TIMEOUT = 2.0
+
+
+class Server(contextlib.AsyncExitStack):
+    """Gives each request the same reply while it is awake, and keeps the requests."""
+
+    def __init__(self, reply):
+        super().__init__()
+        self.requests, self.awake, self._reply = [], asyncio.Event(), reply
+
+    async def __aenter__(self):
+        server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        self.address = "{}:{}".format(*server.sockets[0].getsockname())
+        self.callback(server.close)
+        self.callback(self.awake.set)
+        self.awake.set()
+        return self
+
+    async def _serve(self, reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.CancelledError):
+            while request := await reader.read(65_536):
+                self.requests.append(request)
+                await self.awake.wait()
+                writer.write(self._reply(request))
+
+    def count(self, word):
+        return sum(word in request for request in self.requests)
+
+
+async def check_outage(server, call):
+    """`call` sends a request with the word `wanted`."""
+    await call()
+    server.awake.clear()
+    for _ in range(5):
+        with pytest.raises(Unavailable, match="in time"):
+            await call()
+    assert server.count(b"wanted") == 2
+    await asyncio.sleep(TIMEOUT)  # The first probe has timed out by now.
+    refused = asyncio.create_task(call())
+    await asyncio.sleep(0)
+    assert isinstance(refused.exception(), Unavailable)
+    server.awake.set()
+    async with asyncio.timeout(60):
+        while server.count(b"wanted") == 2:
+            with contextlib.suppress(Unavailable):
+                await call()
+            await asyncio.sleep(0.01)
+
+
+@story
+async def test_a_hanging_redis_is_asked_once():
+    async with Server(lambda request: b"+OK\r\n" * request.count(b"*")) as server:
+        transport = RedisTransport(connect(f"redis://{server.address}"), TIMEOUT)
+        server.push_async_callback(transport.close)
+        await check_outage(server, lambda: transport.ask(("GET", "wanted")))
+
+
+@story
+async def test_a_hanging_qdrant_is_asked_once():
+    body = b'{"result": {"exists": true}}'
+    reply = b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body)
+    async with Server(lambda _: reply) as server:
+        client = connect_qdrant(f"http://{server.address}", trust_env=False)
+
+        async def ask(name):
+            with translate_errors():
+                await client.collection_exists(name)
+
+        await ask("first")  # This imports much, which must not count.
+        guard = QdrantGuard(lambda: ask("probe"), TIMEOUT)
+        client.http.client.add_middleware(guard)
+        server.push_async_callback(client.close)
+        server.push_async_callback(guard.stop)
+        await check_outage(server, lambda: ask("wanted"))
+
+
+@story
+async def test_the_calls_of_a_search_share_one_time_limit_and_overlapping_ones_count_once(monkeypatch):
+    """Each call is answered in time. Other searches go on, because the server does not hang."""
+    now = 0.0
+    monkeypatch.setattr("mnemolog.projections.circuit_breaker.monotonic", lambda: now)
+    guard = QdrantGuard(asyncio.Event().wait, 50)
+
+    async def answer_at(time):
+        nonlocal now
+        await asyncio.sleep(0)
+        now = time
+
+    with share_wait_budget():
+        await asyncio.gather(*(guard(20, answer_at) for _ in range(9)))
+        now = 1_000.0  # Time between calls is not spent on the server.
+        await guard(1_020, answer_at)
+        await guard(1_040, answer_at)
+        with pytest.raises(Unavailable, match="in time"):
+            await guard(1_060, answer_at)
+    await guard(1_060, answer_at)
