@@ -467,7 +467,8 @@ async def _write(
     plan = Plan(ops, stored, start)
     sizes = await link.ask(*(("ZCARD", redis_keys.index(index)) for index in plan.shrinking))
     commands = list(plan.commands(redis_keys, dict(zip(plan.shrinking, sizes, strict=True))))
-    commands.append(("SET", redis_keys.last_command, encode_last_command(checkpoint)))
+    if checkpoint.command:
+        commands.append(("SET", redis_keys.last_command, encode_last_command(checkpoint)))
     return await link.transaction([*commands, ("SET", redis_keys.checkpoint, text_of(checkpoint, filling))]) is not None
 
 

@@ -45,7 +45,7 @@ async def differences(told: Told, dump: RedisDump) -> Differences:
 async def changed(ask: Any, corner: Corner, dice: random.Random) -> tuple[str, bytes, bytes]:
     """Change one thing; return what was done, to which key, and what that held before."""
     (keys,) = await ask(("KEYS", f"{corner.app}:*"))
-    key = dice.choice(sorted(key for key in keys if not key.endswith(b":at")))
+    key = dice.choice(sorted(key for key in keys if not key.endswith((b":at", b":command"))))
     (before,) = await ask(("DUMP", key))
     how = dice.choice(["drop", "edit", "edit", "add"])
     if how == "drop":
