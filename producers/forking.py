@@ -5,10 +5,17 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 
-from mnemolog.producers.errors import Away
+from mnemolog.producers.errors import Away, Invalid
 from mnemolog.producers.prepared_commands import PreparedCommand
 from mnemolog.producers.receipt import Receipt
 from mnemolog.producers.transport import Transport
+
+
+def require_own_process(pid: int) -> None:
+    """Raise Invalid unless this is the process that has sent a command: no answer reaches any other."""
+    if pid != os.getpid():
+        message = "this receipt is from before this process was forked; only the parent process can wait for it"
+        raise Invalid(message)
 
 
 class PerProcess:
@@ -34,7 +41,7 @@ class PerProcess:
         """Receive outcomes. Raises Invalid if one is missing that only the parent process can receive."""
         for receipt in receipts:
             if not receipt.heard:
-                receipt.require_own_process()
+                require_own_process(receipt.pid)
         self._connect_once().listen(receipts, deadline)
 
     def close(self) -> None:

@@ -25,6 +25,7 @@ from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.records import OutcomeRecord
 from mnemolog.producers.errors import Away, Invalid, PublishError
+from mnemolog.producers.forking import require_own_process
 from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
 from mnemolog.producers.receipt import Placed, Receipt, await_all
 from mnemolog.producers.server_connection import Credentials, RequestRefused, ServerConnection
@@ -59,6 +60,8 @@ class _SentCommand:
 
     def placed(self) -> Placed:
         """Wait for the server's answer."""
+        if not self.placement.done():
+            require_own_process(self.receipt.pid)
         return self.placement.result()
 
     def settled(self, seconds: float) -> bool:

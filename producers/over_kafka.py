@@ -30,6 +30,7 @@ from mnemolog.domain.codec import command_headers, command_value
 from mnemolog.domain.values.ids import command_id, partition_of
 from mnemolog.domain.values.topics import COMMANDS, LARGEST_REQUEST
 from mnemolog.producers.errors import Away, Invalid, NotAllowed, PublishError, TooLarge
+from mnemolog.producers.forking import require_own_process
 from mnemolog.producers.kafka_connections import opening
 from mnemolog.producers.kafka_outcomes import KafkaOutcomes, shared_options
 from mnemolog.producers.prepared_commands import Entropy, PreparedCommand, encode_within_limit, slot_for
@@ -87,7 +88,7 @@ class _Client(KafkaProducer):  # type: ignore[misc] # kafka-python has no types
 class _Acknowledged:
     """The broker's acknowledgement of a command."""
 
-    __slots__ = ("_command", "_future", "_placed", "_slot", "size")
+    __slots__ = ("_command", "_future", "_pid", "_placed", "_slot", "size")
 
     def __init__(self, command: str, slot: int, size: int, future: Any) -> None:
         """`future` is the client's."""
@@ -95,11 +96,14 @@ class _Acknowledged:
         self._slot = slot
         self.size = size
         self._future = future
+        self._pid = os.getpid()
         self._placed: Placed | None = None
 
     def placed(self) -> Placed:
         """Wait for the broker; the client gives up after its own delivery timeout."""
         if self._placed is None:
+            if not self._future.is_done:
+                require_own_process(self._pid)
             try:
                 metadata = self._future.get()
             except KafkaError as error:

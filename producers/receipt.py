@@ -15,7 +15,6 @@ from typing import NamedTuple, Protocol
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import OutcomeRecord
-from mnemolog.producers.errors import Invalid
 
 _log = logging.getLogger(__name__)
 
@@ -56,22 +55,20 @@ class Receipt:
     actor.
     """
 
-    __slots__ = ("__weakref__", "_pid", "answer", "heard", "id")
+    __slots__ = ("__weakref__", "answer", "heard", "id", "pid")
 
     def __init__(self, identifier: str, answer: Acknowledgement) -> None:
         """`answer` is the acknowledgement of the log."""
         self.id = identifier
         self.answer = answer
         self.heard = _OutcomeList()
-        self._pid = os.getpid()
+        self.pid = os.getpid()
 
     def __repr__(self) -> str:
         return f"Receipt({self.id})"
 
     def placed(self) -> Placed:
         """Wait until the command is stored in the log; return its place. Raises PublishError if it was not."""
-        if not self.answer.settled(0):
-            self.require_own_process()
         return self.answer.placed()
 
     @property
@@ -99,12 +96,6 @@ class Receipt:
         return f"{self.placed().slot}/{outcome.position}"
 
     # ---- for the transport -------------------------------------------------------------------------------------------
-
-    def require_own_process(self) -> None:
-        """Raise Invalid in a forked process, which no answer to its parent's commands reaches."""
-        if self._pid != os.getpid():
-            message = f"{self} is from before this process was forked; only the parent process can wait for it"
-            raise Invalid(message)
 
     def tell(self, outcome: Outcome) -> None:
         """Add an outcome with this id. It may be that of another command with the same id."""

@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 _PROGRAM = """
-import os, sys
+import contextlib, os, sys
 from mnemolog.producers import Invalid, Publisher
 
 def add():
@@ -27,6 +27,8 @@ with {opening} as publisher:
             assert "forked" in str(error)
         else:
             assert queued.heard
+        with contextlib.suppress(Invalid):
+            queued.placed()  # It must not hang.
         sys.exit()
     assert os.wait()[1] == 0
     show(queued, add())
