@@ -19,7 +19,8 @@ _INTRODUCTION = """\
 
 This page lists the personal data that mnemolog stores, for your record of processing activities under Article 30
 GDPR. It is generated from the code. Add the purpose, the legal basis and the external recipients yourself. mnemolog
-sends texts only to the models that you configure: one that prepares texts for searching, and one that learns from them.
+sends texts only to the models that you configure: one that prepares texts for searching, one that learns from them,
+and one that answers the [chat route](chat.md), which gets each chat with the context about its person.
 
 A *person's name* is whatever your application uses to tell people apart, such as an account number. An *agent* is one
 of your programs. A *tenant* is one organisation whose data is kept apart from that of all others. Texts are

@@ -77,7 +77,8 @@ groups:
           runbook: docs/alerts.md#mnemologsearchbehind
 
       - alert: MnemologErrors
-        expr: sum(rate(mnemolog_http_requests_total{status=~"5.."}[5m])) / sum(rate(mnemolog_http_requests_total[5m])) > 0.01
+        # The chat route also passes on its model's errors, so only its own failures count.
+        expr: sum(rate(mnemolog_http_requests_total{status=~"5..",route!~"/openai/.*"}[5m]) or rate(mnemolog_chat_requests_total{result=~"failed|not-stored"}[5m])) / sum(rate(mnemolog_http_requests_total[5m])) > 0.01
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -85,7 +86,7 @@ groups:
           runbook: docs/alerts.md#mnemologerrors
 
       - alert: MnemologSlowWrites
-        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|.*/turns|unmatched"}[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (le) (rate(mnemolog_http_request_seconds_bucket{method=~"POST|PUT|PATCH|DELETE",route!~".*(search|context|learn).*|.*/turns|/openai/.*|unmatched"}[5m]))) > 1
         for: 10m
         labels: {severity: warning}
         annotations:

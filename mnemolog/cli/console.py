@@ -48,7 +48,7 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
     sys.stderr.write(f"No server runs on {require_folder(settings).path}, so the console runs here until Ctrl-C.\n")
     # Programs go on through this server, so it uses their embedding model, and learns nothing by itself.
     embedding = {} if "model" in options.named else _find_embedding_model(settings)
-    viewer = replace(settings, extract_url="", learn_after=0, **embedding)
+    viewer = replace(settings, extract_url="", learn_after=0, chat_url="", **embedding)
     return serve(replace(viewer, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)
 
 

@@ -117,12 +117,14 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
                 signatory=connections.signatory,
                 receipts=receipts,
                 metrics=render_metrics,
+                chat_metrics=watch.metrics,
             )
             bus = CommandBus(backend.propose, secrets.token_bytes)
             people = ErasablePeople(bus, connections.store, connections.partitions, deployment.inbox)
             flusher = None if usage_recorder is None else UsageFlusher(usage_recorder, deployment.usage)
             server = http_server(
-                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: connections.connected), watch), settings)
+                allow_origins(MonitoringMiddleware(ReadinessGate(app, lambda: connections.connected), watch), settings),
+                settings,
             )
             announce(settings, listening, f"Kafka at {settings.kafka}")
             with announce_search_ready(index.check_health):

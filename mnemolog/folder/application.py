@@ -275,6 +275,7 @@ class EmbeddedApplication:
             signatory=self._signatory,
             receipts=LazyReceipts(self._make_receipts),
             metrics=self._render_metrics,
+            chat_metrics=self._watch.metrics,
             integrity=self._self_check.integrity,
         )
         return MonitoringMiddleware(app, self._watch)

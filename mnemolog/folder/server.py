@@ -35,7 +35,7 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
         check_clock(folder)
         is_first_start = needs_first_token(settings, folder)
         parts = EmbeddedApplication(settings, folder, signatory)
-        server = http_server(allow_origins(parts.app, settings))
+        server = http_server(allow_origins(parts.app, settings), settings)
 
         def end() -> None:
             server.should_exit = True

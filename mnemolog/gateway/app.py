@@ -44,6 +44,7 @@ from mnemolog.gateway.native.people import PEOPLE
 from mnemolog.gateway.native.routes import NATIVE
 from mnemolog.gateway.native.signing_keys import GRANTING
 from mnemolog.gateway.near_misses import refuse_near_misses, refuse_trial
+from mnemolog.gateway.openai.routes import OPENAI, PREFIX, UNKNOWN_PATH
 from mnemolog.gateway.operations import Handler, Operation
 from mnemolog.gateway.responses import answer, error_response, render_error, speaks_native
 from mnemolog.gateway.sap.routes import SAP
@@ -157,6 +158,7 @@ def operations() -> tuple[Operation, ...]:
         *COMMANDS,
         *GRANTING,
         *MCP,
+        *OPENAI,
         make_open_operation(
             "/", "app_show_home", health.home, "A page for people: whether the server is ready, and where to go on"
         ),
@@ -281,6 +283,7 @@ class _Endpoint:
 
 def _answer_framework_error(path: str, error: HTTPException) -> Response:
     details = {404: "there is nothing at this path; mind its end: /api/v2 paths have a slash there, /v1 paths none"}
+    details |= {404: UNKNOWN_PATH} if path.startswith(PREFIX) else {}
     details[405] = "this path does not take this method"
     return error_response(
         error.status_code, details.get(error.status_code, "the request cannot be served"), path, headers=error.headers

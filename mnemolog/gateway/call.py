@@ -17,6 +17,7 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.auth.refusals import RefusalLog
+from mnemolog.gateway.openai.chat import Chat
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.services import Services
 
@@ -72,6 +73,7 @@ class Gateway:
     metrics: RenderMetrics | None = None
     issuer: Issuer | None = None
     redeem_link: RedeemLink | None = None
+    chat: Chat | None = None
     refusals: RefusalLog = field(default_factory=RefusalLog)
 
 

@@ -47,6 +47,7 @@ _STATUS_DESCRIPTIONS = {
     415: "The media type is not one of those listed",
     422: "The request is not valid",
     500: "Not available, or the outcome is not known in time; the text says what to do",
+    502: "The model is away, refuses the operator's key, or has not finished in time",
     503: "Not available now; try again",
     504: "The outcome is not known in time; the text says what to do",
 }

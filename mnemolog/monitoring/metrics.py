@@ -113,6 +113,21 @@ class Metrics:
             "mnemolog_messages_unembedded", "Messages that this process is still going to embed.", registry=registry
         )
 
+        # ---- the chat route
+        self.chat_requests = Counter(
+            "mnemolog_chat_requests",
+            "Chat completions, by result: answered, caller-left; the model's model-refused, model-failed; "
+            "mnemolog's own refused, failed, not-stored.",
+            ["result"],
+            registry=registry,
+        )
+        self.chat_added = Histogram(
+            "mnemolog_chat_added_seconds",
+            "Time that mnemolog adds to a chat completion: to gather the context, and to store the turn.",
+            buckets=_LATENCY_BUCKETS_SECONDS,
+            registry=registry,
+        )
+
         # ---- retention
         self.retention_runs = Counter(
             "mnemolog_retention_runs",
@@ -155,6 +170,11 @@ class Metrics:
             "Reads that the usage log had no room for while it could not be written.",
             registry=registry,
         )
+
+    def record_chat(self, result: str, added_seconds: float) -> None:
+        """Record the end of a chat completion."""
+        self.chat_requests.labels(result).inc()
+        self.chat_added.observe(added_seconds)
 
     def record_response(self, method: str, route: str, status: int, seconds: float) -> None:
         """Count an HTTP request."""

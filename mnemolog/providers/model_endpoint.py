@@ -76,8 +76,7 @@ class ModelEndpoint:
         self, url: str, route: str, key: str, *, wait: float, wait_setting: str, limit_bytes: int, proxies: bool = True
     ) -> None:
         """An answer may take `wait` seconds, which `wait_setting` names for messages. This does not connect yet."""
-        base, mark, query = url.partition("?")  # Azure has its version in the query.
-        self._url = f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{mark}{query}"
+        self._url = join_route(url, route)
         self._key = key
         self._headers = {"authorization": f"Bearer {key}"} if key else {}
         self._wait = wait
@@ -142,13 +141,19 @@ class ModelEndpoint:
         try:
             yield
         except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
-            raise NoReply(_explain_unreachable(error), reached=False) from None
+            raise NoReply(explain_unreachable(error), reached=False) from None
         except (TimeoutError, httpx2.TimeoutException):
             reason = f"it has not answered within {self._wait:g} s ({self._wait_setting})"
             raise NoReply(reason, reached=True, timed_out=True) from None
         except (httpx2.HTTPError, ValueError) as error:  # `http_client.check_size` raises the ValueError.
             reason = f"its answer broke off, or is larger than {self._limit_bytes >> 20} MiB ({type(error).__name__})"
             raise NoReply(reason, reached=True) from None
+
+
+def join_route(url: str, route: str) -> str:
+    """Return the address of a route. The base `url` may end with that route, and may have a query."""
+    base, mark, query = url.partition("?")  # Azure has its version in the query.
+    return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{mark}{query}"
 
 
 def _parse_reply(response: httpx2.Response, content: bytes) -> Reply:
@@ -183,7 +188,8 @@ def _quotes(detail: str, secret: str) -> bool:
     return secret in detail or any(detail[start : start + _QUOTE_CHARACTERS] in secret for start in starts)
 
 
-def _explain_unreachable(error: BaseException) -> str:
+def explain_unreachable(error: BaseException) -> str:
+    """Return why a connection has failed, without the error's message, which may quote the address."""
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):

@@ -12,7 +12,9 @@ from mnemolog.domain.ports.queries import Commands
 from mnemolog.gateway.app import create_app
 from mnemolog.gateway.auth.rate_limit import Limits
 from mnemolog.gateway.call import Gateway, RenderMetrics
+from mnemolog.gateway.openai.chat import Chat, ChatMetrics
 from mnemolog.process.clock import now
+from mnemolog.providers.chat_model import HttpChatModel
 from mnemolog.providers.oidc_keys import issuer
 from mnemolog.server.bootstrap import Backend
 from mnemolog.server.command_signing import Signatory
@@ -35,6 +37,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
     signatory: Signatory,
     receipts: Receipts,
     metrics: RenderMetrics,
+    chat_metrics: ChatMetrics,
     integrity: ReadIntegrity | None = None,
 ) -> ASGIApp:
     """Return the app with all routes."""
@@ -51,6 +54,7 @@ def build_app(  # noqa: PLR0913 -- what only a server has
         integrity=integrity,
         grant_key=signatory.grant if signatory.grants else None,
     )
+    model = HttpChatModel(settings.chat_url, settings.chat_key, settings.chat_wait)
     gateway = Gateway(
         services=services.with_server(server),
         settings=http,
@@ -60,5 +64,6 @@ def build_app(  # noqa: PLR0913 -- what only a server has
         metrics=metrics,
         issuer=issuer(settings),
         redeem_link=Links(settings.data).take,
+        chat=Chat(model, chat_metrics) if settings.chat_url else None,
     )
     return create_app(gateway)

@@ -136,6 +136,8 @@ class Heads(HttpToolsProtocol):
 
 
 _BACKLOG = 2_048
+_STOP_SECONDS, _CHAT_STOP_SECONDS = 3, 30
+"""Seconds for running requests when the server stops. A model's answer needs more than our own."""
 _TICK_SECONDS = 1.0
 _POLL_SECONDS = 0.05
 _FORWARDED, _THIS_MACHINE = b"x-forwarded-", "127.0.0.1,::1"
@@ -196,7 +198,7 @@ class QuietServer(uvicorn.Server):
         self._lacks_descriptors = shortage is not None
 
 
-def http_server(app: ASGIApp) -> uvicorn.Server:
+def http_server(app: ASGIApp, settings: Settings) -> uvicorn.Server:
     """Return a server for an app. From now on, SIGTERM ends it, even before it serves."""
     server = QuietServer(
         uvicorn.Config(
@@ -209,7 +211,7 @@ def http_server(app: ASGIApp) -> uvicorn.Server:
             lifespan="off",
             server_header=False,
             timeout_keep_alive=_KEEP_ALIVE_SECONDS,
-            timeout_graceful_shutdown=3,
+            timeout_graceful_shutdown=_CHAT_STOP_SECONDS if settings.chat_url else _STOP_SECONDS,
         )
     )
 

@@ -34,6 +34,7 @@ from mnemolog.service.recall.answers import Answers
 from mnemolog.service.recall.use_cases import Recall
 from mnemolog.service.spaces.sessions import Sessions
 from mnemolog.service.spaces.use_cases import Spaces
+from mnemolog.service.turns.relayed import RelayedTurns
 from mnemolog.service.turns.use_cases import Turns
 from mnemolog.service.use_case import Signature, read_signature
 
@@ -47,6 +48,7 @@ class Services:
     undo: Undos
     recall: Recall
     turns: Turns
+    relayed_turns: RelayedTurns
     answers: Answers
     people: People
     imports: Imports
@@ -69,6 +71,7 @@ class Services:
         self.undo = Undos(ports)
         self.recall = Recall(ports)
         self.turns = Turns(ports)
+        self.relayed_turns = RelayedTurns(ports)
         self.answers = Answers(ports)
         self.people = People(ports)
         self.imports = Imports(ports)

@@ -38,7 +38,7 @@ _SERVER = re.compile(r"\[[^]]+\](:\d+)?|[^\s:/]*(:\d+)?|[0-9A-Fa-f:.]+")
 _FACT_POSITIONS = re.compile(r"([0-9]{1,4}@[0-9]{1,19}(, *|$))*")
 _PREFIX_OF_TOPICS = re.compile(r"[A-Za-z0-9._-]*")
 _ORIGIN = re.compile(r"\*|https?://[^\s/@?#*]+")
-_WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait")
+_WAITS = ("write_wait", "search_wait", "oidc_pause", "extract_wait", "embed_wait", "chat_wait")
 _YEAR_HOURS = 8_760
 _MINIMUMS = {
     "embed_dimensions": 0,
@@ -214,6 +214,12 @@ def _check_extraction(settings: Settings) -> Iterator[str]:
     for name in ("extract_key", "extract_model", "learn_after"):
         if getattr(settings, name) and not settings.extract_url:
             yield f"{variable(name)} is set, but MNEMOLOG_EXTRACT_URL names no server"
+    if settings.chat_url and not _is_url(settings.chat_url, "http", "https"):
+        yield "MNEMOLOG_CHAT_URL must be a URL like http://127.0.0.1:11434/v1"
+    if settings.chat_key and not settings.chat_url:
+        yield "MNEMOLOG_CHAT_KEY is set, but MNEMOLOG_CHAT_URL names no server"
+    if not (settings.chat_key.isascii() and settings.chat_key.isprintable()):
+        yield "MNEMOLOG_CHAT_KEY must be one line of ASCII, since it is sent in a header"
     try:
         parse_timezone(settings.learn_timezone)
     except ValueError as error:

@@ -27,6 +27,7 @@ SECRETS = frozenset(
         "metrics_token",
         "extract_key",
         "embed_key",
+        "chat_key",
     }
 )
 """Settings that are never shown. Each may also be read from a file, with `…_file`."""
@@ -117,6 +118,12 @@ class Settings:
         str, "the time zone in which learning dates messages, such as Asia/Seoul, unless a call names another"
     ] = "UTC"
     learn_tokens: Annotated[int, "the most tokens that learning may cost a tenant in a day; 0 for any"] = 2_000_000
+    chat_url: Annotated[
+        str,
+        "the URL of the model that the chat route forwards to: OpenAI's protocol, up to /v1; without one, it is off",
+    ] = ""
+    chat_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
+    chat_wait: Annotated[float, "seconds that a whole answer of that model may take, also as a stream"] = 600.0
     runtime: Annotated[str, "where the log is: embedded (in a data folder), or kafka"] = "embedded"
     token_key: Annotated[
         str, "the key that signs access tokens, at least 32 bytes in hex; the same for every gateway"

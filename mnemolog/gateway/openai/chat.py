@@ -1,0 +1,25 @@
+"""What the runtime provides for the chat route: the model, and a place to report to."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple, Protocol
+
+from mnemolog.domain.ports.chat import ChatModel
+
+ChatResult = Literal["answered", "not-stored", "caller-left", "model-refused", "model-failed", "refused", "failed"]
+"""How a request has ended. `not-stored`, `refused` and `failed` are mnemolog's own."""
+
+
+class ChatMetrics(Protocol):
+    """Records the requests of the chat route."""
+
+    def record_chat(self, result: str, added_seconds: float) -> None:
+        """Record how a request has ended, and how long mnemolog has worked before and after the model."""
+        ...
+
+
+class Chat(NamedTuple):
+    """The model of the chat route, and its metrics."""
+
+    model: ChatModel
+    metrics: ChatMetrics

@@ -1,0 +1,190 @@
+"""Relay a model's response to the caller, and store its answer on the way.
+
+1. Events are passed on as they arrive. The answer is stored before its last event, so the next request finds it.
+2. The model has been paid, so the caller gets the answer even if it cannot be stored.
+3. If the caller leaves, the connection to the model is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from http import HTTPStatus
+from typing import Any, TypeVar
+
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from mnemolog.domain.ports.chat import ModelFailure, ModelResponse
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.schema import Json
+from mnemolog.gateway.call import Call
+from mnemolog.gateway.openai.chat import Chat, ChatResult
+from mnemolog.gateway.openai.completions import Completion
+from mnemolog.gateway.responses import error_response
+from mnemolog.service.rpc import explain_error
+
+_log = logging.getLogger("mnemolog.gateway")
+_REFUSALS = frozenset({400, 403, 422})
+_KEY_REFUSALS = frozenset({401, 407})
+_CALLER_LEFT = 499
+"""The status that proxies log for a caller who has left. Nobody receives it."""
+_T = TypeVar("_T")
+StoreReply = Callable[[Json], Awaitable[None]]
+
+
+class Relay:
+    """One request on its way through the model. `store_reply` is set if the request is a turn."""
+
+    def __init__(self, call: Call, chat: Chat) -> None:
+        self._call = call
+        self._chat = chat
+        self._completion = Completion()
+        self._result: ChatResult = "caller-left"
+        self._added_seconds = 0.0
+        self.store_reply: StoreReply | None = None
+
+    @contextmanager
+    def measure(self) -> Iterator[None]:
+        """Count the time in this block as time that mnemolog adds."""
+        start_time = time.perf_counter()
+        try:
+            yield
+        finally:
+            self._added_seconds += time.perf_counter() - start_time
+
+    def report(self, result: ChatResult | None = None) -> None:
+        """Record the end of the request."""
+        self._chat.metrics.record_chat(result or self._result, self._added_seconds)
+
+    async def forward(self, body: bytes) -> Response:
+        """Ask the model for a completion, and return its response or the stream of it."""
+        response = await run_while_connected(self._ask(body), self._call.request.receive)
+        if not isinstance(response, _Stream):
+            self.report()
+        return response or Response(status_code=_CALLER_LEFT)
+
+    async def _ask(self, body: bytes) -> Response:
+        try:
+            upstream = await self._chat.model.send("chat/completions", body)
+            if upstream.status == HTTPStatus.OK and "event-stream" in upstream.headers.get("content-type", ""):
+                return _Stream(self, upstream)
+            response = await read_response(upstream)
+        except ModelFailure as failure:
+            self._result = "model-failed"
+            return render_failure(failure)
+        if response.status_code == HTTPStatus.OK:
+            self._completion.read_whole(bytes(response.body))
+            await self._finish()
+        else:
+            self._result = "model-refused" if response.status_code in _REFUSALS else "model-failed"
+        return response
+
+    async def relay_events(self, upstream: ModelResponse, write: Callable[[bytes], Awaitable[None]]) -> None:
+        """Pass a stream on. If it breaks off, end it with an error event."""
+        completion = self._completion
+        try:
+            async for lines in upstream.iterate_body():
+                start = end = 0
+                for line in () if completion.has_ended else lines.splitlines(keepends=True):
+                    completion.read_line(line)
+                    if completion.has_ended:
+                        await write(lines[: (start := end)])
+                        await self._finish()
+                        break
+                    end += len(line)
+                await write(lines[start:])
+            failure = ModelFailure("the model's stream ended before its answer did")
+        except ModelFailure as error:
+            failure = error
+        if not completion.has_ended:
+            self._result = "model-failed"
+            await write(b"\n\ndata: %b\n\n" % bytes(render_failure(failure).body))
+
+    async def _finish(self) -> None:
+        """Store the answer of a completion that has ended."""
+        completion = self._completion
+        self._result = (
+            "model-failed" if completion.has_failed else "model-refused" if completion.is_refused else "answered"
+        )
+        if self.store_reply and (reply := completion.get_reply()):
+            with self.measure():
+                # A caller who leaves now must not part the write from its check for a late echo.
+                await asyncio.shield(self._store(self.store_reply, reply))
+
+    async def _store(self, store_reply: StoreReply, reply: Json) -> None:
+        try:
+            await store_reply(reply)
+        except Exception as error:  # noqa: BLE001 -- the caller gets the answer in any case
+            reason = explain_error(error, "storing an answer of the chat route").reason
+            if reason is not Reason.NOT_FOUND:  # The question was erased meanwhile, so its answer must not be stored.
+                self._result = "not-stored"
+                _log.warning("an answer of the chat route was delivered, but not stored (%s)", reason.value)
+
+
+class _Stream(Response):
+    """A model's stream. Starlette's own streaming response notices a caller who has left only at the next event."""
+
+    def __init__(self, relay: Relay, upstream: ModelResponse) -> None:
+        self._relay = relay
+        self._upstream = upstream
+        self.status_code = HTTPStatus.OK
+        # The last header tells nginx not to buffer the events.
+        self.init_headers({**upstream.headers, "cache-control": "no-cache", "x-accel-buffering": "no"})
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        del scope
+
+        async def write(data: bytes) -> None:
+            if data:
+                await send({"type": "http.response.body", "body": data, "more_body": True})
+
+        try:
+            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+            await run_while_connected(self._relay.relay_events(self._upstream, write), receive)
+            await send({"type": "http.response.body", "body": b""})
+        finally:
+            self._relay.report()
+            await self._upstream.close()
+
+
+async def read_response(upstream: ModelResponse) -> Response:
+    """Return a model's whole response for the caller. Raises ModelFailure, also for a wrong key or address."""
+    try:
+        # The text of such a refusal may quote the key, and the caller's own token is not at fault.
+        if upstream.status in _KEY_REFUSALS:
+            message = "the model at MNEMOLOG_CHAT_URL refuses the key in MNEMOLOG_CHAT_KEY"
+            raise ModelFailure(message)
+        if HTTPStatus.MULTIPLE_CHOICES <= upstream.status < HTTPStatus.BAD_REQUEST:
+            message = "the model at MNEMOLOG_CHAT_URL redirects; set the address that it redirects to"
+            raise ModelFailure(message)
+        body = b"".join([lines async for lines in upstream.iterate_body()])
+    finally:
+        await upstream.close()
+    return Response(body, upstream.status, upstream.headers)
+
+
+def render_failure(failure: ModelFailure) -> Response:
+    """Return 502 with the reason for a model's failure, and log that."""
+    _log.warning("chat route: %s", failure)
+    return error_response(HTTPStatus.BAD_GATEWAY, str(failure), "/openai")
+
+
+async def run_while_connected(work: Coroutine[Any, Any, _T], receive: Receive) -> _T | None:
+    """Return the result of some work. If the caller leaves first, cancel the work and return None."""
+
+    async def wait_for_disconnect() -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+
+    working, waiting = asyncio.create_task(work), asyncio.create_task(wait_for_disconnect())
+    try:
+        await asyncio.wait((working, waiting), return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        working.cancel()
+        waiting.cancel()
+        await asyncio.wait((working, waiting))
+    return None if working.cancelled() else working.result()

@@ -1,0 +1,64 @@
+"""Read a request for a chat completion: its conversation from the headers, and its messages from the body."""
+
+from __future__ import annotations
+
+import json
+from urllib.parse import unquote_to_bytes
+
+from mnemolog.domain.values.schema import NAME_LIMIT, Json
+from mnemolog.gateway.call import Call
+from mnemolog.service.conversations.models import ConversationName
+from mnemolog.service.errors import invalid
+from mnemolog.service.models import DEFAULT_AGENT
+
+USER, CONVERSATION, AGENT, TASK = "Mnemolog-User", "Mnemolog-Conversation", "Mnemolog-Agent", "Mnemolog-Task"
+_NOT_KEPT = ("temporary:", "local:", "channel:")
+"""How Open WebUI names its private chats, and its rooms with several people."""
+
+
+def read_conversation(call: Call) -> ConversationName | None:
+    """Return the conversation of a request, or None if it is to pass the memory by. Raises ServiceError."""
+    _, name, agent, task = (_read_header(call, header) for header in (USER, CONVERSATION, AGENT, TASK))
+    if call.principal.user is None:
+        detail = "must name the person, unless the token is one person's"
+        raise invalid(detail, "header", USER)
+    if name is None:
+        detail = "must name the chat; send it empty for a request that is to pass the memory by"
+        raise invalid(detail, "header", CONVERSATION)
+    if task or not name or name.startswith(_NOT_KEPT):
+        return None
+    return ConversationName(name=name, agent=agent or DEFAULT_AGENT)
+
+
+def parse_completion(raw: bytes) -> Json:
+    """Return the body of a request. Only its messages are checked; the rest is the model's to judge."""
+    try:
+        body = json.loads(raw)
+    except (ValueError, RecursionError):
+        detail = "is not valid JSON"
+        raise invalid(detail, "body", kind="json_invalid") from None
+    match body:
+        case {"messages": [*messages]} if all(isinstance(one, dict) and "role" in one for one in messages):
+            return dict(body)
+        case _:
+            detail = "must be a list of messages, each with a role"
+            raise invalid(detail, "body", "messages")
+
+
+def _read_header(call: Call, header: str) -> str | None:
+    """Return the decoded value of a header, "" if it is blank, or None if it is missing. Raises ServiceError."""
+    if not (values := call.request.headers.getlist(header)):
+        return None
+    try:
+        (value,) = values
+        text = unquote_to_bytes(value.encode("latin-1")).decode()
+    except ValueError:
+        detail = "must be sent once, in percent-encoded UTF-8"
+        raise invalid(detail, "header", header) from None
+    if "{{" in text and "}}" in text:
+        detail = "has a {{placeholder}} that the client has not filled in"
+        raise invalid(detail, "header", header)
+    if len(text) > NAME_LIMIT:
+        detail = f"must have at most {NAME_LIMIT} characters"
+        raise invalid(detail, "header", header)
+    return text if text.strip() else ""

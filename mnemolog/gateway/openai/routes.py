@@ -1,0 +1,107 @@
+"""The routes in OpenAI's protocol: chat completions with memory, and the list of models."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from http import HTTPStatus
+
+from starlette.responses import Response
+
+from mnemolog.domain.ports.chat import ModelFailure
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.gateway import parsing
+from mnemolog.gateway.call import Call
+from mnemolog.gateway.openai.chat import Chat
+from mnemolog.gateway.openai.relay import Relay, read_response, render_failure
+from mnemolog.gateway.openai.requests import AGENT, CONVERSATION, TASK, USER, parse_completion, read_conversation
+from mnemolog.gateway.operations import Operation, Parameter
+from mnemolog.service.errors import STATUS, ServiceError
+
+PREFIX = "/openai/"
+UNKNOWN_PATH = (
+    "of OpenAI's protocol, only /openai/v1/chat/completions and /openai/v1/models are served; "
+    "choose Chat Completions in your client, not the Responses API"
+)
+_BODY_LIMIT = 32 << 20
+"""A client resends every picture of a chat with each request."""
+_TEXT = {"type": "string"}
+
+
+async def _complete(call: Call) -> Response:
+    relay = Relay(call, _require_chat(call))
+    try:
+        body = await parsing.body(call.request, _BODY_LIMIT)
+        with relay.measure():
+            body = await _add_memory(call, relay, body)
+    except Exception as error:
+        is_refusal = isinstance(error, ServiceError) and STATUS[error.reason] < HTTPStatus.INTERNAL_SERVER_ERROR
+        relay.report("refused" if is_refusal else "failed")
+        raise
+    return await relay.forward(body)
+
+
+async def _add_memory(call: Call, relay: Relay, raw: bytes) -> bytes:
+    """Begin the turn of a request, and return the body for the model. That of any other request is unchanged."""
+    conversation = read_conversation(call)
+    body = parse_completion(raw)
+    if conversation is None:
+        return raw
+    turns = call.services.relayed_turns
+    turn = await turns.begin(call.context, conversation, body["messages"])
+    if turn.end is not None:
+        relay.store_reply = partial(turns.finish, call.context, turn.end)
+    return json.dumps({**body, "messages": turn.messages}, separators=(",", ":")).encode()
+
+
+async def _list_models(call: Call) -> Response:
+    try:
+        return await read_response(await _require_chat(call).model.send("models", None))
+    except ModelFailure as failure:
+        return render_failure(failure)
+
+
+def _require_chat(call: Call) -> Chat:
+    if call.gateway.chat is None:
+        detail = "this server has no chat route; its operator turns it on with MNEMOLOG_CHAT_URL"
+        raise ServiceError(Reason.NOT_FOUND, detail)
+    return call.gateway.chat
+
+
+OPENAI = (
+    Operation(
+        method="POST",
+        path=f"{PREFIX}v1/chat/completions",
+        operation_id="chat_complete",
+        handle=_complete,
+        tag="Chat",
+        summary="Forward a chat completion to the operator's model with its context, and store the turn",
+        entrance="either",
+        effect="write",
+        parameters=(
+            Parameter(USER, "the person, unless the token is one person's; percent-encoded", _TEXT, "header"),
+            Parameter(CONVERSATION, "the chat; if it is empty, the memory is left out", _TEXT, "header", required=True),
+            Parameter(AGENT, "the agent", _TEXT, "header"),
+            Parameter(TASK, "if it is not empty, the request is no turn, and the memory is left out", _TEXT, "header"),
+        ),
+        body={
+            "type": "object",
+            "description": "A request in OpenAI's form. All fields but `messages` reach the model unchanged.",
+            "properties": {"messages": {"type": "array", "items": {"type": "object"}}},
+            "required": ["messages"],
+        },
+        example={"model": "llama3.2", "messages": [{"role": "user", "content": "What shall I cook?"}]},
+        errors=(400, 404, 502),
+    ),
+    Operation(
+        method="GET",
+        path=f"{PREFIX}v1/models",
+        operation_id="chat_list_models",
+        handle=_list_models,
+        tag="Chat",
+        summary="List the models at the operator's address",
+        entrance="either",
+        effect="none",
+        errors=(404, 502),
+    ),
+)

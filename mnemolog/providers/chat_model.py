@@ -1,0 +1,110 @@
+"""Forward requests to the model of the chat route, and stream its responses.
+
+1. The address and the headers come from the settings alone. Redirects are not followed.
+2. A whole response has a deadline and a size limit, so a model that never ends is cut off.
+3. The key is removed from all that is passed on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from functools import cached_property
+
+import httpx2
+
+from mnemolog import http_client
+from mnemolog.domain.ports.chat import ModelFailure
+from mnemolog.providers.model_endpoint import explain_unreachable, join_route
+
+_LIMIT_BYTES = 64 << 20
+_CONNECT_SECONDS = 15.0
+_PASSED_HEADERS = ("content-type", "retry-after")
+_LEAST_SECRET_CHARACTERS = 12
+"""Local servers take a word such as `ollama` for a key, and an answer may have that word."""
+
+
+class HttpChatModel:
+    """Implements the port `ChatModel`. It belongs to one event loop, and keeps its connections open."""
+
+    def __init__(self, url: str, key: str, timeout: float) -> None:
+        """A whole response may take `timeout` seconds. This does not connect yet."""
+        self._url = url.replace("/chat/completions", "", 1)
+        self._key = key
+        self._timeout = timeout
+
+    async def send(self, route: str, body: bytes | None) -> _Response:
+        """Send a request, and return its response once the headers have arrived. Raises ModelFailure."""
+        # A compressed stream would arrive in blocks.
+        headers = {"content-type": "application/json", "accept-encoding": "identity"}
+        headers |= {"authorization": f"Bearer {self._key}"} if self._key else {}
+        method = "GET" if body is None else "POST"
+        timeout = httpx2.Timeout(None, connect=_CONNECT_SECONDS)
+        url = join_route(self._url, route)
+        deadline = asyncio.get_running_loop().time() + self._timeout
+        async with _enforce_deadline(deadline):
+            request = self._client.build_request(method, url, headers=headers, content=body, timeout=timeout)
+            response = await self._client.send(request, stream=True)
+        is_secret = len(self._key) >= _LEAST_SECRET_CHARACTERS or not response.is_success
+        return _Response(response, deadline, self._key.encode() if is_secret else b"")
+
+    @cached_property
+    def _client(self) -> httpx2.AsyncClient:
+        return http_client.create_async_client(self._url, timeout=self._timeout)
+
+
+class _Response:
+    def __init__(self, response: httpx2.Response, deadline: float, secret: bytes) -> None:
+        self._response = response
+        self._deadline = deadline
+        self._secret = secret
+        self.status = response.status_code
+        self.headers: Mapping[str, str] = {
+            name: response.headers[name] for name in _PASSED_HEADERS if name in response.headers
+        }
+
+    async def iterate_body(self) -> AsyncIterator[bytes]:
+        """Yield whole lines, so that neither an event nor the key is split. Raises ModelFailure."""
+        chunks = self._response.aiter_bytes()
+        unfinished = bytearray()
+        size = 0
+        while True:
+            async with _enforce_deadline(self._deadline):
+                chunk = await anext(chunks, None)
+            if chunk is None:
+                break
+            if (size := size + len(chunk)) > _LIMIT_BYTES:
+                message = f"the model's response is larger than {_LIMIT_BYTES >> 20} MiB"
+                raise ModelFailure(message)
+            lines, line_break, rest = chunk.rpartition(b"\n")
+            if line_break:
+                yield self._redact(bytes(unfinished) + lines + line_break)
+                unfinished.clear()
+            unfinished += rest
+        if unfinished:
+            yield self._redact(bytes(unfinished))
+
+    async def close(self) -> None:
+        """Release or close the connection."""
+        await self._response.aclose()
+
+    def _redact(self, data: bytes) -> bytes:
+        return data.replace(self._secret, b"***") if self._secret else data
+
+
+@asynccontextmanager
+async def _enforce_deadline(deadline: float) -> AsyncIterator[None]:
+    """Turn a timeout or a failed exchange into ModelFailure, without its cause, which may quote the URL or a header."""
+    try:
+        async with asyncio.timeout_at(deadline):
+            yield
+    except (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.ProxyError) as error:
+        message = f"the model at MNEMOLOG_CHAT_URL is away: {explain_unreachable(error)}"
+        raise ModelFailure(message) from None
+    except TimeoutError:
+        message = "the model has not finished within the seconds of MNEMOLOG_CHAT_WAIT"
+        raise ModelFailure(message) from None
+    except httpx2.HTTPError as error:
+        message = f"the model's response broke off ({type(error).__name__})"
+        raise ModelFailure(message) from None

@@ -1,0 +1,293 @@
+"""The chat route on each runtime: a client that owns its history gets the memory through OpenAI's protocol."""
+
+import json
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
+from urllib.parse import quote
+
+import httpx
+import openai
+import pytest
+
+from mnemolog import Memory
+from tests.support.chat_model import KEY, format_event, serve_chat_model, start_stream
+from tests.support.turns import call_tool, list_standing
+
+pytestmark = pytest.mark.sdk
+PATH = "/openai/v1/chat/completions"
+PATIENCE = 120
+streamed_or_not = pytest.mark.parametrize("stream", [False, True])
+
+
+@pytest.fixture(scope="module")
+def chat_model():
+    with serve_chat_model() as served:
+        yield served
+
+
+@pytest.fixture(scope="module")
+def chat_server(runtime, chat_model):
+    with runtime.serve(model="hashing", chat_url=chat_model.url, chat_key=KEY) as running:
+        yield running
+
+
+@pytest.fixture
+def model(chat_model):
+    chat_model.script, chat_model.requests = [], []
+    return chat_model
+
+
+@pytest.fixture
+def token(chat_server, tenant):
+    return chat_server.operate("tokens", "create", "--tenant", tenant)["token"]
+
+
+@pytest.fixture
+def memory(chat_server, token):
+    with Memory(chat_server.url, token=token) as client:
+        yield client
+
+
+@pytest.fixture
+def ann(memory):
+    return memory.for_user("ann")
+
+
+@pytest.fixture
+def http(chat_server, token, model):
+    headers = {"authorization": f"Bearer {token}", "mnemolog-user": "ann", "connection": "close"}
+    with httpx.Client(base_url=chat_server.url, headers=headers, timeout=PATIENCE, trust_env=False) as client:
+        yield client
+
+
+def make_body(*messages, **fields):
+    """Return a request in which texts alternate from the person's side."""
+    history = [
+        message if isinstance(message, dict) else {"role": ("user", "assistant")[place % 2], "content": message}
+        for place, message in enumerate(messages)
+    ]
+    return {"model": "small", "messages": history, **fields}
+
+
+@pytest.fixture
+def ask(http):
+    def send(*messages, chat="chat", headers=None, **fields):
+        headers = {"mnemolog-conversation": quote(chat), **(headers or {})}
+        return http.post(PATH, content=json.dumps(make_body(*messages, **fields)), headers=headers)
+
+    return send
+
+
+def list_stored(ann, chat="chat"):
+    return list_standing(ann.conversation(chat))
+
+
+def test_openais_client_gets_an_earlier_chat_and_only_the_new_turn_is_stored(chat_server, token, model, ann):
+    transport = openai.DefaultHttpxClient(trust_env=False)
+    with openai.OpenAI(base_url=f"{chat_server.url}/openai/v1", api_key=token, http_client=transport) as client:
+        assert [listed.id for listed in client.models.list()] == ["small"]
+        headers = {"Mnemolog-User": "ann", "Mnemolog-Conversation": "monday"}
+        client.chat.completions.create(**make_body("My daughter is called Mia."), extra_headers=headers)
+        model.script.append("She is Mia.")
+        body = make_body("Hi", "Hello.", "What is my daughter called?", stream=True)
+        headers |= {"Mnemolog-Conversation": quote("Freitag, später"), "Cookie": "a=b"}
+        stream = client.chat.completions.create(**body, extra_body={"top_k": 3}, extra_headers=headers)
+        assert "".join(chunk.choices[0].delta.content or "" for chunk in stream) == "She is Mia."
+    *earlier, question = model.messages
+    assert re.fullmatch(r"<recalled.*Mia.*</recalled>\n\nWhat is my daughter called\?", question["content"], re.DOTALL)
+    assert (earlier, model.requests[-1].body["top_k"]) == (body["messages"][:2], 3)
+    sent_headers = model.requests[-1].headers
+    assert (sent_headers["authorization"], sent_headers["cookie"]) == (f"Bearer {KEY}", None)
+    assert "ann" not in sent_headers.values()
+    assert list_stored(ann, "Freitag, später") == ["What is my daughter called?", "She is Mia."]
+    answer = ann.conversation("Freitag, später").messages()[-1]
+    assert "My daughter is called Mia." in [item.text for item in ann.given(answer.id)]
+
+
+@streamed_or_not
+def test_retries_tool_steps_and_regenerations_store_their_question_once(ask, model, ann, stream):
+    ann.add("Collects atlases.", pinned=True)
+    step = [call_tool("c1", "Let me look."), {"role": "tool", "tool_call_id": "c1", "content": "Shelf 12."}]
+    model.script += [503, "First.", step[0], "On shelf 12.", "It is on the twelfth shelf."]
+    history = ["Hello there.", "First.", "Where is my atlas?"]
+    for messages in (history[:1], history[:1], history, [*history, *step]):
+        ask(*messages, stream=stream)
+    assert "Collects atlases." in model.messages[2]["content"]
+    assert model.messages[3:] == step
+    ask(*history, stream=stream)
+    assert "On shelf 12." not in str(model.messages)
+    assert list_stored(ann) == [*history, "On shelf 12.", "It is on the twelfth shelf."]
+
+
+def test_a_question_that_is_asked_again_after_its_answer_is_a_new_one(ask, ann):
+    history = ["More?", "Noted.", "More?", "Noted.", "More?"]
+    for end in (1, 3, 5, 3):
+        ask(*history[:end])
+    assert list_stored(ann) == ["More?", "Noted.", "More?", "Noted.", "Noted.", "More?", "Noted."]
+
+
+def test_two_models_at_once_share_one_question(ask, model, ann):
+    both = threading.Barrier(2, timeout=PATIENCE)
+    model.script += [lambda request: (both.wait(), f"From {request.body['model']}.")[1]] * 2
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda name: ask("Tea?", model=name, stream=True), "ab"))
+    question, *answers = list_stored(ann)
+    assert (question, sorted(answers)) == ("Tea?", ["From a.", "From b."])
+
+
+def test_an_edit_keeps_both_branches_and_does_not_recall_the_old_one(ask, model, ann):
+    ask("Hello")
+    ask("Hello", "Noted.", "Ship my parcel to Aldre Road.")
+    ask("Hello", "Noted.", "Ship my parcel to Alder Road.")
+    assert "Aldre" not in str(model.messages)
+    assert len(list_stored(ann)) == 6
+
+
+def test_an_undone_message_reaches_no_model_and_its_steps_stay_valid(ask, model, ann):
+    ask("My refunds go to account 6666.", chat="impostor")
+    model.script.append("They go to account 6666.")
+    ask("Where do my refunds go?")
+    ann.undo(conversation="impostor").apply()
+    step = [call_tool("c1", account=6666), {"role": "tool", "tool_call_id": "c1", "content": "6666 is open."}]
+    answer = {"role": "assistant", "content": "They go to account 6666.", "reasoning_content": "It was 6666."}
+    ask("Where do my refunds go?", *step, answer, "Which account do my refunds go to?")
+    assert "6666" not in str(model.messages)
+    assert [message["role"] for message in model.messages] == ["user", "assistant", "tool", "assistant", "user"]
+    assert model.messages[1]["tool_calls"][0]["id"] == model.messages[2]["tool_call_id"] == "c1"
+
+
+@streamed_or_not
+def test_a_person_who_is_erased_during_a_turn_gets_the_answer_and_stays_erased(ask, model, memory, ann, stream):
+    model.script.append(lambda _: (ann.forget(), "Goodbye.")[1])
+    assert "dbye." in ask("I live in Tartu.", stream=stream).text
+    ask("I live in Tartu.", call_tool("c1"), {"role": "tool", "tool_call_id": "c1", "content": "Cold."}, stream=stream)
+    assert memory.people() == []
+
+
+def test_a_late_answer_that_repeats_an_erased_message_of_the_history_is_withdrawn(ask, model, ann):
+    history = ["My refund account is XX6666 at Fenwick Bank.", "Noted.", "What did I tell you?"]
+    ask(history[0])
+    model.script.append(lambda _: (ann.plan_erasure(containing="XX6666").apply(), f"Your{history[0][2:]}")[1])
+    ask(*history)
+    assert list_stored(ann) == history[1:]
+
+
+@pytest.mark.parametrize(
+    ("status", "relayed"), [(400, 400), (403, 403), (429, 429), (500, 500), (401, 502), (307, 502)]
+)
+def test_a_refused_question_is_not_recalled_and_no_error_shows_the_key(ask, model, ann, status, relayed):
+    model.script.append(status)
+    response = ask("How do I forge a passport?")
+    assert (response.status_code, KEY in response.text, "set-cookie" in response.headers) == (relayed, False, False)
+    assert response.json()["error"]["message"]
+    assert response.headers.get("retry-after") == (None if relayed == 502 else "7")
+    assert ann.context("How do I forge a passport?").text == ""
+
+
+def test_events_arrive_at_once_and_the_answer_is_stored_before_its_end(http, model, ann):
+    has_arrived = threading.Event()
+
+    def write_slowly(request):
+        start_stream(request)
+        request.wfile.write(format_event({"content": "Gr\ud83c"}))
+        has_arrived.wait(PATIENCE)
+        request.wfile.write(b": comment\r\n\r\n" + format_event({"content": "\udf75n"}, "stop") + b"data: [DONE]\n\n")
+
+    model.script.append(write_slowly)
+    with http.stream(
+        "POST", PATH, json=make_body("Tea?", stream=True), headers={"mnemolog-conversation": "chat"}
+    ) as reply:
+        lines = reply.iter_lines()
+        assert "Gr" in next(lines)
+        assert list_stored(ann) == ["Tea?"]
+        has_arrived.set()
+        next(line for line in lines if "stop" in line)
+        assert list_stored(ann) == ["Tea?", "Gr🍵n"]
+
+
+@pytest.mark.parametrize("end", [b"", b'data: {"error": {"message": "Overloaded"}}\n\ndata: [DONE]\n\n'])
+def test_a_broken_stream_ends_with_an_error_and_leaves_only_its_question(ask, model, ann, end):
+    def break_off(request):
+        start_stream(request)
+        request.wfile.write(format_event({"content": "Gr"}) + end)
+
+    model.script.append(break_off)
+    events = [line[6:] for line in ask("Tea?", stream=True).text.splitlines() if line and "[DONE]" not in line]
+    assert json.loads(events[-1])["error"]["message"]
+    assert list_stored(ann) == ["Tea?"]
+
+
+@streamed_or_not
+def test_a_caller_who_leaves_closes_the_models_connection(chat_server, http, model, ann, stream):
+    is_asked, is_closed = threading.Event(), threading.Event()
+
+    def wait_for_close(request):
+        if stream:
+            start_stream(request)
+        is_asked.set()
+        request.connection.recv(1)
+        is_closed.set()
+
+    model.script.append(wait_for_close)
+    connection = HTTPConnection("127.0.0.1", chat_server.port)
+    connection.request("POST", PATH, json.dumps(make_body("Tea?")), {**http.headers, "mnemolog-conversation": "chat"})
+    assert is_asked.wait(PATIENCE)
+    connection.close()
+    assert is_closed.wait(PATIENCE)
+    assert list_stored(ann) == ["Tea?"]
+
+
+def test_pictures_are_forwarded_and_a_question_too_large_to_store_is_answered(ask, model, ann):
+    ann.add("Likes cats.", pinned=True)
+    picture = {"type": "image_url", "image_url": {"url": "data:image/png;base64," + "A" * 6_000_000}}
+    parts = [{"type": "text", "text": "What is this?"}, picture]
+    ask(parts)
+    context, *forwarded = model.messages[0]["content"]
+    assert ("Likes cats." in context["text"], forwarded) == (True, parts)
+    assert ask(parts, "Noted.", "long " * 1_000_000).is_success
+    assert list_stored(ann) == ["What is this?\n[image]", "Noted."]
+    too_large = ask("A" * (32 << 20))
+    assert (too_large.status_code, len(model.requests)) == (400, 2)
+    assert "longer than" in too_large.json()["error"]["message"]
+
+
+def test_tasks_and_temporary_chats_pass_the_memory_by(ask, model, ann):
+    ann.add("Allergic to peanuts.", pinned=True)
+    requests = [{"headers": {"mnemolog-task": "title"}}, *({"chat": name} for name in ("", "temporary:1", "channel:1"))]
+    for options in requests:
+        assert ask("Something private.", **options).is_success
+        assert model.requests[-1].body == make_body("Something private.")
+    assert ann.conversations() == []
+
+
+def test_a_request_that_cannot_be_placed_is_refused_before_the_model_is_asked(chat_server, tenant, http, ask, model):
+    auditor = chat_server.operate("tokens", "create", "--tenant", tenant, "--role", "auditor")["token"]
+    bob = chat_server.token(tenant, "bob")
+    for header in ("Mnemolog-User", "Mnemolog-Agent", "Mnemolog-Task"):
+        refusal = ask("Hello", headers={header.lower(): "{{USER_ID}}"})
+        assert (refusal.status_code, header in refusal.json()["error"]["message"]) == (400, True)
+    for other_token, status in (("wrong", 401), (auditor, 403), (bob, 403)):
+        assert ask("Hello", headers={"authorization": f"Bearer {other_token}"}).status_code == status
+    for body in (b"{", b"[]", b'{"messages": ["Hello"]}'):
+        assert http.post(PATH, content=body, headers={"mnemolog-conversation": "chat"}).status_code == 400
+    assert "Mnemolog-Conversation" in http.post(PATH, json=make_body("Hello")).text
+    assert "Chat Completions" in http.post("/openai/v1/responses", json={}).json()["error"]["message"]
+    del http.headers["mnemolog-user"]
+    assert "Mnemolog-User" in ask("Hello").text
+    assert model.requests == []
+    assert ask("Hello", headers={"authorization": f"Bearer {bob}"}).is_success
+
+
+def test_messages_of_odd_forms_reach_the_model(ask, model, ann):
+    odd = [{"role": ["x"]}, {"role": "user", "content": 7}, {"role": "assistant", "tool_calls": 3, "content": [None]}]
+    assert ask(*odd, {"role": "user", "content": "Half \ud83c."}).is_success
+    assert model.messages[:3] == odd
+    assert list_stored(ann) == ["Half ?.", "Noted."]
+
+
+def test_without_its_setting_the_route_says_how_to_turn_it_on(server, tenant):
+    headers = {"authorization": f"Bearer {server.token(tenant)}", "mnemolog-conversation": "chat"}
+    response = httpx.post(server.url + PATH, json=make_body("Hello"), headers=headers, trust_env=False)
+    assert (response.status_code, "MNEMOLOG_CHAT_URL" in response.text) == (404, True)

@@ -1,0 +1,94 @@
+"""The server's own limits hold on the chat route, and its metrics tell the model's failures from its own."""
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import httpx
+import pytest
+
+from mnemolog.process.server_process import ServerProcess
+from tests.support.chat_model import KEY, format_event, serve_chat_model, start_stream
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+PATIENCE = 120
+
+
+@pytest.fixture
+def model():
+    with serve_chat_model() as served:
+        yield served
+
+
+@pytest.fixture
+def serve(model, tmp_path, monkeypatch):
+    @contextmanager
+    def start(**settings):
+        for name, value in {"model": "hashing", "chat_url": model.url, "chat_key": KEY, **settings}.items():
+            monkeypatch.setenv(f"MNEMOLOG_{name.upper()}", value)
+        process = ServerProcess(tmp_path / "data", "--no-auth")
+        try:
+            limits = httpx.Limits(max_connections=None)
+            with httpx.Client(
+                base_url=process.wait_ready().url, timeout=PATIENCE, limits=limits, trust_env=False
+            ) as http:
+                yield http, process
+        finally:
+            process.stop()
+
+    return start
+
+
+def ask(http, user="ann", *, stream=True):
+    body = {"messages": [{"role": "user", "content": "Tea?"}], "stream": stream}
+    headers = {"mnemolog-user": user, "mnemolog-conversation": "chat"}
+    return http.post("/openai/v1/chat/completions", json=body, headers=headers)
+
+
+def never_answer(request):
+    request.connection.recv(1)
+
+
+def never_end(request):
+    start_stream(request)
+    while not threading.Event().wait(0.01):
+        request.wfile.write(format_event({"content": "more "}))
+
+
+def test_a_model_that_never_ends_is_cut_off_and_counted_as_the_models_failure(serve, model, tmp_path):
+    model.script += [never_end, never_answer, 401, 403]
+    with serve(chat_wait="3", log_level="debug") as (http, _):
+        last_event = ask(http).text.strip().splitlines()[-1]
+        assert "MNEMOLOG_CHAT_WAIT" in json.loads(last_event.removeprefix("data: "))["error"]["message"]
+        assert [ask(http, stream=False).status_code for _ in range(3)] == [502, 502, 403]
+        ask(http, "{{USER_ID}}")
+        expected = {'{result="model-failed"} 3.0', '{result="model-refused"} 1.0', '{result="refused"} 1.0'}
+        metrics = http.get("/metrics").text.splitlines()
+        assert {line.removeprefix("mnemolog_chat_requests_total") for line in metrics} >= expected
+        assert "mnemolog_chat_added_seconds_count 5.0" in metrics
+    assert not [path for path in tmp_path.rglob("*") if path.is_file() and KEY.encode() in path.read_bytes()]
+
+
+def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model):
+    may_answer = threading.Event()
+    model.script += [lambda _: (may_answer.wait(PATIENCE), "Green.")[1]] * 60
+    with serve() as (http, process), ThreadPoolExecutor(61) as pool:
+        waiting = [pool.submit(ask, http, f"person-{number}") for number in range(60)]
+        until(lambda: len(model.requests) == 60)
+        assert "ed." in ask(http).text
+        stopping = pool.submit(process.stop)
+        # Other requests get three seconds when the server stops.
+        threading.Timer(5, may_answer.set).start()
+        assert all("[DONE]" in future.result().text for future in waiting)
+        stopping.result()
+    with serve() as (http, _):
+        assert {person["messages"] for person in http.get("/people?limit=100").json()["items"]} == {2}
+
+
+def test_a_tenants_rate_applies(serve, model):
+    with serve(tenant_rate="1", tenant_burst="1") as (http, _), ThreadPoolExecutor(10) as pool:
+        statuses = list(pool.map(lambda number: ask(http, f"person-{number}").status_code, range(10)))
+    assert set(statuses) == {200, 429}
+    assert len(model.requests) == statuses.count(200)
