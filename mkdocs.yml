@@ -64,6 +64,7 @@ nav:
       - Building a product:
           - Frameworks: integrations.md
           - curl and TypeScript: http.md
+          - Any chat program: chat.md
           - Learning: learning.md
           - Embedding models: models.md
           - The console: console.md

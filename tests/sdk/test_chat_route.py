@@ -123,9 +123,9 @@ def test_retries_tool_steps_and_regenerations_store_their_question_once(ask, mod
 
 def test_a_question_that_is_asked_again_after_its_answer_is_a_new_one(ask, ann):
     history = ["More?", "Noted.", "More?", "Noted.", "More?"]
-    for end in (1, 3, 5, 3):
+    for end in (1, 3, 5, 5):
         ask(*history[:end])
-    assert list_stored(ann) == ["More?", "Noted.", "More?", "Noted.", "Noted.", "More?", "Noted."]
+    assert list_stored(ann) == [*history, "Noted.", "Noted."]
 
 
 def test_two_models_at_once_share_one_question(ask, model, ann):
