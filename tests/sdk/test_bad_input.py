@@ -93,9 +93,9 @@ class _Both(Http):
         return super().send(method, path, body, **options | {"headers": own | options.get("headers", {})})
 
 
-ELSEWHERE = {"/keys/{key}/grant", "/mcp"}
-"""Answered only to who has signed the request, by a server with an authority; and a protocol of its own, whose refusals
-are answers. Tests of their own break both."""
+ELSEWHERE = {"/keys/{key}/grant", "/mcp", "/openai/v1/chat/completions"}
+"""Answered only to who has signed the request, by a server with an authority; a protocol of its own, whose refusals are
+answers; and a route that needs a model. Tests of their own break all three."""
 
 
 @pytest.fixture(scope="module")

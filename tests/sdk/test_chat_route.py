@@ -280,6 +280,15 @@ def test_a_request_that_cannot_be_placed_is_refused_before_the_model_is_asked(ch
     assert ask("Hello", headers={"authorization": f"Bearer {bob}"}).is_success
 
 
+def test_guarantee_8_no_other_person_or_tenant_gets_a_persons_context(chat_server, tenant, ask, model, ann):
+    ann.add("The treasure is under the oak.", pinned=True)
+    stranger = chat_server.operate("tokens", "create", "--tenant", f"{tenant}x")["token"]
+    for headers in ({"mnemolog-user": "bob"}, {"authorization": f"Bearer {stranger}"}, {}):
+        assert ask("Where is the treasure?", headers=headers).is_success
+    assert ["oak" in str(request.body) for request in model.requests] == [False, False, True]
+    assert list_stored(ann) == ["Where is the treasure?", "Noted."]
+
+
 def test_messages_of_odd_forms_reach_the_model(ask, model, ann):
     odd = [{"role": ["x"]}, {"role": "user", "content": 7}, {"role": "assistant", "tool_calls": 3, "content": [None]}]
     assert ask(*odd, {"role": "user", "content": "Half \ud83c."}).is_success
