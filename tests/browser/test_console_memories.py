@@ -153,9 +153,9 @@ def test_tools_are_not_shown_as_answers(tab, house, token):
     asyncio.run(MnemologSession("order", memory=house.server.url, token=token, user="tom").add_items(items))
     visit(tab, "talk/tom/assistant/order")
     tab.see("Tool call: find_order")
-    assert (tab.text().count("Why did it say that?"), "{" in tab.text()) == (1, False)
-    tab.click("Tool result")
-    tab.see("shipped")
+    assert tab.text().count("Why did it say that?") == 1
+    call = tab.eval("document.querySelector('.call').textContent")
+    assert ("88213" in call, "shipped" in call) == (True, True)
 
 
 def test_an_answer_shows_its_record_and_what_changed(tab, memory):

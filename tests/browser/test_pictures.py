@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 import pytest
 
+from mnemolog import Memory
 from mnemolog.settings.settings import Settings
 from tests.support.browser.chromium import Chromium, Tab
 from tests.support.browser.house import House, ann, last_tuesday
@@ -36,12 +37,28 @@ def _erase(tab: Tab) -> None:
     tab.see("Not covered")
 
 
+def _hold_turns(house: House) -> None:
+    """A turn with tool calls, and a pending question."""
+    with Memory(house.server.url, token=house.token(name="shop-bot")) as memory:
+        talk = memory.conversation("order", user="bob", agent="shop-bot")
+        turn = talk.begin_turn("Where is order 88213?")
+        calls = [
+            {"type": "tool_use", "id": "1", "name": "find_order", "input": {"order": 88213}},
+            {"type": "tool_use", "id": "2", "name": "track_parcel", "input": {"order": 88213}},
+        ]
+        turn.finish(calls)
+        talk.add_results(turn, {"1": {"status": "shipped"}, "2": {"city": "Oslo", "due": "Thursday"}})
+        turn.finish("It is in Oslo, and due on Thursday.")
+        talk.begin_turn("Can I still change the address?", pending=True)
+
+
 _TALK = f"talk/ann/support-bot/{quote('where is my parcel')}"
 _THEN = quote(f"{last_tuesday():%Y-%m-%dT%H:%M}:30Z")
 PICTURES: dict[str, tuple[str, str, Callable[[Tab], None] | None]] = {
     "why": (_TALK, "It is on its way", _why),
     "past": (f"person/ann?at={_THEN}", "Changed since: 1", None),
     "erase": ("person/ann", "Altona", _erase),
+    "turn": ("talk/bob/shop-bot/order", "pending", lambda tab: tab.size(1200, 680)),
 }
 
 
@@ -50,6 +67,7 @@ def test_the_pictures_of_the_documentation(browser: Chromium, tmp_path_factory: 
     folder = Path(os.environ.get("MNEMOLOG_TEST_PICTURES") or tmp_path_factory.mktemp("pictures"))
     with House(tmp_path_factory.mktemp("shown"), usage="queries", model=Settings().model) as house:
         ann(house)
+        _hold_turns(house)
         tab = browser.tab(house.link(), width=1200, height=560)
         tab.ask("Emulation.setTimezoneOverride", timezoneId="UTC")
         tab.see("bob")

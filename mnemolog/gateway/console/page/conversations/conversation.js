@@ -10,7 +10,9 @@ import { undoConversation } from "../memories/undo.js";
 import { loadHistory, loadOwner } from "../people/owner.js";
 import { fetchLogCursor, watchOwner } from "../people/watching.js";
 import { showGiven } from "./given.js";
-import { labelTechnical, nameConversation, nameSpeaker, renderMessages } from "./messages.js";
+import { labelTechnical, nameConversation, nameSpeaker, renderMessages, RESULT } from "./messages.js";
+import { renderTrialButton } from "./trial.js";
+import { attachResults, findPending, splitTurns } from "./turns.js";
 
 export async function showConversation(user, agent, name) {
   const isCurrent = trackScreen();
@@ -31,16 +33,25 @@ export async function showConversation(user, agent, name) {
   }
 
   const stored = new Map(owner.entries.filter(({ what }) => what === "message-added").map(({ id, at }) => [id, at]));
-  const messages = transcript.map((message) => ({
-    ...message,
-    stored: stored.get(message.id),
-    speaker: nameSpeaker(message),
-    technical: labelTechnical(message),
-  }));
+  const pending = findPending(transcript);
+  const grouped = splitTurns(
+    transcript.map((message) => {
+      const technical = labelTechnical(message);
+      return {
+        ...message,
+        stored: stored.get(message.id),
+        speaker: nameSpeaker(message),
+        technical,
+        isResult: technical === RESULT,
+        isPending: pending.has(message.id),
+      };
+    }),
+  );
+  const turns = grouped.map(attachResults);
   const area = h("div.talk");
   function explain(answer) {
-    for (const turn of area.children) turn.classList.toggle("chosen", turn.dataset.id === answer.id);
-    showGiven(owner, answer);
+    for (const node of area.querySelectorAll("[data-id]")) node.classList.toggle("chosen", node.dataset.id === answer.id);
+    showGiven(owner, answer, turns);
   }
   const renderWhy = (message) =>
     message.role === "assistant" &&
@@ -52,7 +63,7 @@ export async function showConversation(user, agent, name) {
   ];
   function draw() {
     showPastBanner();
-    fill(area, renderMessages(messages, renderTools));
+    fill(area, renderMessages(turns.flat(), renderTools));
   }
   const title = h(
     "div.title",
@@ -63,8 +74,9 @@ export async function showConversation(user, agent, name) {
     h("span.gap"),
     h(
       "div.tools",
+      renderTrialButton(owner, name),
       h("button.little", { onclick: () => undoConversation(owner, name) }, "Undo…"),
-      h("button.little", { onclick: () => downloadJson("conversation.json", messages.map(toExported)) }, "Export"),
+      h("button.little", { onclick: () => downloadJson("conversation.json", grouped.flat().map(toExported)) }, "Export"),
       h("button.little.danger", { onclick: () => eraseConversation(owner, summary) }, "Erase conversation…"),
     ),
   );
@@ -73,4 +85,6 @@ export async function showConversation(user, agent, name) {
   area.querySelector(".chosen")?.scrollIntoView({ block: "center" });
 }
 
-const toExported = ({ created, speaker, role, text }) => ({ time: created, from: speaker, role, text });
+function toExported({ created, speaker, role, text, calls }) {
+  return { time: created, from: speaker, role, text, calls: calls.length ? calls : undefined };
+}

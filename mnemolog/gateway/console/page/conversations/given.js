@@ -3,31 +3,78 @@
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { h, renderSection, userText } from "../frame/dom.js";
-import { formatActor, formatMoment, shorten } from "../frame/format.js";
+import { formatActor, formatMoment, plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, makeLink, showPane } from "../frame/frame.js";
 import { renderSharedWords } from "../memories/echoes.js";
 import { linkToMemory } from "../memories/labels.js";
-import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker } from "./messages.js";
+import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker, renderWithdrawn } from "./messages.js";
 
 const SINCE = { retired: "Retired since.", withdrawn: "Withdrawn since." };
+const LAST_MESSAGES = 10;
 
-export function showGiven(owner, answer) {
+export function showGiven(owner, answer, turns) {
   showPane(
-    renderLater(() => loadGiven(owner, answer)),
+    renderLater(() => loadGiven(owner, answer, turns)),
     "Why did it say that?",
   );
 }
 
-async function loadGiven(owner, answer) {
+async function loadGiven(owner, answer, turns) {
   const path = `messages/${answer.id}`;
   const [{ source, query, items }, repeats] = await Promise.all([request(`${path}/given`), request(`${path}/repeats`)]);
   const href = makeLink(["person", owner.user, owner.agent], { at: Date.parse(answer.created) });
   return [
     source === "recorded" ? renderRecord(owner, items, repeats.items) : renderGuess(owner, items, query),
+    renderChat(answer, turns),
     hasRight("auditor") && h("a.button", { href }, "All memories at that time"),
   ];
 }
+
+/** Return the tool calls before an answer, and the messages before its question. Neither is part of the record. */
+function renderChat(answer, turns) {
+  const place = turns.findIndex((turn) => turn.includes(answer));
+  const turn = turns[place].slice(0, turns[place].indexOf(answer));
+  const isSpoken = ({ text, technical, isPending }) => text && !technical && !isPending;
+  const before = turns.slice(0, place).flat();
+  // The answer to an earlier question may have been regenerated since.
+  const earlier = before.filter((message) => isSpoken(message) && message.number < answer.number);
+  const older = earlier.slice(0, -LAST_MESSAGES);
+  const opening = older.filter((message) => turns[0].includes(message)).slice(0, LAST_MESSAGES);
+  const skipped = older.length - opening.length;
+  return [
+    renderSection(
+      "Tool calls in this turn",
+      turn.flatMap((step) => step.calls.map((call) => renderToolCall(step, call))),
+    ),
+    earlier.length > 0 &&
+      h(
+        "section.earlier",
+        h("h3", "Earlier in this chat"),
+        h("p.quiet.small", "A turn’s prompt has as many of these as fit. Which ones did is not recorded."),
+        h(
+          "ul",
+          opening.map(renderEarlier),
+          skipped > 0 && h("li.hit.quiet.small", plural(skipped, "more message")),
+          earlier.slice(-LAST_MESSAGES).map(renderEarlier),
+        ),
+      ),
+  ];
+}
+
+const renderToolCall = (step, { name, arguments: args, result }) =>
+  h(
+    "li.hit",
+    h("p.origin.quiet.small", h("b", userText(name)), " ", userText(shorten(args, 120))),
+    h("a", { href: linkToMessage(result ?? step) }, result ? userText(shorten(result.text, 240)) : "No result is stored."),
+  );
+
+const renderEarlier = (message) =>
+  h(
+    "li.hit",
+    h("p.quiet.small", h("b", userText(message.speaker)), ` · ${formatMoment(message.created)} `, renderWithdrawn(message)),
+    h("a", { href: linkToMessage(message) }, userText(cutExcerpt(message.text))),
+  );
 
 const hasChanged = ({ status, text, current_text: current }) =>
   status !== "unchanged" && (status !== "changed" || text !== current);
@@ -47,7 +94,7 @@ function renderRecord(owner, items, repeats) {
       h("b", "Recorded. "),
       items.length
         ? "The agent stored this list with its answer. It shows what the model was given, not what it used."
-        : "The agent was given no memories or earlier messages for this answer.",
+        : "Nothing was recalled for this answer.",
     ),
     renderSection("The answer seems to repeat", render(putChangedFirst(repeated))),
     renderSection("Changed since the answer", render(others.filter(hasChanged))),
@@ -86,7 +133,8 @@ function renderOrigin(owner, message) {
   ];
 }
 
-function renderItem(owner, item) {
+/** Return a memory or a message that a model was given, or would be given. */
+export function renderItem(owner, item) {
   const { id, kind, status, text, current_text: current } = item;
   if (status === "erased") return h("li.hit.quiet", "Erased since, or not visible to you.");
   const target = { ...item, retired: status === "retired" };

@@ -7,6 +7,8 @@ import { makeLink, route } from "../frame/frame.js";
 import { renderMarkdown, stripMarkdown } from "../frame/markdown.js";
 
 const LONG = 1500;
+const LONG_DATA = 400;
+export const RESULT = "Tool result";
 
 export const linkToMessage = ({ user, agent, conversation, id }) =>
   makeLink(["talk", user, agent, conversation], { id, at: null });
@@ -34,6 +36,7 @@ export function renderMessages(messages, renderExtra = () => null) {
       "article.turn",
       message.role !== "user" && "agent",
       deleted && "hole",
+      message.isPending && "pending",
       message.stored > shownTime && "later",
       id && id === route.id && "chosen",
     ];
@@ -50,20 +53,51 @@ export function renderMessages(messages, renderExtra = () => null) {
             h("b", userText(speaker)),
             h("time", { title: formatTime(created, "full") }, formatTime(created, "second")),
             kind && kind !== "message" && h("span.chip", userText(kind)),
-            message.withdrawn &&
-              h("span.chip.then", { title: "Undone: no longer searched, given or learned" }, "withdrawn"),
+            renderWithdrawn(message),
+            message.isPending &&
+              h("span.chip.then", { title: "Not searched, given or learned until it has a reply" }, "pending"),
             renderExtra(message),
           ),
           deleted
             ? h("div.bubble", `Deleted on ${formatMoment(deleted.at)} by ${formatActor(deleted.actor)}.`)
-            : renderBody(message),
+            : [renderBody(message), message.calls?.map((call) => renderCall(call, renderExtra))],
         ),
       ),
     ];
   });
 }
 
-function renderBody({ text, technical }) {
+export const renderWithdrawn = ({ withdrawn }) =>
+  withdrawn && h("span.chip.then", { title: "Undone: no longer searched, given or learned" }, "withdrawn");
+
+/** Return a tool call with its arguments and its result. Both stay as they were written: parsing would round numbers. */
+function renderCall({ name, arguments: args, result }, renderExtra) {
+  const classes = ["div.result", result?.id === route.id && "chosen", result?.stored > (route.at ?? Infinity) && "later"];
+  return h(
+    "section.call",
+    h("div.from", h("span", "Tool call: ", h("b", userText(name || "unnamed")))),
+    renderData(args),
+    result
+      ? h(
+          classes.filter(Boolean).join("."),
+          { "data-id": result.id },
+          h("div.from", h("span", RESULT), renderWithdrawn(result), renderExtra(result)),
+          renderData(result.text),
+        )
+      : h("p.from", "No result is stored."),
+  );
+}
+
+function renderData(text) {
+  const block = h("pre.data", userText(shorten(text, LONG_DATA)));
+  const showAll = () => fill(block, userText(text));
+  if (text.length > LONG_DATA) block.append(" ", h("button.link", { onclick: showAll }, "Show all"));
+  return block;
+}
+
+function renderBody({ text, technical, calls }) {
+  if (calls?.length && (technical || !text)) return null;
+  if (calls && !text) return h("div.bubble.quiet", "No words.");
   if (technical) return h("details.technical", h("summary", technical), h("pre.code", text));
   const body = h("div.said");
   let whole = text.length <= LONG;
@@ -98,7 +132,7 @@ export function labelTechnical({ role, metadata }) {
   // The OpenAI Agents adapter keeps its items in the metadata.
   const item = parseJson(metadata.item);
   const type = typeof item?.type === "string" ? item.type : "";
-  if (role === "tool" || type.endsWith("_output")) return "Tool result";
+  if (role === "tool" || type.endsWith("_output")) return RESULT;
   if (role === "system") return "Instructions";
   if (type.endsWith("_call")) return typeof item.name === "string" ? `Tool call: ${item.name}` : "Tool call";
   return type === "reasoning" ? "Reasoning" : null;

@@ -1,6 +1,7 @@
 /* One person, as one agent knows them: memories, conversations, changes and reads. */
 
 import { renderConversations, renderSessions, selectSessions } from "../conversations/list.js";
+import { renderTrialButton } from "../conversations/trial.js";
 import { request } from "../frame/api.js";
 import { $, downloadJson, fill, h, renderRow, showToast, userText } from "../frame/dom.js";
 import { formatActor, plural, shorten } from "../frame/format.js";
@@ -110,6 +111,7 @@ function renderTitle(owner, news) {
     h("span.gap"),
     h(
       "div.tools",
+      agent && renderTrialButton(owner),
       h("button.little", { onclick: () => addMemory(owner) }, "Add memory…"),
       agent && hasRight("auditor") && h("button.little", { onclick: () => undoWriter(owner) }, "Undo…"),
       agent && h("button.little", { onclick: () => forgetMatches(owner) }, "Forget one thing…"),

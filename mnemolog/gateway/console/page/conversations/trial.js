@@ -1,0 +1,64 @@
+/* The context that a trial question would get. The question is put into no address, and the server stores nothing of it. */
+
+import { request } from "../frame/api.js";
+import { fill, h, renderSection, userText } from "../frame/dom.js";
+import { plural } from "../frame/format.js";
+import { renderField, renderLater } from "../frame/forms.js";
+import { showPane } from "../frame/frame.js";
+import { renderItem } from "./given.js";
+
+const DEFAULT_BUDGET = 1000;
+
+/** Return the button that opens the form. Without a `conversation`, the question would begin a new one. */
+export const renderTrialButton = (owner, conversation) =>
+  h("button.little", { onclick: () => showTrial(owner, conversation) }, "Try a question");
+
+function showTrial(owner, conversation) {
+  const question = h("textarea", { rows: 3, required: true, dir: "auto", autocomplete: "off" });
+  const budget = h("input", { type: "number", min: 0, max: 1_000_000, value: DEFAULT_BUDGET, required: true });
+  const result = h("div.trial");
+  function onsubmit(event) {
+    event.preventDefault();
+    const body = { query: question.value, budget: budget.valueAsNumber, conversation };
+    fill(
+      result,
+      renderLater(() => loadContext(owner, body)),
+    );
+  }
+  const form = h(
+    "form.trial",
+    { onsubmit },
+    h(
+      "p.quiet.small",
+      conversation
+        ? "What a turn would recall now for the next question of this conversation, apart from its last ten messages."
+        : "What a turn would recall now for the first question of a new conversation.",
+      " No model is asked, and the question is not stored.",
+    ),
+    renderField("Question", question),
+    renderField("Budget in tokens", budget),
+    h("button.main", "Show the context"),
+  );
+  showPane([form, result], "Try a question");
+  question.focus();
+}
+
+async function loadContext(owner, body) {
+  const { user, agent } = owner;
+  const context = await request("context", { method: "POST", body: { ...body, user, agent } });
+  const { text, items, tokens, missing, pinned_omitted: omitted } = context;
+  return [
+    h(
+      "p.note",
+      { role: "status" },
+      items.length ? `${plural(items.length, "item")} in ${plural(tokens, "token")}.` : "The context would be empty.",
+      omitted > 0 && ` The budget has no room for ${plural(omitted, "pinned memory", "pinned memories")}.`,
+      missing > 0 && ` Only the words of ${plural(missing, "text")} were compared. Try again shortly.`,
+    ),
+    renderSection(
+      "Recalled",
+      items.map((item) => renderItem(owner, { ...item, user, agent })),
+    ),
+    text && h("section.technical", h("h3", "As the model would get it"), h("pre.code", userText(text))),
+  ];
+}

@@ -1,0 +1,118 @@
+"""The console shows a turn with its tool calls, and the context for a trial question, of which nothing is stored."""
+
+import json
+
+import pytest
+
+from mnemolog import Memory
+from tests.support.browser.house import House
+from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
+
+# ruff: noqa: F811 -- arguments name the imported fixture
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def house(browser, tmp_path_factory):
+    del browser
+    with House(tmp_path_factory.mktemp("turns"), usage="queries") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def memory(house):
+    with Memory(house.server.url, token=house.token(name="support-bot")) as client:
+        yield client
+
+
+def read_texts(tab, selector):
+    return tab.eval(f"[...document.querySelectorAll({selector!r})].map((node) => node.textContent)")
+
+
+def read_calls(tab):
+    read = "(call) => [...call.querySelectorAll('b, .data')].map((node) => node.textContent)"
+    return tab.eval(f"[...document.querySelectorAll('.call')].map({read})")
+
+
+def use(call_id, name, **arguments):
+    return {"type": "tool_use", "id": call_id, "name": name, "input": arguments}
+
+
+def test_each_call_has_its_arguments_and_its_own_result(tab, memory):
+    talk = memory.conversation("order", user="ann")
+    turn = talk.begin_turn("Where are my parcels?")
+    calls = [use("a", "track", id=2**60 + 1), use("b", "track", id=MARKUP), use("c", MARKUP)]
+    turn.finish([{"type": "text", "text": "Let me look."}, *calls])
+    talk.add_results(turn, {"b": f"Lost {MARKUP}", "a": "In Oslo"})
+    turn.finish({"role": "assistant", "tool_calls": [{"function": {"name": "read_log", "arguments": {}}}]})
+    log = "Scanned. " * 200 + "The end."
+    talk.add_results(turn, {"read_log": log})
+    turn.finish("One is in Oslo.")
+    visit(tab, "talk/ann/assistant/order")
+    assert "The end." not in tab.text()
+    tab.click("Show all", ".call button")
+    assert read_calls(tab) == [
+        ["track", f'{{"id": {2**60 + 1}}}', "In Oslo"],
+        ["track", f'{{"id": "{MARKUP}"}}', f"Lost {MARKUP}"],
+        [MARKUP, "{}"],
+        ["read_log", "{}", log],
+    ]
+    assert read_texts(tab, ".bubble") == ["Where are my parcels?", "Let me look.", "One is in Oslo."]
+    tab.click("Why did it say that?", ".turn:last-child button")
+    tab.see("Tool calls in this turn")
+    tab.click("In Oslo", "aside a")
+    tab.until("document.querySelector('.result.chosen')?.textContent.includes('In Oslo')")
+    tab.size(320, 640)
+    assert tab.eval("document.querySelector('main').scrollWidth <= 320")
+    tab.size(1280, 860)
+    tab.click("Erase…", ".result.chosen button")
+    tab.until("document.querySelector('dialog')?.textContent.includes('In Oslo')")
+
+
+def test_an_answer_stands_under_its_question_and_a_question_is_pending_until_a_reply(tab, memory):
+    talk = memory.conversation("guarded", user="bea")
+    first = talk.begin_turn("First?").finish("Old.")
+    talk.begin_turn("Stopped?", pending=True)
+    talk.begin_turn("Passed?", pending=True).finish("Yes.")
+    talk.regenerate(first.id).finish("New.")
+    visit(tab, "talk/bea/assistant/guarded")
+    assert read_texts(tab, ".bubble") == ["First?", "New.", "Stopped?", "Passed?", "Yes."]
+    assert (read_texts(tab, ".pending .bubble"), read_texts(tab, ".talk .chip")) == (["Stopped?"], ["pending"])
+    tab.click("Why did it say that?", ".turn:last-child button")
+    tab.see("Earlier in this chat")
+    assert read_texts(tab, ".earlier a") == ["First?"]  # The new answer came later, and no model saw the stopped one.
+
+
+def test_why_shows_the_opening_and_the_end_of_a_long_chat(tab, memory):
+    talk = memory.conversation("trip", user="cem")
+    texts = [f"Message {number} {MARKUP}" for number in range(20)]
+    talk.add_many([{"role": ("user", "assistant")[number % 2], "text": text} for number, text in enumerate(texts)])
+    talk.begin_turn("Write the itinerary.").finish("Day one.")
+    visit(tab, "talk/cem/assistant/trip")
+    tab.click("Why did it say that?", ".turn:last-child button")
+    tab.see("8 more messages")
+    assert read_texts(tab, ".earlier a") == texts[:2] + texts[-10:]
+
+
+def test_a_trial_question_shows_its_context_and_leaves_only_a_count(tab, house, memory):
+    memory.add(f"Dora is allergic to peanuts. {MARKUP}", user="dora")
+    memory.conversation("dinner", user="dora").add("user", "I had peanuts in a satay once.")
+    question = "Is Dora allergic to peanuts in a satay, quokkaberry?"
+
+    def ask(place):
+        visit(tab, place)
+        tab.click("Try a question", "button")
+        tab.write(question)
+        tab.click("Show the context", "button")
+        tab.see("As the model would get it")
+        return read_texts(tab, "aside pre")[0]
+
+    shown = ask("person/dora")
+    assert ("allergic to peanuts" in shown, "satay once" in shown) == (True, True)
+    assert "satay once" not in ask("talk/dora/assistant/dinner")
+    visit(tab, "person/dora/assistant/reads")
+    tab.see("inspection")
+    assert "quokkaberry" not in json.dumps([tab.text(), tab.asked(), memory.export(user="dora")], default=str)
+    assert not [path for path in house.folder.rglob("*") if path.is_file() and b"quokkaberry" in path.read_bytes()]
+    assert shown == memory.context(question, user="dora").text
+    assert "quokkaberry" in json.dumps(memory.export(user="dora"), default=str)  # An agent's search is recorded.
