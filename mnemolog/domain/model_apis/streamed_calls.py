@@ -15,7 +15,6 @@ from mnemolog.domain.model_apis.replies import find_message, list_parts
 
 _INDEX_FIELDS = ("index", "output_index", "contentBlockIndex")
 _PIECE_FIELDS = ("delta", "toolUse", "partial_json", "arguments", "input", "inputTextDelta", "argsTextDelta")
-_HISTORY_FIELDS = ("automatic_function_calling_history", "automaticFunctionCallingHistory")
 
 
 @dataclass
@@ -51,16 +50,17 @@ class _Drafts:
     def add_event(self, event: Item) -> None:
         name, payload = open_event(event)
         index = _get_index(payload) if name else None
-        if read_event(event):
-            self.all.append(_Draft({**NEXT_STEP}))
+        if name and read_event(event):
+            self._add_item(NEXT_STEP, index)
             return
         message = find_message(payload)
         # LangChain's chunks also have a guess at the whole call, and the provider's own pieces.
         fragments = calls.list_field_calls(message, ["tool_call_chunks"])
-        if name and (calls.is_call(payload) or calls.is_result(payload)):
+        wraps_calls = is_piece(name) and calls.list_field_calls(message)
+        if name and not wraps_calls and (calls.is_call(payload) or calls.is_result(payload)):
             items = [payload]  # Nothing inside its arguments or its output is a call.
         else:
-            items = [] if fragments else [*_find_items(event, message)]
+            items = [] if fragments else [*_find_items(name, payload, message)]
             fragments = fragments or calls.list_field_calls(message)
         for item in items:
             self._add_item(item, index)
@@ -70,7 +70,10 @@ class _Drafts:
             self._add_piece(payload, index)
 
     def _add_item(self, item: Item, index: int | None) -> None:
-        if calls.is_result(item) or not calls.is_call(item):
+        if item is NEXT_STEP:
+            if self.all and self.all[-1].item != NEXT_STEP:
+                self.all.append(_Draft({**item}))
+        elif calls.is_result(item):
             self.all.append(_Draft({**item}))
         elif not (call_id := calls.get_id(item)) or str(item.get("type")).endswith(("chunk", "delta")):
             self._add_fragment(item, index)
@@ -122,23 +125,28 @@ def join_streamed_calls(events: Sequence[Any]) -> list[dict[str, Any]]:
     return [calls.format_call(call) for call in open_calls if call["name"]]
 
 
-def _find_items(event: Item, message: Item) -> Iterator[Item]:
+def _find_items(name: str, event: Item, message: Item) -> Iterator[Item]:
     """Yield the calls and results in an event's fields and in its message, and a new step for any words."""
-    name, payload = open_event(event)
-    holders = [*payload.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
-    for field_name in _HISTORY_FIELDS:  # Google's client has run the calls whose results end this history.
-        match event.get(field_name):
-            case [*_, {"parts": [*parts]}]:
-                holders += [part for part in map(calls.unwrap, parts) if calls.is_result(part)]
-            case _:
-                pass
+    holders = [*event.values()] if name and not is_piece(name) and not name.startswith(("data-", "raw")) else []
+    parts = list_parts(message)
+    if any(map(get_text, parts)):
+        holders += _list_past_results(event)
     if message.get("role") == "tool":
         holders.append(message)
-    for part in (*holders, *list_parts(message)):
-        if calls.is_call(item := calls.unwrap(part)) or calls.is_result(item):
+    for part in (*holders, *parts):
+        if (item := calls.unwrap(part)) and (calls.is_call(item) or calls.is_result(item)):
             yield item
         elif name == "start-step" or (not name and get_text(part)):
             yield NEXT_STEP
+
+
+def _list_past_results(chunk: Item) -> list[Item]:
+    """Return the results of the calls that Google's client has run itself, and of which it attaches a history."""
+    history = chunk.get("automatic_function_calling_history") or chunk.get("automaticFunctionCallingHistory")
+    if not isinstance(history, list):
+        return []
+    messages = (find_message({**content, "role": "model"}) for content in history if isinstance(content, Mapping))
+    return [item for message in messages for item in map(calls.unwrap, list_parts(message)) if calls.is_result(item)]
 
 
 def _begins_another_call(fragment: Item, draft: _Draft, *, is_whole: bool) -> bool:

@@ -242,6 +242,16 @@ def test_the_older_and_the_custom_calls_of_chat_completions_are_found():
     assert read_calls({"role": "assistant", "tool_calls": [custom]}) == [("a", "sql", "SELECT 1")]
 
 
+def test_events_may_wrap_the_pieces_of_openais_form_as_coheres_do():
+    def wrap(kind, **call):
+        return {"type": f"tool-call-{kind}", "index": 0, "delta": {"message": {"tool_calls": call}}}
+
+    pieces = [wrap("delta", function={"arguments": piece}) for piece in cut({"city": "Oslo"})]
+    assert read_calls([wrap("start", id="a", function={"name": "track"}), *pieces]) == [
+        ("a", "track", {"city": "Oslo"})
+    ]
+
+
 def test_gemini_streams_arguments_by_their_paths_and_its_client_may_run_the_call():
     def respond(part, **more):
         return {"candidates": [{"content": {"role": "model", "parts": [part]}}], **more}
@@ -251,6 +261,7 @@ def test_gemini_streams_arguments_by_their_paths_and_its_client_may_run_the_call
     chunks = [respond({"functionCall": piece}) for piece in pieces]
     assert read_calls(chunks) == [("", "track", {"city": "Oslo"})]
     history = [{"role": "user", "parts": [{"function_response": {"name": "track", "response": {}}}]}]
+    history.append({"role": "model", "parts": [{"text": "In Oslo."}]})
     assert read_calls([*chunks, respond({"text": "In Oslo."}, automatic_function_calling_history=history)]) == []
 
 
