@@ -10,6 +10,7 @@ import random
 import re
 import subprocess
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import httpx
@@ -17,6 +18,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.model_clients.scripted_apis import ANSWER, serve_apis
+from tests.support.model_clients.scripted_calls import CALLS, RESULT, WORDS
 from tests.support.sdk.servers import Embedded
 from tests.support.waiting import until
 
@@ -60,6 +62,26 @@ def test_all_that_the_real_clients_return_is_stored_as_the_person_read_it(tmp_pa
     assert texts == {client: [ANSWER] * max(len(stored), 5) for client, stored in texts.items()}
     for request in map(json.dumps, requests):
         assert (request.count("Be brief."), request.count("Welcome!"), request.count("What is my word?")) == (1, 1, 1)
+
+
+def test_a_tool_loop_with_each_real_client_is_stored_and_the_next_turn_has_its_results(tmp_path):
+    with Embedded(tmp_path, tmp_path).serve(model="hashing") as server, serve_apis() as (url, requests):
+        token = server.operate("tokens", "create")["token"]
+        run_program("run_tool_loops.py", tmp_path, server.url, token, url)
+        names = json.loads((tmp_path / "loops.json").read_text())
+        with Memory(server.url, token=token) as memory:
+            transcripts = {name: memory.conversation(name, user=name).messages() for name in names}
+    assert len(transcripts) == 19
+    results = [f"{RESULT}-1", f"{RESULT}-2"]
+    for name, messages in transcripts.items():
+        texts = ["Where are my orders?", WORDS, *results, ANSWER, "What were the numbers?", ANSWER]
+        assert [message.text for message in messages] == texts, name
+        has_ids = not name.startswith(("google", "ollama"))
+        calls = [(call.id, call.name, json.loads(call.arguments)) for message in messages for call in message.calls]
+        assert calls == [(call_id if has_ids else "", *call) for call_id, *call in CALLS], name
+        assert "Be brief." not in json.dumps([message.metadata for message in messages]), name
+    following = [request for request in map(json.dumps, requests) if "What were the numbers?" in request]
+    assert [[request.count(result) for result in results] for request in following] == [[1, 1]] * len(names)
 
 
 @contextmanager
@@ -127,3 +149,58 @@ def test_llama_cpp_refuses_no_request_of_a_long_untidy_chat(template, tmp_path):
                 answer(talk.regenerate(message.id, instructions="Be brief."))
             elif habit == "delete":
                 talk.delete_message(turn.question.id)
+
+
+@pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
+def test_llama_cpp_refuses_no_window_with_steps_cuts_and_dates(tmp_path):
+    dice = random.Random(2)
+    habits = [
+        "answer",
+        "leave",
+        "call",
+        "call",
+        "unfinished call",
+        "long",
+        "pending",
+        "edit",
+        "regenerate",
+        "delete",
+    ] * 4
+    dice.shuffle(habits)
+    now = datetime.now(UTC)
+    with serve_model(tmp_path, STRICT) as ask, Memory(":memory:", model="hashing") as memory:
+        memory.add("Ann has a cat.", user="ann", pinned=True)
+        talk = memory.conversation("chat", user="ann")
+        talk.add("assistant", "Hello! How can I help?", created=now - timedelta(days=9))
+        talk.add("user", "I plan a trip.", created=now - timedelta(days=9))
+        prompts = []
+
+        def answer(turn):
+            response = ask(turn.messages)
+            assert response.status_code == 200, (response.text, turn.messages)
+            prompts.append(json.dumps(turn.messages, ensure_ascii=False))
+            return response.json()
+
+        for number, habit in enumerate(habits):
+            options = {"instructions": "Be brief.", "budget": 200, "window": dice.choice([256, 400, 700])}
+            question = f"What about number {number}?" + " It is a long story." * 100 * (habit == "long")
+            content = question if number % 3 else [{"type": "text", "text": question}]
+            turn = talk.begin_turn(content, pending=habit == "pending", **options)
+            if habit == "edit":
+                turn = talk.begin_turn(f"No, number {number + 1}.", edits=turn.question.id, **options)
+            reply = answer(turn)
+            if habit.endswith("call"):
+                turn.finish({"role": "assistant", "content": dice.choice([None, "I will look."]), "tool_calls": [CALL]})
+            if habit == "call":
+                talk.add_results(turn, {"c1": RESULT + " and so on" * dice.choice([0, 200])})
+            if habit in {"leave", "pending", "unfinished call"}:
+                continue
+            message = turn.finish(reply)
+            if habit == "regenerate":
+                again = talk.regenerate(message.id, **options)
+                again.finish(answer(again))
+            elif habit == "delete":
+                talk.delete_message(turn.question.id)
+    assert all("I plan a trip." in prompt and f"[{now - timedelta(days=9):%Y-%m-%d}]" in prompt for prompt in prompts)
+    assert any(RESULT in prompt for prompt in prompts)
+    assert any(0 < prompt.count("It is a long story.") < 90 for prompt in prompts)

@@ -1,9 +1,14 @@
-"""A server on loopback that gives one answer, after a thought, in the wire format of each model API."""
+"""A server on loopback that gives one answer, after a thought, in the wire format of each model API.
+
+A request with tools gets calls instead, unless it has their result.
+"""
 
 import json
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from tests.support.model_clients import scripted_calls
 
 PIECES = ["Your word", " is hun", "ter", "2.\n", "Grüße!"]
 ANSWER = "".join(PIECES)
@@ -98,7 +103,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
         self.server.requests.append(request)
-        whole, chunks = next(script for path, script in SCRIPTS.items() if path in self.path)
+        needs_result = request.get("tools") and scripted_calls.RESULT not in json.dumps(request)
+        scripts = scripted_calls.SCRIPTS if needs_result else SCRIPTS
+        whole, chunks = next(script for path, script in scripts.items() if path in self.path)
         if not request.get("stream") and "streamGenerate" not in self.path:
             media_type, body = "application/json", json.dumps(whole)
         elif self.path == "/api/chat":
