@@ -10,7 +10,7 @@ from mnemolog.api import USER_HEADER, USER_PREFIX
 from mnemolog.gateway.datarobot.formats import Detail
 from mnemolog.gateway.model_schemas import COMPONENTS, describe_result, replace_refs
 from mnemolog.gateway.openapi_examples import EXAMPLES
-from mnemolog.gateway.openapi_prompts import ANSWER, PROMPT_MESSAGE
+from mnemolog.gateway.openapi_prompts import adapt_request, adapt_result
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.gateway.responses import PROBLEM, speaks_datarobot, speaks_native
 from mnemolog.gateway.sap.formats import Error
@@ -25,7 +25,6 @@ and other people's ids get 404.
 
 A list returns one page of `items`. Send its `next` as `after` to get the next page. On the last, `next` is null."""
 _TEXT = {"type": "string"}
-_OWN_SCHEMAS = {"PromptMessage": PROMPT_MESSAGE}
 _PATH_PARAMETER = re.compile(r"{(\w+)}")
 _READ = Parameter("Mnemolog-Position", "wait until reads show this position of an earlier write", _TEXT, "header")
 _WRITE = Parameter("Idempotency-Key", "makes a repeat of this write safe for 24 hours", _TEXT, "header")
@@ -110,9 +109,7 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
             content[media] = {"schema": _lift_refs(body), "example": example}
         description["requestBody"] = {"content": content}
     elif operation.body is not None:
-        body = dict(operation.body)
-        if "answer" in body.get("properties", ()):
-            body["properties"] = body["properties"] | {"answer": ANSWER}
+        body = adapt_request(dict(operation.body))
         schemas |= _lift_refs(body.pop("$defs", {}))
         content = {"schema": _lift_refs(body), "example": operation.example}
         description["requestBody"] = {"content": {"application/json": content}}
@@ -126,7 +123,7 @@ def _add_result(model: type, schemas: dict[str, Any]) -> str:
     """Add the schemas of a result to the components, and return its name."""
     name, components = describe_result(model)
     for title, schema in components.items():
-        component = _OWN_SCHEMAS.get(title, schema) | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
+        component = adapt_result(title, schema) | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})
         if schemas.setdefault(title, component) != component:
             message = f"two schemas are named {title}; give one of the models another title"
             raise ValueError(message)

@@ -1,4 +1,4 @@
-"""Schemas for what passes between a turn and a model, written so that generated types fit OpenAI's package.
+"""Schemas for what passes between a turn and a model, written so that generated types fit the models' packages.
 
 The models of the service take any part and any reply. Types made from those would need a cast on both ways.
 """
@@ -26,7 +26,7 @@ _PARTS = [
         "file", {"type": "object", "properties": dict.fromkeys(("file_id", "file_data", "filename"), _TEXT)}
     ),
 ]
-PROMPT_MESSAGE: Schema = {
+_PROMPT_MESSAGE: Schema = {
     "title": "PromptMessage",
     "description": "A message as model APIs take it. Only the question can have parts, and they come back as they were "
     "sent. OpenAI's parts are listed here; a question in the form of another API keeps that form.",
@@ -38,5 +38,41 @@ PROMPT_MESSAGE: Schema = {
         ),
     ],
 }
-ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
+_DIALOGUE: Schema = {
+    "description": "`messages` without the system message. Only text parts are listed here, since the packages of "
+    "OpenAI, Anthropic and Vercel agree on those; a question's other parts come back as they were sent.",
+    "type": "array",
+    "items": {
+        "anyOf": [
+            _describe_object(role={"const": "assistant"}, content=_TEXT),
+            _describe_object(role={"const": "user"}, content={"anyOf": [_TEXT, {"type": "array", "items": _PARTS[0]}]}),
+        ]
+    },
+}
+_ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
 """It names no type, because TypeScript does not take an SDK's interface for an object with arbitrary keys."""
+_HELD_FIELDS: Schema = {
+    "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are understood, too"},
+    "content": {"description": "in place of `text`: a text or a list of parts, as model APIs have it"},
+    "tool_calls": {"description": "the calls of an assistant's message, as OpenAI's protocol has them"},
+    "tool_call_id": _TEXT,
+}
+
+
+def adapt_request(schema: Schema) -> Schema:
+    """Return the schema of a request, such that it takes a model's reply or a history as an SDK types it."""
+    fields = dict(schema.get("properties", {}))
+    if "answer" in fields:
+        return schema | {"properties": fields | {"answer": _ANSWER}}
+    if schema.get("title") == "HeldMessages":
+        held = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
+        held |= {"properties": held["properties"] | _HELD_FIELDS, "required": ["role"]}
+        return schema | {"properties": fields | {"messages": fields["messages"] | {"items": held}}}
+    return schema
+
+
+def adapt_result(title: str, schema: Schema) -> Schema:
+    """Return the schema of a result's component, such that an SDK takes the prompt in it."""
+    if title == "BegunTurn":
+        return schema | {"properties": schema["properties"] | {"dialogue": _DIALOGUE}}
+    return _PROMPT_MESSAGE if title == "PromptMessage" else schema

@@ -44,7 +44,8 @@ def test_the_requests_work_as_typed(run_script, tmp_path):
     assert re.search(r'"items":\[[^\]]*"Try an Assam\..*"Which tea shall I buy\?"', printed)
     assert "did you mean `user`?" in printed
     repeated = json.loads((tmp_path / "turn.json").read_text())
-    assert re.match(r"Be brief\.\n\n<recalled .*Ann likes tea\.", repeated["messages"][0]["content"], re.DOTALL)
+    assert re.match(r"<recalled .*Ann likes tea\.", repeated["dialogue"][0]["content"], re.DOTALL)
+    assert repeated["messages"] == [{"role": "system", "content": repeated["system"]}, *repeated["dialogue"]]
     assert (repeated["answer"]["text"], len(repeated["answer"]["given"])) == ("Try an Assam.", 1)
 
 
@@ -62,22 +63,36 @@ def test_the_turn_as_typed_brings_back_nothing_that_was_erased_meanwhile(run_scr
 
 
 @pytest.mark.skipif("TEST_TYPESCRIPT" not in os.environ, reason="TEST_TYPESCRIPT names no folder with the npm packages")
-def test_generated_types_pass_tsc_for_a_whole_turn_with_openais_package(run_script, tmp_path):
-    install, script = TYPESCRIPT.split("\n", 1)
+def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_and_vercel(run_script, tmp_path):
+    install, script = re.sub(r"\\\n +", "", TYPESCRIPT).split("\n", 1)
     assert install.removeprefix("npm install ") in (ROOT / ".ci" / "run").read_text("utf-8")
     (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
     (tmp_path / "package.json").write_text("{}")
-    (tmp_path / "app.mts").write_text(*read_programs("http.md", "ts"))
-    replies = iter(["You do.", "Yes, you like tea."])
+    more = (ROOT / "tests/support/typescript/more.mts").read_text("utf-8")
+    (tmp_path / "app.mts").write_text("".join([*read_programs("http.md", "ts"), more]))
+    call = {"id": "c1", "type": "function", "function": {"name": "list_teas", "arguments": "{}"}}
+    texts = ["Assam and Sencha.", "We have Assam and Sencha."]
+    replies = iter([{"content": None, "tool_calls": [call]}, *({"content": text} for text in texts)])
     with models.serving() as model:
 
         def reply(request):
-            body = {"choices": [{"message": {"role": "assistant", "content": next(replies), "refusal": None}}]}
+            body = {"choices": [{"message": {"role": "assistant", "refusal": None, **next(replies)}}]}
             models.written(request, 200, json.dumps(body).encode(), **{"content-type": "application/json"})
 
         model.says = reply
         printed = run_script(script, OPENAI_BASE_URL=model.url, OPENAI_API_KEY="unused", MODEL="any")
-    assert printed.endswith(*read_programs("http.md", "text"))
+    (shown,) = read_programs("http.md", "text")
+    assert shown in printed
+    assert model.questions[1] == "Assam, Sencha"
+    assert printed.partition(shown)[2].splitlines() == [
+        "2 user",
+        "Green tea.",
+        '["Let me look. ",["stock(Assam)"],false]',
+        '["Let me look. Three tins.",[],false]',
+        "unknown,unknown",
+        "stored,stored",
+        "true",
+    ]
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")

@@ -53,7 +53,9 @@ def described(server: ServerProcess, path: Path, ids: dict[str, list[Any]]) -> P
                 if parameter["in"] == "path" and parameter["name"] in ids:
                     parameter["schema"] = {"enum": ids[parameter["name"]]}
     # A question's parts come back as they were sent, also those that OpenAI's protocol does not have.
-    document["components"]["schemas"]["PromptMessage"]["anyOf"][-1]["properties"]["content"]["anyOf"][-1].pop("items")
+    schemas = document["components"]["schemas"]
+    for message in (schemas["PromptMessage"], schemas["BegunTurn"]["properties"]["dialogue"]["items"]):
+        message["anyOf"][-1]["properties"]["content"]["anyOf"][-1].pop("items")
     path.write_text(json.dumps(document))
     return path
 
