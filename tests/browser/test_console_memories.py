@@ -195,7 +195,8 @@ def test_a_guess_uses_its_turn_and_no_search_of_an_operator(tab, house, token, m
     visit(tab, "talk/nina/assistant/dinner")
     tab.press_on("document.querySelectorAll('.turn button:not(.erase)')[1]")
     pane = read_pane(tab, "Reconstructed.")
-    assert re.findall("address|Can I eat|Cancel|88213|Allergic", pane) == ["Can I eat", "Allergic"]
+    shown = re.findall("address|Can I eat|Cancel|88213|Allergic|Earlier in this chat", pane)
+    assert shown == ["Can I eat", "Allergic", "Earlier in this chat", "address"]
     tab.go(house.link())
     tab.see("Changed")
     usage = "fetch('/console/api/audit/usage?invokerID=nina', { headers: { 'X-Console': '1' } })"
