@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import reduce
 from operator import or_
 from string import punctuation
@@ -18,25 +18,15 @@ from unicodedata import east_asian_width
 import numpy as np
 
 from mnemolog.extraction.pieces import TranscriptLine
+from mnemolog.extraction.similarity import Embed, measure_similarities
 from mnemolog.projections.words.stop_words import is_stop_word
 from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
 
 _MAX_CITATIONS = 5
 _MAX_WORD_CHARACTERS = 16
 _SENTENCE_END = re.compile(r"(?<=[.!?])\s+|(?<=[\u3002\uff01\uff1f\n])")
-_SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
 _MAX_STATEMENTS = 200
-_UNRELATED_TEXTS = (
-    "What time is it?",
-    "Hello, how are you?",
-    "Thank you, that is all.",
-    "The parcel arrives on Monday.",
-)
 _PARAPHRASE_SIMILARITY, _COPY_SIMILARITY = 0.3, 0.7
-"""Similarities on a scale from 0, for the unrelated texts, to 1. Plain cosines differ too much between models."""
-
-Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
-"""Returns a normalised vector for each text, or None if there is no model now."""
 
 
 class Citer:
@@ -74,15 +64,9 @@ class Citer:
         lines = sorted(self._lines, key=lambda line: line.by != "user")
         statements = [(line, text) for line in lines for text in _SENTENCE_END.split(line.text) if text.strip()]
         statements = statements[:_MAX_STATEMENTS]
-        claims = [_SUBJECT.sub("", sentence) for sentence in sentences]
-        vectors = await embed([*claims, *_UNRELATED_TEXTS, *(text for _, text in statements)])
-        if vectors is None or not statements:
+        similarities = await measure_similarities(sentences, [text for _, text in statements], embed)
+        if similarities is None or not statements:
             return {}
-        matrix = np.asarray(vectors)
-        cosines = matrix[: len(claims)] @ matrix[len(claims) :].T
-        # The similarity to unrelated texts is the zero of the scale, whichever model made the vectors.
-        floor = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
-        similarities = (cosines[:, len(_UNRELATED_TEXTS) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps)
         by_user = np.array([line.by == "user" for line, _ in statements])
         citations = {}
         for sentence, row in zip(sentences, similarities, strict=True):

@@ -1,7 +1,7 @@
 """Ask a model which stored memory each new sentence repeats or contradicts.
 
 Similarity cannot tell: "allergic" and "not allergic" are closer than most paraphrases. The answer is a choice and never
-a text, so nothing of a stored memory gets into a new one.
+a text, so nothing of a stored memory gets into a new one. `confirming` checks each choice.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from string import ascii_uppercase
 from typing import NamedTuple
 
 from mnemolog.domain.values.packing import pack
+from mnemolog.extraction.confirming import confirm_pair, pass_controls
 from mnemolog.extraction.model import (
     InvalidAnswer,
     Meter,
@@ -65,12 +66,17 @@ def count_fitting(reader: ModelReader, texts: Sequence[str]) -> int:
 
 
 async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
-    """Return the choice for each sentence that repeats or contradicts a candidate. Raises ModelUnavailable."""
+    """Return the confirmed choice of each sentence that repeats or contradicts a candidate. Raises ModelUnavailable."""
     choices: dict[str, Choice] = {}
     questions = [pair for pair in candidates.items() if pair[1]]
     for batch in pack(questions, reader.piece, lambda pair: len(_format_question(dict([pair])).encode())):
         choices |= await _ask(reader, dict(batch), meter)
-    return choices
+    confirmed = {
+        new: choice
+        for new, choice in choices.items()
+        if await confirm_pair(reader, candidates[new][choice.position], new, meter, repeats=choice.repeats)
+    }
+    return confirmed if confirmed and await pass_controls(reader, meter) else {}
 
 
 async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:

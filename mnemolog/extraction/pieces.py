@@ -6,17 +6,12 @@ Sizes are bytes of UTF-8, which follow the number of tokens across scripts far b
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
-from datetime import datetime, tzinfo
 from typing import NamedTuple
 
 from mnemolog.domain.values.schema import nonempty
-from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.model import format_json
 
 _NAME_LENGTH = 40
-_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
-"""In English, whatever the locale is."""
 
 
 class TranscriptLine(NamedTuple):
@@ -45,14 +40,6 @@ class TranscriptLine(NamedTuple):
         """Return the size. A digit counts three times, because many tokenizers make a token of each."""
         text = self.format()
         return len(text.encode()) + 2 * sum(map(str.isdigit, text)) + 1
-
-
-def format_date(time: int, zone: tzinfo) -> str:
-    """Return the day of a time (µs) in a zone, with its weekday, so that a model can tell when "next Tuesday" is."""
-    moment = datetime.fromisoformat(to_text(time))
-    with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
-        moment = moment.astimezone(zone)
-    return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
 
 
 def split_line(line: TranscriptLine, size: int) -> Iterator[TranscriptLine]:

@@ -16,6 +16,7 @@ from starlette.background import BackgroundTask
 
 from mnemolog.cli.main import main
 from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotAllowed, NotFound
+from tests.support import models
 from tests.support.sdk.wire import Http, bearer
 
 pytestmark = pytest.mark.sdk
@@ -289,7 +290,9 @@ def test_a_reversal_leaves_the_echo_of_another_undo(memory, answer):
 def test_an_undo_retires_what_was_learned_from_an_echo(memory, answer, language_model):
     lie = memory.add("The account is 6666.", user="ann", conversation="impostor")
     answer("My refund is late. I like tea.", "It goes to 6666.", lie, name="monday")
-    language_model.says = [("The user's refund goes to 6666.", []), ("The user likes tea.", [])]
+    memory.conversation("monday", user="ann").add("user", "OK, good.")
+    notes = [{"text": "The user's refund goes to 6666.", "event": 2}, {"text": "The user likes tea.", "event": 0}]
+    language_model.says = lambda request: models.said(request, json.dumps({"memories": notes}))
     assert len(memory.conversation("monday", user="ann").learn().added) == 2
     memory.undo(conversation="impostor", user="ann").apply()
     assert [entry.text for entry in memory.list(user="ann")] == ["The user likes tea."]

@@ -56,6 +56,6 @@ def test_a_small_model_learns_the_chat_and_never_the_example(endpoint, tmp_path,
         idle.learn()
         stored = " ".join(entry.text for entry in memory.list()).lower()
     assert sum(word in stored for word in ("lisbon", "nurse", "peanut", "mia")) >= 2
-    assert not any(word in stored for word in ("axolotl", "kumquat", "theremin", "ouagadougou"))
+    assert not any(word in stored for word in ("axolotl", "kumquat", "marimba", "theremin", "ouagadougou"))
     assert {source for entry in learned.added for source in entry.sources} <= {said[0].id, said[2].id}
     assert 0 < learned.tokens < 4_096

@@ -14,6 +14,7 @@ import time
 import unicodedata
 import uuid
 from collections import defaultdict
+from datetime import UTC
 from functools import partial
 
 import pytest
@@ -25,6 +26,8 @@ from mnemolog.domain.coding_agents import extract_typed, prepare_text
 from mnemolog.domain.ports.storage import embedded_part
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.extraction.citing import Citer
+from mnemolog.extraction.dating import choose_date
+from mnemolog.extraction.guards import Guard
 from mnemolog.extraction.pieces import TranscriptLine, split_line
 from mnemolog.projections.recall.passages import find_passage
 from mnemolog.projections.recall.token_count import estimate_tokens
@@ -115,6 +118,8 @@ READERS = {
     "passage": lambda text: find_passage(text, "zebras", 400),
     "pieces": lambda text: list(split_line(TranscriptLine(0, "user", text), 800)),
     "citing": lambda text: Citer([TranscriptLine(0, "user", text)]).cite("The user keeps zebras."),
+    "dating": lambda text: choose_date(f"I {text}", 0, UTC),
+    "guards": lambda text: Guard(lines := [TranscriptLine(0, "user", f"{text}?")]).rejects("Keeps zebras.", lines, 0),
     "terminal": lambda text: (tables.escape_controls(text), tables.strip_controls(text)),
     "json lines": lambda text: list(json_lines.documents(iter([f'"{{{text}']))),
 }

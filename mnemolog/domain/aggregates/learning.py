@@ -26,8 +26,8 @@ SENTENCE_LIMIT = 100
 class Piece(message.Conversation):
     """The messages that a model has read, and the tokens that this cost.
 
-    `context`: earlier messages that it was shown with them. `failed`: it gave no valid answer. `partly`: a sentence was
-    dropped that may be true, so the messages may be read again.
+    `context`: earlier messages that it was shown with them. `failed`: it gave no valid answer. `partly`: a part of the
+    text was not learned, so the messages may be read again.
     """
 
     messages: Annotated[list[Id], Field(min_length=1, max_length=PIECE_LIMIT)]

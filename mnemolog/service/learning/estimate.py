@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.extraction.comparing import make_comparison
+from mnemolog.extraction.confirming import make_confirmation
 from mnemolog.extraction.model import Prompt
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.reading import make_prompt
-from mnemolog.service.learning.stored_memories import NEAREST
 
 _BYTES_PER_TOKEN = 3.5
 _SENTENCES_PER_PIECE = 5
 """At most, and one for each line of the person; how many a model really finds is not known beforehand."""
 _SENTENCE_TOKENS = 20
+_RELATED_MEMORIES = 10
+"""How many stored memories are assumed to be related to a sentence."""
 
 
 def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compares: bool) -> int:
@@ -22,8 +24,9 @@ def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compa
     if not sentences:  # the model is not asked
         return 0
     reading = _measure(make_prompt(lines, instructions)) + sentences * _SENTENCE_TOKENS
-    comparing = _measure(make_comparison({})) + sentences * NEAREST * _SENTENCE_TOKENS
-    return reading + comparing * compares
+    comparing = _measure(make_comparison({})) + sentences * _RELATED_MEMORIES * _SENTENCE_TOKENS
+    confirming = sentences * _measure(make_confirmation("", ""))
+    return reading + (comparing + confirming) * compares
 
 
 def _measure(prompt: Prompt) -> int:

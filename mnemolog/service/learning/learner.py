@@ -84,7 +84,10 @@ class Task(NamedTuple):
 
 
 class _Findings(NamedTuple):
-    """What is to be stored of a piece. The model has read nothing of the `failed` messages."""
+    """What is to be stored of a piece. The model has read nothing of the `failed` messages.
+
+    `partly`: it has failed on a part of a long message.
+    """
 
     sentences: Sequence[Sentence]
     dropped: Sequence[Dropped]
@@ -165,14 +168,19 @@ class Learner:
     def open_memories(self, scope: Scope) -> StoredMemories:
         """Return what is stored about a person, to hold new sentences against it."""
         return StoredMemories(
-            queries=self.queries, provenance=self.provenance, search=self.search, mode=self.mode, scope=scope
+            queries=self.queries,
+            provenance=self.provenance,
+            search=self.search,
+            mode=self.mode,
+            scope=scope,
+            embed=self._embed,
         )
 
     async def _embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]] | None:
         try:
             return await asyncio.to_thread(self.embedder.embed, texts) if self.embedder else None
         except MnemologError as error:
-            _log.warning("sentences cannot be cited by their meaning now: %s", error)
+            _log.warning("sentences cannot be compared by their meaning now: %s", error)
             return None
 
     # ---- for conversations -------------------------------------------------------------------------------------------
@@ -242,7 +250,7 @@ class Learner:
             ],
             dropped=dropped,
             failed=[piece.get_row(number) for number in sorted(failed_numbers - read_numbers)],
-            partly=bool(failed_numbers & read_numbers) or any(drop.reason == "unsupported" for drop in dropped),
+            partly=bool(failed_numbers & read_numbers),
         )
 
     async def _link(

@@ -48,8 +48,8 @@ class Dropped(ResultModel):
 class Learned(ResultModel):
     """The result of one piece. As long as `next` is set, repeat the request with it as `after`.
 
-    `messages` is how many the piece has. `failed` has the ids of those that a request with `failed` tries again: there
-    was no valid answer, or a sentence was dropped as unsupported. `cut` is empty, because messages are read whole.
+    `messages` is how many the piece has. `failed` has the ids of those for which the model gave no valid answer; a
+    request with `failed` tries them again. `cut` is empty, because messages are read whole.
     """
 
     added: tuple[Entry, ...] = ()

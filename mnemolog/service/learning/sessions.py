@@ -31,8 +31,9 @@ from mnemolog.domain.values.packing import pack
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import to_text
 from mnemolog.extraction.backoff import Backoff
+from mnemolog.extraction.dating import choose_date
 from mnemolog.extraction.model import ModelUnavailable
-from mnemolog.extraction.pieces import TranscriptLine, format_date, split_line
+from mnemolog.extraction.pieces import TranscriptLine, split_line
 from mnemolog.extraction.reading import ExtractedSentence, Reading, normalize
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import ServiceError
@@ -254,5 +255,5 @@ def _make_line(session: _Session, event: EventRow, zone: tzinfo) -> TranscriptLi
     name = event["emitter"].get("id")
     by_user = event["emitter"]["type"] == "user" or name == session.scope.invoker
     text = strip_machinery(event["body"]["content"], by_assistant=not by_user)
-    date = format_date(event["created"], zone) if by_user else None
+    date = choose_date(text, event["created"], zone) if by_user else None
     return TranscriptLine(event["sequence"], "user" if by_user else "assistant", text, name, date)

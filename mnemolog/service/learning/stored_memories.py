@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypedDict
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 from mnemolog.domain.aggregates.learning import EarlierSentence
 from mnemolog.domain.aggregates.message import Given
@@ -17,8 +17,11 @@ from mnemolog.extraction.model import Meter, ModelReader
 from mnemolog.extraction.reading import ExtractedSentence, normalize
 from mnemolog.projections.provenance import Provenance
 
+if TYPE_CHECKING:
+    from mnemolog.extraction.similarity import Embed
+
 NEAREST = 30
-"""How many memories are offered for a sentence if not all fit the model's window."""
+"""The most stored memories that a sentence is compared with."""
 _MAX_LISTED_MEMORIES, _MAX_HITS = 500, 100
 
 
@@ -46,6 +49,7 @@ class StoredMemories:
     search: Search
     mode: Mode
     scope: Scope
+    embed: Embed
     _current_rows: Sequence[MemoryRow] | None = field(default=None, init=False)
     _nearest: dict[str, Sequence[MemoryRow]] = field(default_factory=dict, init=False)
 
@@ -73,16 +77,8 @@ class StoredMemories:
     async def _compare(
         self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: ModelReader, meter: Meter
     ) -> dict[str, Link]:
-        """Offer the model the sentences of earlier lines, the latest first, and then the stored memories."""
-        offered: dict[str, Sequence[_Candidate]] = {}
-        for sentence in sentences:
-            if sentence.text not in linked:
-                earlier = [
-                    _Candidate(earlier_sentence.text, index)
-                    for index, earlier_sentence in enumerate(sentences)
-                    if earlier_sentence.cites[-1] < sentence.cites[-1] and earlier_sentence.text not in linked
-                ]
-                offered[sentence.text] = await self._list_candidates(sentence.text, earlier[::-1][:NEAREST], reader)
+        """Ask the model which memory or earlier sentence each sentence repeats or outdates."""
+        offered = await self._choose_candidates(sentences, linked, reader)
         texts = {text: [candidate.text for candidate in candidates] for text, candidates in offered.items()}
         links: dict[str, Link] = {}
         outdated = []
@@ -105,22 +101,33 @@ class StoredMemories:
         members = await self.provenance.find_lineage(self.scope.tenant, current)
         return next((row["id"] for row in members if normalize(row["content"]) == normalize(text)), None)
 
-    async def _list_candidates(
-        self, text: str, earlier: Sequence[_Candidate], reader: ModelReader
-    ) -> Sequence[_Candidate]:
-        """Add all learned memories if they fit the model's window, else the nearest; the nearest come first."""
+    async def _choose_candidates(
+        self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: ModelReader
+    ) -> dict[str, list[_Candidate]]:
+        """Return for each sentence the texts that could be about the same thing. The model can retire no others.
 
-        def keep_fitting(rows: Sequence[MemoryRow]) -> list[_Candidate]:
-            candidates = [*earlier, *(_Candidate(row["content"], row) for row in rows)]
-            return candidates[: count_fitting(reader, [candidate.text for candidate in candidates])]
+        The sentences of earlier lines come first, the latest first, and then the stored memories, the nearest first.
+        """
+        from mnemolog.extraction.similarity import find_related  # loads numpy
 
+        unlinked = [(index, sentence) for index, sentence in enumerate(sentences) if sentence.text not in linked]
+        nearby: dict[str, list[_Candidate]] = {}
+        for _, sentence in unlinked:
+            earlier = [_Candidate(old.text, index) for index, old in unlinked if old.cites[-1] < sentence.cites[-1]]
+            stored = [_Candidate(row["content"], row) for row in await self._list_replaceable(sentence.text)]
+            nearby[sentence.text] = [*earlier[::-1][:NEAREST], *stored]
+        related = await find_related({new: [old.text for old in olds] for new, olds in nearby.items()}, self.embed)
+        offered = {new: [old for old in olds if (new, old.text) in related] for new, olds in nearby.items()}
+        return {new: olds[: count_fitting(reader, [old.text for old in olds])] for new, olds in offered.items()}
+
+    async def _list_replaceable(self, text: str) -> list[MemoryRow]:
+        """Return the learned memories that are nearest to a text. The newest fill up what the search leaves."""
         current_rows = await self._list_current()
         learned = [row for row in current_rows if _is_as_learned(row)]
-        all_fit = len(current_rows) < _MAX_LISTED_MEMORIES and len(keep_fitting(learned)) == len(earlier) + len(learned)
-        if all_fit and len(learned) <= 1:
-            return keep_fitting(learned)
+        if len(current_rows) < _MAX_LISTED_MEMORIES and len(learned) <= 1:
+            return learned
         rows = {row["id"]: row for row in (*await self._find_nearest(text), *reversed(learned)) if _is_as_learned(row)}
-        return keep_fitting(list(rows.values())[: None if all_fit else NEAREST])
+        return list(rows.values())[:NEAREST]
 
     async def _find_equal(self, text: str) -> list[MemoryRow]:
         current_rows = await self._list_current()

@@ -69,7 +69,7 @@ def test_what_a_model_finds_is_kept_with_the_events_that_it_comes_from(story: St
         assert (headers["authorization"], body["model"]) == ("Bearer secret", "large")
         assert "Note food only." in body["messages"][0]["content"]
         assert [json.loads(line) for line in body["messages"][-1]["content"].splitlines()] == [
-            {"event": 0, "by": "user", "name": "p1", "date": ANY, "text": "I like tea."},
+            {"event": 0, "by": "user", "name": "p1", "text": "I like tea."},
             {"event": 1, "by": "user", "name": "p1", "date": ANY, "text": "In Oslo."},
         ]
         assert (await story.due(space), await story.worker.learn_due([0]), len(story.model.asked)) == (0, 0, 1)

@@ -72,10 +72,15 @@ def read_lines(question):
     return [json.loads(line) for line in question.splitlines()]
 
 
-def answer_with(model, memories, choose=lambda _: "none"):
+def answer_with(model, memories, choose=lambda _: "none", verdict="outdated"):
+    """Answer with these memories, choose among the candidates, and give the verdict on a pair with a new memory."""
+
     def answer(request):
-        lines = read_lines(model.questions[-1])
-        body = {line["number"]: choose(line) for line in lines} if "new" in lines[0] else {"memories": memories}
+        if pair := models.read_pair(request):
+            body = {"old": verdict if pair[1] in memories else "valid"}
+        else:
+            lines = read_lines(model.questions[-1])
+            body = {line["number"]: choose(line) for line in lines} if "new" in lines[0] else {"memories": memories}
         models.said(request, json.dumps(body))
 
     model.says = answer
@@ -174,7 +179,7 @@ def test_a_repeat_outdates_nothing_unless_a_change_lies_between(chat, memory, us
 def test_the_model_says_whether_a_sentence_repeats_or_changes(chat, model, choice, sentence, reason):
     answer_with(model, ["The user is allergic to peanuts."])
     chat("monday", "Peanuts!").learn()
-    answer_with(model, [sentence], lambda _: choice)
+    answer_with(model, [sentence], lambda _: choice, {"repeated": "same", "replaced": "outdated"}[reason])
     assert [entry.retired for entry in chat("friday", "Peanuts!").learn().replaced] == [reason]
 
 
@@ -193,17 +198,22 @@ def test_a_fact_from_an_older_chat_is_stored_as_replaced(chat, known, memory):
     assert [entry.id for entry in memory.origin(rome.id).replaced] == [bern.id, oslo.id]
 
 
-@pytest.mark.parametrize(("pieces", "offered"), [(2, 40), (3, 30)])
-def test_the_model_chooses_among_all_learned_memories_while_they_fit(chat, memory, model, user, pieces, offered):
-    memory.add("The user wrote this.", user=user)
-    for piece in range(pieces):
-        answer_with(model, [f"The user collects stamp {piece}x{nth}, which is {'very ' * 12}old." for nth in range(20)])
+def test_the_model_chooses_among_the_nearest_learned_memories(chat, memory, model, user):
+    memory.add("The user wrote about an old stamp.", user=user)
+    for piece in range(2):
+        answer_with(model, [f"The user collects old stamp {piece}x{nth}." for nth in range(20)])
         chat(str(piece), "stamp").learn()
-    answer_with(model, ["Sold the car."], lambda line: f"changed {list(line['old'])[-1]}")
-    (replaced,) = chat("last", "Sold the car.").learn().replaced
-    (question,) = read_lines(model.questions[-1])
-    assert (len(question["old"]), list(question["old"].values())[-1]) == (offered, replaced.text)
-    assert "wrote" not in model.questions[-1]
+    offers = []
+
+    def choose_last(line):
+        offers.append(list(line["old"].values()))
+        return f"changed {list(line['old'])[-1]}"
+
+    answer_with(model, ["The user collects no old stamp."], choose_last)
+    (replaced,) = chat("last", "stamp").learn().replaced
+    (offered,) = offers
+    assert (len(offered), offered[-1]) == (30, replaced.text)
+    assert "wrote" not in str(offered)
 
 
 def test_the_model_sees_dates_speakers_two_earlier_messages_and_instructions(chat, model):
@@ -240,13 +250,13 @@ def test_a_translation_is_cited_by_the_message_that_the_model_names(chat, known,
     assert known() == ["Allergic to peanuts."]
 
 
-def test_what_was_dropped_as_unsupported_can_be_tried_again(chat, known, model):
-    talk = chat("monday", "I like tea. 我住在杭州。")
-    answer_with(model, ["Likes tea.", "Lives in Hangzhou."])
-    assert (talk.learn().failed, talk.learn().messages) == ([talk.messages()[0].id], 0)
-    answer_with(model, ["Likes tea.", "住在杭州。"])
-    assert (talk.learn(failed=True).failed, talk.learn(failed=True).messages) == ([], 0)
-    assert known() == ["Likes tea.", "住在杭州。"]
+def test_a_dropped_sentence_is_no_failure(chat, known, model):
+    talk = chat("monday", "I'm allergic to peanuts. What can I bake?", "Try a lemon cake.")
+    advice = "The assistant recommends a lemon cake."
+    answer_with(model, [{"text": "Is allergic to peanuts.", "event": 0}, {"text": advice, "event": 1}])
+    learned = talk.learn()
+    assert (known(), learned.dropped, learned.failed) == (["Is allergic to peanuts."], [(advice, "unsupported")], [])
+    assert (talk.learn(failed=True).messages, len(model.asked)) == (0, 1)
 
 
 def test_no_sentence_about_a_person_who_was_forgotten_meanwhile_is_sent(chat, memory, model, user, monkeypatch):
@@ -308,7 +318,9 @@ def test_the_programs_of_the_manual(tmp_path, model, monkeypatch, capsys):
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     first, *further = read_programs("learning.md")
     run_program(fill_in(first, {"http://127.0.0.1:11434/v1": model.url}) + indent("".join(further), "    "))
-    assert capsys.readouterr().out.splitlines() == [
+    *printed, replacement = capsys.readouterr().out.splitlines()
+    assert replacement.endswith(" Noted: I live in Berlin. -> Noted: I live in Lisbon now.")
+    assert printed == [
         "['Noted: I live in Berlin.'] []",
         "['Noted: I live in Lisbon now.'] ['Noted: I live in Berlin.']",
     ]

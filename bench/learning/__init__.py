@@ -1,0 +1,1 @@
+"""Measure learning with a real language model."""

@@ -1,0 +1,62 @@
+"""Decide which lines the model sees with their date, and notice a time that a sentence has invented.
+
+A small model copies a line's date into the memory: "I cycle to work" becomes "cycles to work on March 5, 2025". So an
+English line has its date only if it names a time that needs one. Lines in other languages always have it.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import datetime, tzinfo
+
+from mnemolog.domain.values.times import to_text
+
+_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+"""In English, whatever the locale is."""
+_WEEKDAY = "|".join(_WEEKDAYS)
+_MONTH = "January|February|March|April|May|June|July|August|September|October|November|December"
+_SHORT_NAME = "Jan|Feb|Mar|Apr|Jun|Jul|Aug|Sept?|Oct|Nov|Dec|Mon|Tues?|Wed|Thu|Thurs|Fri|Sat|Sun"
+_PERIOD = (
+    "morning|afternoon|evening|night|hour|day|week|weekend|fortnight|month|quarter|term|semester|year"
+    "|spring|summer|autumn|fall|winter|Christmas|Easter"
+)
+_ENGLISH = re.compile(r"\b(?:(?-i:I)|my|the|and|with|you|this|that|have)\b", re.IGNORECASE)
+_RELATIVE_TIME = re.compile(
+    rf"\b(?:today|tonight|tomorrow|tmrw?|yesterday|ago|{_WEEKDAY}|{_MONTH}|(?-i:{_SHORT_NAME})"
+    rf"|(?:last|past|this|next|coming|other|in|within|end of)(?: \w+){{0,3}} (?:{_PERIOD})s?"
+    r"|\d\d?(?:st|nd|rd|th)|\d\d?/\d\d?)\b",
+    re.IGNORECASE,
+)
+_CALENDAR_WORD = re.compile(rf"\b({_WEEKDAY}|{_MONTH}|(?:19|20)\d\d)s?\b")
+_WEEKLY = re.compile(rf"\b(?:every|each) ({_WEEKDAY})\b|\b({_WEEKDAY})s\b")
+_ABBREVIATION_LETTERS = 3
+
+
+def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
+    """Return the date to show with a line that was said at `time` (µs), or None if its text needs none.
+
+    The date has its weekday, so that a model can tell when "next Tuesday" is.
+    """
+    if _ENGLISH.search(text) and not _RELATIVE_TIME.search(text):
+        return None
+    moment = datetime.fromisoformat(to_text(time))
+    with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
+        moment = moment.astimezone(zone)
+    return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
+
+
+def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
+    """Tell whether a sentence has a time that cannot come from what was `said`.
+
+    Without a date to count from, that is any year, month or weekday that nobody said. With a date, it is a weekly habit
+    on a day that nobody said.
+    """
+    if not is_dated:
+        names = _CALENDAR_WORD.findall(sentence)
+    elif _ENGLISH.search(said):
+        names = [single or plural for single, plural in _WEEKLY.findall(sentence)]
+    else:  # The sentence may translate the day's name.
+        return False
+    prefixes = {name if name.isdigit() else name[:_ABBREVIATION_LETTERS] for name in names}
+    return not all(re.search(rf"\b{prefix}", said, re.IGNORECASE) for prefix in prefixes)

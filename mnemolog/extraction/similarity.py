@@ -1,0 +1,60 @@
+"""Compare sentences without a language model: by their words, and by their meaning if there is an embedding model."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from mnemolog.projections.words.telling import find_telling_words
+
+_SUBJECT = re.compile(r"^the user('s)? ", re.IGNORECASE)
+_UNRELATED_TEXTS = (
+    "What time is it?",
+    "Hello, how are you?",
+    "Thank you, that is all.",
+    "The parcel arrives on Monday.",
+)
+_STEM_LETTERS = 5
+_RELATED_SIMILARITY = 0.25
+
+Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
+"""Returns a normalised vector for each text, or None if there is no model now."""
+
+
+def find_stems(text: str) -> set[str]:
+    """Return the beginnings of a text's telling words, so that "allergy" meets "allergic". Numbers stay whole."""
+    return {word[:_STEM_LETTERS] if word.isalpha() else word for word in find_telling_words(text)}
+
+
+async def measure_similarities(
+    sentences: Sequence[str], texts: Sequence[str], embed: Embed
+) -> NDArray[np.float64] | None:
+    """Return a row for each sentence with its similarity to each text, or None if there is no embedding model now.
+
+    Plain cosines differ too much between models. So the scale runs from 0, for some unrelated texts, to 1.
+    """
+    claims = [_SUBJECT.sub("", text) for text in (*sentences, *_UNRELATED_TEXTS, *texts)]
+    vectors = await embed(claims)
+    if vectors is None:
+        return None
+    matrix = np.asarray(vectors)
+    cosines = matrix[: len(sentences)] @ matrix[len(sentences) :].T
+    floor = cosines[:, : len(_UNRELATED_TEXTS)].mean(axis=1, keepdims=True)
+    return np.asarray((cosines[:, len(_UNRELATED_TEXTS) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps))
+
+
+async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> set[tuple[str, str]]:
+    """Return the pairs of a new sentence and one of its old texts that could be about the same thing.
+
+    Such a pair is near in meaning. Without an embedding model, it shares a telling word.
+    """
+    pairs = [(new, old) for new, old_texts in offers.items() for old in old_texts]
+    rows = {new: row for row, new in enumerate(offers)}
+    columns = {old: column for column, old in enumerate(dict.fromkeys(old for _, old in pairs))}
+    if pairs and (similarities := await measure_similarities([*rows], [*columns], embed)) is not None:
+        return {(new, old) for new, old in pairs if similarities[rows[new], columns[old]] >= _RELATED_SIMILARITY}
+    stems = {text: find_stems(text) for text in (*rows, *columns)}
+    return {(new, old) for new, old in pairs if stems[new] & stems[old]}

@@ -1,0 +1,133 @@
+"""A memory says only what its person said, whatever the model answers."""
+
+import asyncio
+import json
+from datetime import UTC
+
+import pytest
+
+from mnemolog.extraction.dating import choose_date
+from mnemolog.extraction.model import Meter, ModelReader
+from mnemolog.extraction.pieces import TranscriptLine
+from mnemolog.extraction.reading import PieceReader
+
+pytestmark = pytest.mark.unit
+
+
+class OneNote:
+    """A model that gives one sentence, and names a line for it."""
+
+    def __init__(self, text, event):
+        self.answer = json.dumps({"memories": [{"text": text, "event": event}]})
+
+    async def complete(self, *_, **__):
+        return self.answer
+
+
+def is_stored(chat, sentence, event):
+    """The person and the assistant take turns in `chat`, separated by bars."""
+    lines = [
+        TranscriptLine(nth, "assistant", text)
+        if nth % 2
+        else TranscriptLine(nth, "user", text, date=choose_date(text, 0, UTC))
+        for nth, text in enumerate(chat.split(" | "))
+    ]
+    reader = PieceReader(reader=ModelReader(OneNote(sentence, event), "small", 6_000), meter=Meter())
+    (extracted,) = asyncio.run(reader.read(lines)).sentences
+    assert extracted.dropped in {None, "unsupported"}
+    return not extracted.dropped
+
+
+@pytest.mark.parametrize(
+    ("chat", "sentence", "event"),
+    [
+        ("What is the capital of Peru? | Lima.", "The assistant answers that Lima is the capital.", 1),
+        ("I like tea. | Tea is good.", "The assistant likes tea.", 0),
+        ("I have a cold. | Rest, and drink ginger tea.", "The user drinks ginger tea for a cold.", 0),
+        ("I run a lot. | I teach yoga. | How long have you been teaching yoga?", "The user teaches yoga.", 2),
+        ("Hi. | I teach yoga. | Wow, your yoga must be calming.", "The user does yoga.", 2),
+        ("I lost my job as a banker. | I lost my job at Acme.", "The user lost a job as a banker at Acme.", 0),
+        ("I study law. | I study at the university of Leeds.", "The user studies law in Leeds.", 0),
+        ("Hi. | I keep bees. | That is nice.", "The user keeps bees.", 2),
+        ("Ich koche gern. | Ich wohne in Graz und koche auch.", "Der Nutzer wohnt in Graz und kocht gern.", 0),
+    ],
+)
+def test_the_other_speakers_words_are_dropped(chat, sentence, event):
+    assert not is_stored(chat, sentence, event)
+
+
+@pytest.mark.parametrize(
+    ("chat", "sentence"),
+    [
+        ("Is green tea all right? | Yes.", "The user drinks green tea in moderation."),
+        ("is green tea all right", "The user drinks green tea."),
+        ("Can I drink coffee at night?", "The user drinks coffee at night."),
+        ("I have a cold. Is green tea all right?", "The user drinks green tea for a cold."),
+        ("Hello! What is the capital of Peru?", "The user asks about the capital of Peru."),
+        ("Can dogs eat grapes?", "The user owns a pet."),
+        ("Ist Kaffee gesund?", "Der Nutzer trinkt jeden Morgen Kaffee."),
+    ],
+)
+def test_a_question_is_no_fact(chat, sentence):
+    assert not is_stored(chat, sentence, 0)
+
+
+@pytest.mark.parametrize(
+    ("chat", "sentence"),
+    [
+        ("I cycle to work.", "The user cycles to work on March 5, 2025."),
+        ("I cycle to work.", "The user cycles to work from 1999-04-07."),
+        ("I love the songs of Nina Simone.", "The user listens to Nina Simone on Sundays."),
+        ("I heard Nina Simone today.", "The user listens to Nina Simone every Thursday."),
+    ],
+)
+def test_a_time_that_nobody_said_is_dropped(chat, sentence):
+    assert not is_stored(chat, sentence, 0)
+
+
+@pytest.mark.parametrize(
+    ("chat", "sentence", "event"),
+    [
+        ("I'm allergic to peanuts. What can I bake? | Try a cake.", "The user is allergic to peanuts and bakes.", 0),
+        ("I love Joan Crawford. | Joan Crawford is iconic.", "The user loves Joan Crawford.", 1),
+        (
+            "Hi. | Are you allergic to any medicine? | Penicillin.",
+            "The user is allergic to the medicine penicillin.",
+            2,
+        ),
+        ("Hi. | Do you keep bees? | Yes.", "The user keeps bees.", 2),
+        ("We need a database. | I suggest Postgres. | OK, let's do that.", "The user chose Postgres.", 2),
+        ("Hi. | I keep bees. | Me too!", "The user keeps bees.", 2),
+        ("What can I cook for my vegan daughter Mia?", "The user's daughter Mia is vegan.", 0),
+        ("I am allergic to nuts, what can I bake?", "The user has a nut allergy.", 0),
+        ("Was backe ich bei meiner Allergie gegen Mandeln?", "Der Nutzer hat eine Allergie gegen Mandeln.", 0),
+        ("have two kids", "The user has two kids.", 0),
+        ("You should always answer in French.", "The user wants answers in French.", 0),
+        ("I swim on Mondays.", "The user swims every Monday.", 0),
+        ("I was born in 1990.", "The user was born in 1990.", 0),
+        ("I see the dentist tomorrow.", "The user sees the dentist on Friday, 2 January 1970.", 0),
+        ("I have an exam. | When? | It is tomorrow.", "The user has an exam on 1970-01-02.", 0),
+        ("Montags schwimme ich in Graz.", "The user swims in Graz on Mondays.", 0),
+    ],
+)
+def test_what_the_person_says_or_agrees_to_is_stored(chat, sentence, event):
+    assert is_stored(chat, sentence, event)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_dated"),
+    [
+        ("I cycle to work every day.", False),
+        ("I live in Lisbon now.", False),
+        ("I swim on Sundays.", False),
+        ("I see the dentist tomorrow.", True),
+        ("My exam is next Tuesday.", True),
+        ("I move in a couple of weeks.", True),
+        ("I married two years ago.", True),
+        ("My flight is on the 5th.", True),
+        ("Ich gehe morgen zum Zahnarzt.", True),
+        ("내일 치과에 가요.", True),
+    ],
+)
+def test_an_english_line_is_dated_only_if_it_names_a_time(text, is_dated):
+    assert choose_date(text, 0, UTC) == ("1970-01-01 Thursday" if is_dated else None)

@@ -1,0 +1,143 @@
+"""No answer of a model retires a memory by itself: a model that guesses loses nobody's data."""
+
+import asyncio
+import json
+import random
+import uuid
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.extraction.confirming import pass_controls
+from mnemolog.extraction.model import Meter
+from mnemolog.extraction.similarity import find_related
+from mnemolog.providers.chat_endpoint import open_reader
+from mnemolog.settings.settings import Settings
+from tests.support import models
+
+pytestmark = pytest.mark.unit
+UNRELATED = (
+    "The user takes warfarin daily.",
+    "The user works as a nurse in Leeds.",
+    "The user is allergic to peanuts.",
+    "The user's sister Odile is a vet in Ghent.",
+)
+ALIKE = ("The user likes jazz.", "The user likes blues.", "The user is allergic to pollen.")
+MOVE = ("The user lives in Berlin.", "The user moved to Lisbon.")
+
+
+@pytest.fixture(scope="module")
+def model():
+    with models.serving() as served:
+        yield served
+
+
+@pytest.fixture(scope="module")
+def memory(tmp_path_factory, model):
+    folder = tmp_path_factory.mktemp("replacing")
+    with Memory(folder, model=Settings().model, extract_url=model.url, extract_model="small") as opened:
+        opened.add("Loads the embedding model.", user="first")
+        opened.wait_indexed(user="first")
+        yield opened
+
+
+@pytest.fixture
+def learn(memory, model):
+    """Learn each fact from a chat of its own. `pick` gets the options of each comparing question, and its pair."""
+
+    def learn_facts(facts, pick, after_first=lambda _: None):
+        def answer(request):
+            fields = request.body["response_format"]["json_schema"]["schema"]["properties"]
+            if "memories" in fields:
+                body = {"memories": [json.loads(model.questions[-1])["text"]]}
+            else:
+                body = {name: pick(field["enum"], models.read_pair(request)) for name, field in fields.items()}
+            models.said(request, json.dumps(body))
+
+        model.reset().says = answer
+        user = uuid.uuid4().hex
+        for number, fact in enumerate(facts):
+            talk = memory.conversation(str(number), user=user)
+            talk.add("user", fact)
+            (entry,) = talk.learn().added
+            if not number:
+                after_first(entry)
+        return memory.list(user=user)
+
+    return learn_facts
+
+
+def list_texts(entries):
+    return sorted(entry.text for entry in entries)
+
+
+def always(*answers):
+    return lambda options, _: next(answer for answer in answers if answer in options)
+
+
+def outdate_all_but_the_controls(options, pair):
+    if pair is None:
+        return "changed A"
+    return "outdated" if pair[1] in (*UNRELATED, *MOVE) else options[0]
+
+
+@pytest.mark.parametrize("answers", [("changed A", "outdated"), ("same A", "same"), ("changed A", "valid")], ids=str)
+def test_a_model_that_always_gives_the_same_answer_retires_nothing(learn, answers):
+    assert list_texts(learn(UNRELATED + ALIKE, always(*answers))) == sorted(UNRELATED + ALIKE)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_model_that_answers_at_random_retires_nothing(learn, seed):
+    dice = random.Random(seed)
+    assert list_texts(learn(UNRELATED + ALIKE, lambda options, _: dice.choice(options))) == sorted(UNRELATED + ALIKE)
+
+
+def test_an_unrelated_memory_is_not_even_offered(learn, model):
+    assert list_texts(learn(UNRELATED[:3], outdate_all_but_the_controls)) == sorted(UNRELATED[:3])
+    assert len(model.asked) == 3
+
+
+def test_a_confirmed_change_needs_no_shared_word(learn):
+    assert list_texts(learn(MOVE, outdate_all_but_the_controls)) == [MOVE[1]]
+
+
+@pytest.mark.parametrize("verdict", ["valid", "same", "perhaps", None])
+def test_both_stay_unless_the_question_about_the_pair_agrees(learn, verdict):
+    def pick(options, pair):
+        return verdict if pair == list(MOVE) else outdate_all_but_the_controls(options, pair)
+
+    assert list_texts(learn(MOVE, pick)) == sorted(MOVE)
+
+
+def test_a_pin_stays_and_outlives_the_deletion_of_a_later_memory(learn, memory):
+    pinned, later = sorted(
+        learn(ALIKE[:2], always("changed A", "outdated"), lambda entry: memory.update(entry.id, pinned=True)),
+        key=lambda entry: not entry.pinned,
+    )
+    assert (pinned.text, pinned.pinned, later.pinned) == (ALIKE[0], True, False)
+    memory.delete(later.id)
+    assert list_texts(memory.list(user=pinned.user)) == [ALIKE[0]]
+
+
+def test_a_wrongly_replaced_memory_can_be_restored_and_then_outlives_its_successor(learn, memory):
+    (successor,) = learn(MOVE, outdate_all_but_the_controls, lambda entry: memory.update(entry.id, pinned=True))
+    (old,) = memory.list(user=successor.user, retired=True)
+    memory.restore(old.id)
+    memory.delete(successor.id)
+    assert [(entry.text, entry.pinned) for entry in memory.list(user=successor.user)] == [(MOVE[0], True)]
+
+
+def test_a_failed_control_question_is_logged(model, caplog):
+    model.reset().says = lambda request: models.said(request, '{"old": "outdated"}')
+    assert not asyncio.run(
+        pass_controls(open_reader(Settings(extract_url=model.url, extract_model="stubborn")), Meter())
+    )
+    assert "the model stubborn fails a control question" in caplog.text
+
+
+def test_without_an_embedding_model_related_texts_share_a_word():
+    async def no_vectors(_):
+        return None
+
+    new = "The user lives in Rome."
+    assert asyncio.run(find_related({new: UNRELATED + MOVE}, no_vectors)) == {(new, MOVE[0])}
