@@ -23,6 +23,7 @@ jobs:
         command: [bash .ci/run, make test-containers]
     env:
       UV_TORCH_BACKEND: cpu
+      TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
     steps:
       - uses: actions/checkout@v4
         with:
@@ -36,6 +37,8 @@ jobs:
           distribution: temurin
           java-version: "17"
       - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends redis-server prometheus
+      - name: Allow the namespaces in which hooks are tested
+        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: ${{ matrix.command }}
 
   image:
@@ -51,26 +54,40 @@ jobs:
         with:
           persist-credentials: false
       - run: docker build -f deploy/Dockerfile -t mnemolog .
-      - run: docker run --rm --network none -v "$PWD:/src:ro" mnemolog python /src/.ci/first_program.py
+      - run: docker run --rm --network none -v "$PWD:/src:ro" mnemolog python /src/.ci/readme_programs.py
 
-  first-program:
-    name: First program on ${{ matrix.os }}, Python ${{ matrix.python }}
+  folder:
+    name: A folder on ${{ matrix.os }}, Python ${{ matrix.python }}
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 20
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
         include:
-          - {os: windows-latest, python: "3.11"}
+          - {os: windows-latest, python: "3.12"}
           - {os: macos-latest, python: "3.11"}
           - {os: ubuntu-latest, python: "3.14"}
+    defaults:
+      run:
+        shell: bash
     steps:
+      - run: git config --global core.autocrlf false # The tests compare stored files byte by byte.
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: python -m pip install ".[embedded]"
+      - name: Install the wheel, and remove the sources that would hide it
+        run: |
+          python -m pip wheel --no-deps --wheel-dir dist .
+          python -m pip install "$(echo dist/*.whl)[embedded]"
+          rm -r mnemolog producers projections workers
       - run: mnemolog models get
-      - run: python .ci/first_program.py
+      - run: python .ci/readme_programs.py
+      - name: Install what the tests import
+        run: >-
+          python -m pip install --constraint constraints.txt
+          aiokafka gevent httpx hypothesis langgraph-checkpoint pytest pytest-timeout pytest-xdist redis
+      - name: Run the folder's quick tests; the last lines say what was skipped, and why
+        run: python -m pytest @.ci/folder-tests -m "not slow"
