@@ -49,6 +49,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "memory"
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="a full disk is simulated by a limit that Windows lacks")
 def test_it_is_read_on_a_full_disk_and_written_when_there_is_room(folder: Path) -> None:
     """The program that has it open need not be restarted."""
     done = subprocess.run([sys.executable, "-c", _ON_A_FULL_DISK, folder], capture_output=True, text=True, check=False)

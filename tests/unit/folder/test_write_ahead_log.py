@@ -17,6 +17,7 @@ from mnemolog import Memory
 from mnemolog.server.data_folder import FolderFiles
 
 pytestmark = pytest.mark.unit
+posix = pytest.mark.skipif(sys.platform == "win32", reason="Windows keeps SQLite's locks, and deletes no open file")
 
 _READER = "import sqlite3, sys; d = sqlite3.connect(sys.argv[1]); d.execute('SELECT * FROM sqlite_master'); d.close()"
 _CRASHING_WRITER = """
@@ -59,15 +60,17 @@ def read_at_one_moment(folder: Path) -> dict[str, bytes]:
     return files
 
 
+@posix
 def test_writes_survive_a_crash_after_the_program_has_read_its_own_files(tmp_path: Path) -> None:
     """Reading them drops SQLite's locks, so that a plain reader would delete the write-ahead log when it closes."""
     subprocess.run([sys.executable, "-c", _CRASHING_WRITER, str(tmp_path), _READER], check=True)
     assert list_texts(tmp_path) == {"before", "after"}
 
 
+@posix
 def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path) -> None:
     """A process that thinks itself alone truncates `-shm`, which this one has mapped into its memory."""
-    if not hasattr(pytest.importorskip("fcntl", reason="Windows truncates no mapped file"), "F_OFD_SETLK"):
+    if not hasattr(pytest.importorskip("fcntl"), "F_OFD_SETLK"):
         pytest.skip("this Python has no locks that outlast the closing of another descriptor")
     index = tmp_path / "mnemolog.db-shm"
     with closing(FolderFiles(tmp_path).connection()) as database:
@@ -78,6 +81,7 @@ def test_another_process_does_not_empty_the_index_of_a_log_in_use(tmp_path: Path
         assert index.stat().st_size == size
 
 
+@posix
 def test_the_last_connection_still_removes_the_log(tmp_path: Path) -> None:
     """A closed folder has its data in one file, and the process keeps no descriptor of it."""
     folder = FolderFiles(tmp_path)
@@ -104,6 +108,7 @@ def test_a_connection_of_the_program_itself_keeps_its_locks(tmp_path: Path) -> N
         assert folder.write_ahead_log.exists()
 
 
+@posix
 @pytest.mark.parametrize("suffixes", [["-wal"], ["-shm"], ["-wal", "-shm"]])
 def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffixes: list[str]) -> None:
     """It writes nothing more to the deleted file: a copy of the folder has everything that was acknowledged."""
@@ -119,6 +124,7 @@ def test_a_holder_saves_its_writes_when_the_log_is_deleted(tmp_path: Path, suffi
     assert list_texts(tmp_path / "copy") == list_texts(folder) == {"before", "after"}
 
 
+@posix
 @pytest.mark.parametrize("thread", ["mnemolog-vectors", "mnemolog-usage", "mnemolog-self-check"])
 def test_a_log_that_is_deleted_while_a_thread_connects_is_no_crash(
     tmp_path: Path, thread: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import sqlite3
 import stat
 import subprocess
@@ -16,13 +17,20 @@ import pytest
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.records import CommandRecord
+from mnemolog.files import WINDOWS
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 
 pytestmark = pytest.mark.unit
 
 _HOLD = """
-import fcntl, os, sys
-fcntl.flock(os.open(sys.argv[1], os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB)
+import os, sys
+descriptor = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
+if sys.platform == "win32":
+    import msvcrt
+    msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+else:
+    import fcntl
+    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 print("held", flush=True)
 sys.stdin.read()
 """
@@ -75,7 +83,7 @@ def test_a_refused_server_is_told_what_to_do(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
         with (
-            pytest.raises(Unavailable, match=f"runs on the data folder {tmp_path};.*--data"),
+            pytest.raises(Unavailable, match=f"runs on the data folder {re.escape(str(tmp_path))};.*--data"),
             SequencingLock(folder),
         ):
             pytest.fail("two servers on one folder")
@@ -92,7 +100,7 @@ def test_the_key_is_its_owners_and_stays(tmp_path: Path) -> None:
     finally:
         os.umask(before)
     path = tmp_path / "a" / "token.key"
-    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    assert WINDOWS or stat.S_IMODE(path.stat().st_mode) == 0o600
     assert len(key) == 32
     assert FolderFiles(tmp_path / "a").token_key() == key == path.read_bytes()
     assert FolderFiles(tmp_path / "b").token_key() != key
@@ -125,7 +133,7 @@ def test_a_folder_that_cannot_be_is_named(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("no folder")
     for path in (file, file / "below"):
-        with pytest.raises(Unavailable, match=f"the data folder {path} cannot be made.*--data"):
+        with pytest.raises(Unavailable, match=f"the data folder {re.escape(str(path))} cannot be made.*--data"):
             FolderFiles(path)
 
 
@@ -153,7 +161,9 @@ def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     folder = FolderFiles(tmp_path / "data")
     folder.path.rmdir()  # as root, nothing else is refused
     for write in (SequencingLock(folder).acquire, folder.token_key):
-        with pytest.raises(Unavailable, match=rf"the data folder {folder.path} cannot be written .*check its owner"):
+        with pytest.raises(
+            Unavailable, match=rf"the data folder {re.escape(str(folder.path))} cannot be written .*check its owner"
+        ):
             write()
 
 

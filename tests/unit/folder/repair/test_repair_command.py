@@ -17,6 +17,7 @@ from mnemolog import Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
 from mnemolog.domain.values.errors import Corrupt
+from mnemolog.files import WINDOWS
 
 pytestmark = pytest.mark.unit
 
@@ -102,7 +103,7 @@ def test_an_intact_folder_is_copied_with_its_key_and_settings(repair: Callable[.
     """The killed one still has the erased text in a page that its write-ahead log replaces."""
     assert (SECRET.encode() in Path(folder, "mnemolog.db").read_bytes()) == (folder == "killed")
     assert "nothing is lost" in repair(folder)
-    assert stat.S_IMODE(Path("new").stat().st_mode) == 0o700
+    assert WINDOWS or stat.S_IMODE(Path("new").stat().st_mode) == 0o700
     for name in ("token.key", "settings.json"):
         assert Path("new", name).read_bytes() == Path(folder, name).read_bytes()
     with Memory("new") as memory:
