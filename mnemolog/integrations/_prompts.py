@@ -32,13 +32,16 @@ class SteadyContext:
     digest: str | None = None
     stale_steps: int = 0
 
-    def renew(self, fresh: Context, steps: int) -> Context:
-        """Return the context for a call `steps` messages after the question: the last one, while all of it stands."""
+    def renew(self, fresh: Context, steps: int, hidden_ids: Iterable[str] = ()) -> Context:
+        """Return the context for a call `steps` messages after the question: the last one, while all of it stands.
+
+        `hidden_ids` name the messages that the request lacks. A change of these makes earlier steps stale, too.
+        """
         if self.context is None or not all(item in fresh.items for item in self.context.items):
             self.context = fresh
             if fresh.pinned_omitted:
                 _log.warning("%d pinned memories do not fit into the context; raise `budget`", fresh.pinned_omitted)
-        digest = hashlib.sha256(self.context.text.encode()).hexdigest()[:16]
+        digest = hashlib.sha256("".join([self.context.text, *sorted(hidden_ids)]).encode()).hexdigest()[:16]
         if digest != self.digest:
             self.digest = digest
             self.stale_steps = steps

@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import os
 import re
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeVar
 
 from pydantic_core import to_jsonable_python
 
 from mnemolog.client import AsyncMemory, Entry, Invalid, Memory, NotFound
 from mnemolog.client.asynchronous import borrow_memory
+from mnemolog.domain.model_apis.calls import format_call
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -26,6 +28,8 @@ CUT_MARK = " […]"
 CUT_LENGTH = 2_000
 _ITEM_BYTES = 1_000_000
 """Text and metadata together; the rest of an item's 1 MiB is for names."""
+_REQUEST_BYTES = 3 << 20
+_LONGEST_REF = 100
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -58,6 +62,38 @@ def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
 def measure_json(value: object) -> int:
     """Return the bytes of a value in a request."""
     return len(json.dumps(value, ensure_ascii=False).encode(errors="replace"))
+
+
+def split_batches(messages: Iterable[T], most: int) -> Iterator[list[T]]:
+    """Yield up to `most` messages at a time, and no more than fit into one request."""
+    batch: list[T] = []
+    room = _REQUEST_BYTES
+    for message in messages:
+        size = measure_json(message)
+        if batch and (size > room or len(batch) == most):
+            yield batch
+            batch = []
+            room = _REQUEST_BYTES
+        batch.append(message)
+        room -= size
+    if batch:
+        yield batch
+
+
+def make_ref(identifier: str) -> str:
+    """Return the ref for a framework's id of a message. Some providers' ids are longer than a ref may be."""
+    return identifier if len(identifier) <= _LONGEST_REF else hashlib.sha256(identifier.encode()).hexdigest()
+
+
+def describe_call(identifier: str | None, name: str | None, arguments: object) -> dict[str, Any]:
+    """Return a tool call as an element of a message's `tool_calls`."""
+    return format_call({"id": identifier or "", "name": name or "", "arguments": dump_json(arguments)})
+
+
+def dump_json(value: object) -> str:
+    """Return the arguments or the result of a tool call as JSON text, whatever objects they hold."""
+    convert = partial(to_jsonable_python, bytes_mode="base64", fallback=str)
+    return repair_text(json.dumps(value, ensure_ascii=False, skipkeys=True, default=convert))
 
 
 def repair_text(text: str) -> str:

@@ -16,6 +16,7 @@ import hashlib
 import logging
 import os
 import re
+from collections.abc import Callable
 from itertools import chain, zip_longest
 from typing import Any
 
@@ -24,7 +25,7 @@ from strands.memory.types import MemoryEntry, MemoryStore, SearchOptions
 from strands.types.tools import AgentTool
 
 from mnemolog.client import AsyncMemory, Entry, Hit, Invalid, Memory
-from mnemolog.integrations._recall import recall_messages, search_with_pins
+from mnemolog.integrations._recall import check_timezone, localize, recall_messages, search_with_pins
 from mnemolog.integrations._shared import (
     MAX_HITS,
     find_by_id,
@@ -58,10 +59,12 @@ class MnemologMemoryStore(MemoryStore):
         extraction: Any = None,
         retire: bool = False,
         chats: bool = False,
+        timezone: str | Callable[[], str | None] | None = None,
     ) -> None:
         """`user` is the person whom the memories are about. With `retire`, what the agent deletes can be restored.
 
-        With `chats`, a search also finds messages of the conversations between the person and this agent.
+        With `chats`, a search also finds messages of the conversations between the person and this agent. They are
+        dated in `timezone`: the IANA name of the person's zone, or a function that returns it for each search.
         The arguments from `name` to `extraction` are those of Strands' stores.
 
         `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
@@ -71,6 +74,7 @@ class MnemologMemoryStore(MemoryStore):
             message = "name must not be empty"
             raise Invalid(message)
         _check_limit(max_search_results)
+        self._find_timezone = check_timezone(timezone)
         self.name = name
         self.description = description
         self.max_search_results = max_search_results
@@ -102,12 +106,13 @@ class MnemologMemoryStore(MemoryStore):
         entries = [*map(_to_memory_entry, hits)]
         if not self._chats:
             return pinned_entries + entries
+        timezone = self._find_timezone()
         messages = [
             MemoryEntry(
-                f"{item.name or item.role} said on {item.created.date()}: {text}",
+                f"{item.name or item.role} said on {localize(item.created, timezone).date()}: {text}",
                 metadata={"conversation": item.conversation},
             )
-            for item, text in await recall_messages(self._memory, query, self._user, self._agent)
+            for item, text in await recall_messages(self._memory, query, self._user, self._agent, timezone)
         ]
         # The two kinds take turns, as their scores cannot be compared.
         return pinned_entries + [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]

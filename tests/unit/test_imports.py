@@ -68,7 +68,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "folder": _SERVER,
     "cluster": _SERVER,
     "client": ("api", "timezones", "http_client", "domain", "client.requests", "settings", "folder"),
-    "integrations": ("client.requests", "client"),
+    "integrations": ("timezones", "domain", "client.requests", "client"),
     "hooks": (*_LIBRARY, "client.requests", "settings", "folder", "client"),
     "cli": (*_SERVER, "client.requests", "folder", "cluster", "client", "hooks"),
     "runtime": ("hooks", "cli"),

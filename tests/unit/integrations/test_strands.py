@@ -168,3 +168,12 @@ def test_a_pinned_memory_reaches_the_model_beside_closer_ones(store, tmp_path, c
             memory.add(f"Rule {number}.", user="ann", pinned=True)
     agent("Which cake will I bake?")
     assert "6 memories are pinned" in caplog.text
+
+
+def test_a_message_is_dated_in_the_persons_zone():
+    zones = iter(["Asia/Seoul", "America/Lima"])
+    with Memory(":memory:", model="hashing") as memory:
+        memory.conversation("earlier", user="ann").add("user", "My parcel is late.", created="2020-01-01T20:00:00Z")
+        store = MnemologMemoryStore(memory, user="ann", chats=True, timezone=lambda: next(zones))
+        for day in ("2020-01-02", "2020-01-01"):
+            assert day in asyncio.run(store.search("My parcel is late?"))[0].content

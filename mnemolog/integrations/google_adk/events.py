@@ -1,0 +1,84 @@
+"""Select the events of a session that count, and describe them as messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from google.adk.events import Event
+from google.genai import types
+
+from mnemolog.integrations._shared import describe_call, dump_json, fit_text, make_ref, repair_text
+
+_LIVE_AGE = timedelta(hours=1)
+
+
+def select_accepted(events: Sequence[Event]) -> list[Event]:
+    """Return the complete events, without errors and the invocations that got nothing but an error."""
+    complete = [event for event in events if not (event.partial or _is_error(event))]
+    answered_ids = {event.invocation_id for event in complete if event.author != "user" and has_words(event)}
+    stopped_ids = {event.invocation_id for event in events if _is_error(event)} - answered_ids
+    return [event for event in complete if event.invocation_id not in stopped_ids]
+
+
+def drop_rewound(events: Sequence[Event]) -> list[Event]:
+    """Return the events that no rewind has taken back. A rewind can itself be taken back by a later one."""
+    first_event_numbers: dict[str, int] = {}
+    for number, event in enumerate(events):
+        first_event_numbers.setdefault(event.invocation_id, number)
+    live_events = []
+    number = len(events) - 1
+    while number >= 0:
+        rewind_target = events[number].actions.rewind_before_invocation_id
+        if rewind_target is None:
+            live_events.append(events[number])
+        else:
+            number = min(number, first_event_numbers.get(rewind_target, number))
+        number -= 1
+    return live_events[::-1]
+
+
+def extract_text(content: types.Content | None) -> str:
+    """Return the text of a content, without thoughts and calls of tools."""
+    return repair_text("\n".join(part.text for part in _list_parts(content) if part.text and not part.thought))
+
+
+def has_words(event: Event) -> bool:
+    """Tell whether somebody says something in an event."""
+    return bool(extract_text(event.content).strip())
+
+
+def describe_event(event: Event, metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the messages of an event as `Conversation.sync` takes them: its results, then its words and calls."""
+    shared: dict[str, Any] = {"metadata": metadata, "is_new": True}
+    # A message with a time of its own counts as imported, and background learning would pass over a live chat.
+    if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
+        shared["created"] = time.isoformat()
+    messages = [
+        {
+            "role": "tool",
+            "text": fit_text(dump_json(result.response), metadata),
+            "ref": make_ref(f"{event.id}/{number}"),
+        }
+        | ({"tool_call_id": result.id} if result.id else {"tool_name": result.name})
+        for number, result in enumerate(event.get_function_responses())
+    ]
+    own = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
+    calls = [describe_call(call.id, call.name, call.args or {}) for call in event.get_function_calls()]
+    if event.author != "user" and (calls or has_words(event)):
+        messages.append({**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None})
+    elif event.author == "user" and has_words(event):
+        messages.append({**own, "role": "user"})
+    elif event.author == "user" and any(part.inline_data or part.file_data for part in _list_parts(event.content)):
+        messages.append({**own, "role": "user", "text": "[attachment]"})
+    return [shared | message for message in messages]
+
+
+def _list_parts(content: types.Content | None) -> list[types.Part]:
+    return (content.parts if content else None) or []
+
+
+def _is_error(event: Event) -> bool:
+    """An answer that was cut off at the model's limit has an error's code, too."""
+    return bool(event.error_code) and event.error_code != types.FinishReason.MAX_TOKENS

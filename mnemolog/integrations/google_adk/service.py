@@ -1,0 +1,206 @@
+"""The memory service, and what its searches return."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
+
+from google.adk.events import Event
+from google.adk.memory.base_memory_service import BaseMemoryService, SearchMemoryResponse
+from google.adk.memory.memory_entry import MemoryEntry
+from google.adk.sessions import Session
+from google.genai import types
+
+from mnemolog.client import AsyncMemory, ContextItem, Entry, Invalid, Memory, NotFound
+from mnemolog.integrations._recall import check_timezone, localize, recall_messages, search_with_pins
+from mnemolog.integrations._shared import find_by_id, find_by_key, is_id, open_memory, remove_entry, to_json_values
+from mnemolog.integrations.google_adk.events import drop_rewound, extract_text, has_words, select_accepted
+from mnemolog.integrations.google_adk.sessions import SessionWriter
+
+_log = logging.getLogger("mnemolog.integrations")
+_GONE_WARNING = (
+    "a session of ADK has events that were undone or erased, or stored as memories. A memory service cannot change a "
+    "session, so its model still gets them; delete the session or rewind it. This warning is not repeated."
+)
+_DEFAULT_ROLE = "user"
+_HITS = 10
+
+
+class MnemologMemoryService(BaseMemoryService):
+    """The memories of all users of an app, in a folder or on a server."""
+
+    def __init__(
+        self,
+        memory: Memory | AsyncMemory | str | os.PathLike[str] | None = None,
+        *,
+        token: str | None = None,
+        agent: str | None = None,
+        retire: bool = False,
+        chats: bool = False,
+        as_conversations: bool = False,
+        timezone: str | Callable[[str], str | None] | None = None,
+    ) -> None:
+        """`agent` keeps the memories; its default is the app's name. With `retire`, deleted ones can be restored.
+
+        With `chats`, a search also finds messages of the conversations between the person and this agent.
+        With `as_conversations`, a session is stored as such a conversation, and `chats` is implied.
+        `timezone` is the IANA name of the person's zone, or a function that finds it by the user's id.
+
+        `memory` is a folder, a server's URL, or a `Memory` or `AsyncMemory` that the caller closes. Its default is in
+        MNEMOLOG_URL and MNEMOLOG_TOKEN. Raises the errors of `AsyncMemory`.
+        """
+        self._find_timezone = check_timezone(timezone)
+        self._memory, self._owns_memory = open_memory(memory, token)
+        self._agent = agent
+        self._retire = retire
+        self._chats = chats or as_conversations
+        self._as_conversations = as_conversations
+        self._has_warned = False
+
+    async def add_session_to_memory(self, session: Session) -> None:
+        """Store the new events of a session. Of rewound ones, withdraw the messages and erase the memories."""
+        live_events = drop_rewound(session.events)
+        live_ids = {event.id for event in live_events}
+        rewound = [event for event in session.events if event.id not in live_ids]
+        writer = SessionWriter(self._memory, session.user_id, self._agent or session.app_name, session.id)
+        if self._as_conversations and rewound:
+            await self._store_messages(writer, live_events, {}, rewound)
+        else:
+            await self.add_events_to_memory(
+                app_name=session.app_name, user_id=session.user_id, events=live_events, session_id=session.id
+            )
+        for event in filter(has_words, rewound):
+            await self.delete_memory(
+                app_name=session.app_name, user_id=session.user_id, memory_id=writer.make_key(event)
+            )
+
+    async def add_events_to_memory(
+        self,
+        *,
+        app_name: str,
+        user_id: str,
+        events: Sequence[Event],
+        session_id: str | None = None,
+        custom_metadata: Mapping[str, object] | None = None,
+    ) -> None:
+        """Store events, each once."""
+        metadata = to_json_values(custom_metadata or {})
+        writer = SessionWriter(self._memory, user_id, self._agent or app_name, session_id)
+        if self._as_conversations:
+            await self._store_messages(writer, events, metadata)
+        else:
+            await writer.store_memories(select_accepted(events), metadata | _drop_empty(session=session_id))
+
+    async def add_memory(
+        self,
+        *,
+        app_name: str,
+        user_id: str,
+        memories: Sequence[MemoryEntry],
+        custom_metadata: Mapping[str, object] | None = None,
+    ) -> None:
+        """Store memories. An `id` names one of this person to replace, or becomes the key of a new one."""
+        agent = self._agent or app_name
+        for entry in memories:
+            existing = await self._find(user_id, agent, entry.id)
+            key = None if existing and existing.id == entry.id else entry.id or None
+            metadata = to_json_values({**(custom_metadata or {}), **entry.custom_metadata})
+            metadata |= _drop_empty(
+                author=entry.author, role=entry.content.role, timestamp=entry.timestamp, memory_id=key
+            )
+            if existing:
+                await self._memory.update(existing.id, text=extract_text(entry.content), metadata=metadata)
+            else:
+                await self._memory.add(
+                    extract_text(entry.content),
+                    user=user_id,
+                    agent=agent,
+                    key=key,
+                    metadata=metadata,
+                    created=_parse_past_time(entry.timestamp),
+                )
+
+    async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
+        """Return the pinned memories, then the best others. A search for nothing finds nothing: a model may ask."""
+        if not query.strip():
+            return SearchMemoryResponse()
+        agent = self._agent or app_name
+        pins, hits = await search_with_pins(self._memory, query, user_id, agent, _HITS)
+        timezone = self._find_timezone(user_id)
+        messages = await recall_messages(self._memory, query, user_id, agent, timezone) if self._chats else []
+        entries = [_to_memory_entry(entry, timezone) for entry in (*pins, *hits)]
+        return SearchMemoryResponse(memories=entries + [_message_to_entry(*found, timezone) for found in messages])
+
+    async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
+        """Erase a memory of this user, if there is one with this id.
+
+        With `as_conversations`, the id may be that of a message which a search has found. With `retire`, that raises
+        Invalid, because a message cannot be retired.
+        """
+        agent = self._agent or app_name
+        if entry := await self._find(user_id, agent, memory_id):
+            await remove_entry(self._memory, entry, retire=self._retire)
+        elif self._as_conversations and memory_id and is_id(memory_id):
+            with suppress(NotFound):
+                message = await self._memory.get_message(memory_id)
+                talk = self._memory.conversation(message.conversation, user=user_id, agent=agent)
+                if self._retire and (message.user, message.agent) == (user_id, agent):
+                    detail = "a message cannot be retired; undo it, or erase it with `delete_message`"
+                    raise Invalid(detail)
+                await talk.delete_message(memory_id)  # That of another person or agent is not found.
+
+    async def close(self) -> None:
+        """Close the memory, unless the caller provided it."""
+        if self._owns_memory:
+            await self._memory.close()
+
+    async def _store_messages(
+        self, writer: SessionWriter, events: Sequence[Event], metadata: Mapping[str, Any], rewound: Sequence[Event] = ()
+    ) -> None:
+        if await writer.store_messages(select_accepted(events), metadata, rewound) and not self._has_warned:
+            self._has_warned = True
+            _log.warning(_GONE_WARNING)
+
+    async def _find(self, user: str, agent: str, name: str | None) -> Entry | None:
+        if not name:
+            return None
+        return await find_by_id(self._memory, user, agent, name) or await find_by_key(self._memory, user, agent, name)
+
+
+def _drop_empty(**fields: str | None) -> dict[str, str]:
+    return {name: value for name, value in fields.items() if value}
+
+
+def _parse_past_time(timestamp: str | None) -> str | None:
+    """Return a time that a memory can have been created at, or None: ADK allows any text."""
+    with suppress(ValueError, OverflowError):
+        time = datetime.fromisoformat(timestamp or "")
+        time = time if time.tzinfo else time.replace(tzinfo=UTC)
+        if 0 <= time.timestamp() <= datetime.now(UTC).timestamp():
+            return time.isoformat()
+    return None
+
+
+def _message_to_entry(message: ContextItem, text: str, timezone: str | None) -> MemoryEntry:
+    return MemoryEntry(
+        id=message.id,
+        content=types.Content(role="user" if message.role == "user" else "model", parts=[types.Part(text=text)]),
+        author=message.name or message.role,
+        timestamp=localize(message.created, timezone).isoformat(),
+        custom_metadata={"conversation": message.conversation},
+    )
+
+
+def _to_memory_entry(entry: Entry, timezone: str | None) -> MemoryEntry:
+    texts = {name: value for name, value in entry.metadata.items() if isinstance(value, str)}  # others write, too
+    return MemoryEntry(
+        id=entry.key if entry.key and texts.get("memory_id") == entry.key else entry.id,
+        content=types.Content(role=texts.get("role", _DEFAULT_ROLE), parts=[types.Part(text=entry.text)]),
+        author=texts.get("author"),
+        timestamp=texts.get("timestamp", localize(entry.created, timezone).isoformat()),
+        custom_metadata=entry.metadata,
+    )

@@ -1,0 +1,112 @@
+"""Store the events of one session, as messages or as memories.
+
+ADK adds a whole session after each turn. A receipt for each event keeps an erased one from being stored again.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from google.adk.events import Event
+
+from mnemolog.client import AsyncMemory, Conflict, Invalid, NotFound, turns
+from mnemolog.integrations._shared import find_by_key, make_ref, map_concurrently, split_batches
+from mnemolog.integrations.google_adk.events import describe_event, extract_text, has_words
+
+_NO_SESSION = "events"
+"""The conversation of the events that are added without a session's id."""
+
+
+class SessionWriter:
+    """Stores events of a session, each once."""
+
+    def __init__(self, memory: AsyncMemory, user: str, agent: str, session_id: str | None) -> None:
+        self._memory = memory
+        self._user = user
+        self._agent = agent
+        self._session_id = session_id or ""
+        self._address = {"name": session_id or _NO_SESSION, "user": user, "agent": agent}
+
+    async def store_messages(
+        self, events: Sequence[Event], metadata: Mapping[str, Any], rewound: Sequence[Event] = ()
+    ) -> int:
+        """Store events as messages, and abandon the `rewound` ones. Return how many of the messages are gone."""
+        earlier, _ = await self._split_unknown(events)
+        earlier_ids = {event.id for event in earlier}
+        messages = [
+            {**message, "was_stored": event.id in earlier_ids}
+            for event in {event.id: event for event in events}.values()
+            for message in describe_event(event, metadata)
+        ]
+        rewound_refs = [message["ref"] for event in rewound for message in describe_event(event, {})]
+        for refs in split_batches(rewound_refs, turns.MOST_HELD):
+            await self._memory.send(turns.sync([], discarded=refs, **self._address))
+        # Only a rewind that was taken back needs `is_whole`. Otherwise, an outdated session would look like a fork.
+        states = await self._sync(messages, store=True, is_whole=bool(rewound))
+        return sum(held.state == "gone" for held in states)
+
+    async def store_memories(self, events: Sequence[Event], metadata: Mapping[str, Any]) -> None:
+        """Store the texts of events as memories. That goes in order, so that a failure leaves no gap."""
+        earlier, new = await self._split_unknown(events)
+        for event in new:
+            await self._add_memory(event, metadata)
+        await self._sync([_make_stub(event) | {"was_stored": True} for event in (*earlier, *new)], store=True)
+
+    def make_key(self, event: Event) -> str:
+        """Return the key of an event's memory."""
+        return f"{self._session_id}/{event.id}"
+
+    async def _split_unknown(self, events: Sequence[Event]) -> tuple[list[Event], list[Event]]:
+        """Return the events with words that have no receipt: those that were stored all the same, and the new ones.
+
+        Releases up to 0.3.0 kept no receipts. An event before the last one that has a memory was stored, too.
+        """
+        spoken = [*{event.id: event for event in events if has_words(event)}.values()]
+        states = await self._sync([*map(_make_stub, spoken)])
+        unknown = [event for event, held in zip(spoken, states, strict=True) if held.state == "unknown"]
+        entries = await map_concurrently(
+            lambda event: find_by_key(self._memory, self._user, self._agent, self.make_key(event)), unknown
+        )
+        end = max((place + 1 for place, entry in enumerate(entries) if entry), default=0)
+        return unknown[:end], unknown[end:]
+
+    async def _sync(
+        self, messages: Sequence[Mapping[str, Any]], *, store: bool = False, is_whole: bool = False
+    ) -> list[turns.HeldState]:
+        states: list[turns.HeldState] = []
+        for batch in split_batches(messages, turns.MOST_HELD):
+            is_last = len(states) + len(batch) == len(messages)
+            states += await self._memory.send(
+                turns.sync(batch, store=store, is_whole=is_whole and is_last, **self._address)
+            )
+        return states
+
+    async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
+        """Store an event's text. For a day, the request's key also keeps it out after its person has been erased."""
+        key = self.make_key(event)
+        idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
+        fields = {"author": event.author, "role": event.content.role if event.content else None}
+        try:
+            await self._memory.add(
+                extract_text(event.content),
+                user=self._user,
+                agent=self._agent,
+                key=key,
+                metadata={**metadata, **{name: value for name, value in fields.items() if value}},
+                expected=0,
+                created=datetime.fromtimestamp(event.timestamp, UTC).isoformat(),
+                idempotency_key=str(idempotency_key),
+            )
+        except (Conflict, NotFound):
+            return  # it exists already, or has been deleted
+        except Invalid as error:
+            if "Idempotency-Key" not in str(error):  # else it was added before, with other metadata
+                raise
+
+
+def _make_stub(event: Event) -> dict[str, Any]:
+    """Return a message that is compared by its ref alone. As a question, it does not share the fate of another."""
+    return {"role": "user", "text": "[message]", "ref": make_ref(event.id), "is_new": True}
