@@ -9,7 +9,8 @@
 1. An item is returned exactly as it was given, including unknown fields.
 2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
-4. What an undo has withdrawn is left out. So is an answer that repeats what was undone or erased during its run.
+4. Withdrawn items are left out, and so are those whose call, result or answer is gone.
+   An answer is withdrawn if it repeats what was undone or erased during its run.
    If the question itself is erased, the rest of a run with `recall` is not stored, wherever the run goes on.
 5. `recall` puts the context before the newest question of each model call. It never becomes an item.
 6. Other chats recall a question once the run's guardrails have accepted it, and as its input filter has left it.

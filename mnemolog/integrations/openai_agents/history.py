@@ -1,0 +1,65 @@
+"""The items of a session that can still be sent, after an undo or an erasure has taken others.
+
+OpenAI's API refuses a call without its result, a result without its call, reasoning without the item that followed it,
+and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from mnemolog.client import Message
+from mnemolog.integrations.openai_agents.items import PLACEHOLDER_ID, Item, is_output, is_question, to_item
+
+
+class StoredItem(NamedTuple):
+    """An item and the message that holds it."""
+
+    message: Message
+    item: Item
+
+
+def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[StoredItem]:
+    """Return the items in the order of adding, without withdrawn ones and those that have lost their partner.
+
+    An erasure can look like `pop_item`, after which a program expects its other items back. So its own calls, and the
+    last reasoning, are left out only `for_model`.
+    """
+    # Under a legal hold, 0.3.0 kept a question beside the copy that replaced it.
+    replaced_ids = {str(message.metadata.get("replaces")) for message in messages}
+    stored = [StoredItem(message, to_item(message)) for message in sorted(messages, key=lambda message: message.number)]
+    standing = [entry for entry in stored if not entry.message.withdrawn and entry.message.id not in replaced_ids]
+    numbers = {message.number for message, _ in standing}
+    last_number = stored[-1].message.number if stored else 0
+    halves = {(str(item["call_id"]), is_output(item)) for _, item in standing if "call_id" in item}
+    withdrawn_ids = {str(item["call_id"]) for message, item in stored if message.withdrawn and "call_id" in item}
+
+    def has_lost_half(place: int, message: Message, item: Item) -> bool:
+        if "call_id" not in item or (str(item["call_id"]), not is_output(item)) in halves:
+            return False
+        needs_half = for_model or message.question is not None or str(item["call_id"]) in withdrawn_ids
+        if is_output(item):
+            return message.number > place and (needs_half or message.number - 1 not in numbers)
+        # Without a later gap, the call may be waiting for its result.
+        return needs_half and last_number - message.number >= len(standing) - place
+
+    kept: list[StoredItem] = []
+    for place, (message, item) in reversed([*enumerate(standing)]):
+        is_followed = bool(kept) and kept[-1].message.number == message.number + 1
+        is_lone = item.get("type") == "reasoning" and not is_followed and (for_model or message.number < last_number)
+        if not (is_lone or has_lost_half(place, message, item)):
+            kept.append(standing[place])
+    return _hide_ids_after_gaps(kept[::-1]) if for_model else kept[::-1]
+
+
+def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
+    """Hide the ids of the answers and calls that follow a gap, because their reasoning may have stood there."""
+    shown: list[StoredItem] = []
+    follows_gap = False
+    for message, item in stored:
+        follows_gap |= bool(shown) and message.number > shown[-1].message.number + 1
+        follows_gap &= not (is_question(item) or is_output(item) or item.get("type") == "reasoning")
+        is_bound = follows_gap and "id" in item and item.get("type") in {"message", "function_call"}
+        shown.append(StoredItem(message, {**item, "id": PLACEHOLDER_ID} if is_bound else item))
+    return shown
