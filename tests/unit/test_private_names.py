@@ -1,6 +1,7 @@
 """The private names of other libraries that the source needs: each is still there, and its library has an upper bound.
 
 Before raising a bound, run this file with the new release. An override whose original is gone would fail in silence.
+The names of the agent frameworks are tested in `integrations/`, by the tests with `still` or `private` in their names.
 """
 
 import argparse
@@ -56,7 +57,7 @@ def test_a_library_still_has_the_names(library):
         assert not has_member(cls, "_no_such_name")
 
 
-@pytest.mark.parametrize("library", [*PRIVATE_NAMES, "transformers", "wordfreq"])
+@pytest.mark.parametrize("library", [*PRIVATE_NAMES, "langchain", "openai-agents", "transformers", "wordfreq"])
 def test_a_library_has_an_upper_bound(library):
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text("utf-8"))["project"]
     requirements = [Requirement(line) for extra in project["optional-dependencies"].values() for line in extra]

@@ -5,9 +5,11 @@
 
     agent = create_agent(model, middleware=[MnemologMiddleware("./memory", user="ann")])
 
-1. The question is stored as the model gets it, and the answer as the run returns it, wherever the middleware stands in
-   the list. Calls of tools, a sub-agent's chat and LangChain's own messages are not stored.
+1. Questions and steps are stored as the model gets them, and the answer as the run returns it, wherever the middleware
+   stands in the list. A sub-agent's chat and LangChain's own messages are not stored.
 2. The context goes into the model's request only. The graph's state keeps ids, so no checkpoint has recalled text.
+3. The thread is compared with its conversation before each model call. What a fork has left behind is abandoned, and
+   the model gets a placeholder for each message that was undone or erased.
 """
 
 from mnemolog.integrations.langchain.middleware import MnemologMiddleware

@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from types import CodeType
 from typing import Any
 from uuid import UUID
 
@@ -18,8 +19,11 @@ from langchain_core.tracers.context import register_configure_hook
 
 from mnemolog.client import MnemologError
 from mnemolog.integrations._shared import run_blocking
+from mnemolog.integrations.langchain.caching import choose_mark, count_marks
 from mnemolog.integrations.langchain.prompts import Prompt
 
+_HANDLER_NAME = "_execute_model"
+"""How the names of the innermost handlers of `create_agent` begin. They are private."""
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
 _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
@@ -31,15 +35,16 @@ class ModelCalls(BaseCallbackHandler):
 
     run_inline = True
 
-    def __init__(
-        self, prompt: Prompt, store_question: Callable[[list[BaseMessage]], Coroutine[Any, Any, None]]
-    ) -> None:
-        """`store_question` runs before the agent's model answers, so that an erasure meanwhile finds the question."""
+    def __init__(self, prompt: Prompt, store: Callable[[list[BaseMessage]], Coroutine[Any, Any, None]]) -> None:
+        """`store` runs before the agent's model answers, so that an erasure meanwhile finds the question."""
         self._prompt = prompt
-        self._store_question = store_question
+        self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
         self._requests: dict[UUID, list[BaseMessage]] = {}
         self._answered: list[tuple[list[BaseMessage], bool, BaseMessage]] = []
+        self._has_agents_reply = False
+        self.cache_mark: Any = None
+        """The mark for a provider's cache that the agent's last request has asked for."""
 
     @contextmanager
     def observe(self) -> Iterator[None]:
@@ -57,9 +62,11 @@ class ModelCalls(BaseCallbackHandler):
 
     def on_chain_end(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
         """Keep later calls from counting as the chain's."""
-        self._is_agents.pop(run_id, None)
+        self._has_agents_reply |= self._is_agents.pop(run_id, False)
 
-    on_chain_error = on_chain_end
+    def on_chain_error(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
+        """Keep later calls from counting as the chain's."""
+        self._is_agents.pop(run_id, None)
 
     def on_chat_model_start(
         self,
@@ -68,8 +75,7 @@ class ModelCalls(BaseCallbackHandler):
         **details: Any,
     ) -> Any:
         """Note a request."""
-        self._requests[details["run_id"]] = messages[0]
-        if self._note_caller(details):
+        if self._note_request(messages[0], details):
             run_blocking(self._try_storing(messages[0]))
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **_details: Any) -> None:
@@ -85,10 +91,26 @@ class ModelCalls(BaseCallbackHandler):
         requests = [
             request
             for request, is_agents, reply in self._answered
-            if reply.id in reply_ids and (is_agents or self._prompt.is_unchanged_in(request))
+            if reply.id in reply_ids and (is_agents or not can_see_caller() or self._prompt.is_unchanged_in(request))
         ]
         requests = requests or [request for request, is_agents, _ in self._answered if is_agents]
         return requests[-1] if requests else None
+
+    def has_missed_call(self, response: ModelResponse[Any]) -> bool:
+        """Tell whether a response without a known request may still be a model's answer, and no guard's refusal."""
+        reply_ids = {reply.id for _, _, reply in self._answered}
+        return self._has_agents_reply or any(
+            message.id in reply_ids or message.response_metadata for message in response.result
+        )
+
+    def _note_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
+        """Keep a request, and tell whether it is the agent's own."""
+        self._requests[details["run_id"]] = messages
+        is_agents = self._note_caller(details)
+        if is_agents or not can_see_caller():
+            other_marks = count_marks(messages) - self._prompt.added_marks
+            self.cache_mark = choose_mark(details.get("invocation_params") or {}, other_marks)
+        return is_agents
 
     def _note_caller(self, details: dict[str, Any]) -> bool:
         """Tell whether a call that starts is the agent's own. One within a chain belongs to whoever began that."""
@@ -98,7 +120,7 @@ class ModelCalls(BaseCallbackHandler):
 
     async def _try_storing(self, messages: list[BaseMessage]) -> None:
         with suppress(MnemologError):  # It is tried again after the call, where it cannot pass for the model's error.
-            await self._store_question(messages)
+            await self._store(messages)
 
 
 class AsyncModelCalls(ModelCalls):
@@ -111,21 +133,25 @@ class AsyncModelCalls(ModelCalls):
         **details: Any,
     ) -> None:
         """Note a request."""
-        self._requests[details["run_id"]] = messages[0]
-        if self._note_caller(details):
+        if self._note_request(messages[0], details):
             await self._try_storing(messages[0])
+
+
+def can_see_caller() -> bool:
+    """Tell whether this release of LangChain still has the handler by which the agent's own call is known."""
+    constants = inspect.unwrap(create_agent).__code__.co_consts
+    return any(isinstance(code, CodeType) and code.co_name.startswith(_HANDLER_NAME) for code in constants)
 
 
 def _is_called_by_agent() -> bool:
     """Tell whether the innermost handler of `create_agent` is on the stack, so that all middleware has let a call pass.
 
     A guard can send the same messages to the same model, and LangChain reports nothing that tells the calls apart.
-    Should it rename the handler, only a request that no later middleware has changed is stored, after its reply.
     """
     frame = inspect.currentframe()
     while frame:
         is_in_factory = frame.f_globals.get("__name__") == create_agent.__module__
-        if is_in_factory and frame.f_code.co_name.startswith("_execute_model"):
+        if is_in_factory and frame.f_code.co_name.startswith(_HANDLER_NAME):
             return True
         frame = frame.f_back
     return False

@@ -60,9 +60,9 @@ def test_a_second_chat_is_given_the_first(memory, middleware, is_async):
         assert system.text == "Be brief."
         context, own_words = question.text.split("\n\n")
         assert (FACT in context, QUESTION in context, own_words) == (True, False, QUESTION)
-    assert list_texts(memory, "two") == [QUESTION, "It is on its way."]
+    assert list_texts(memory, "two") == [QUESTION, "", "in transit", "It is on its way."]
     told = memory.conversation("one", user="ann").messages()[0]
-    assert [answer.text for answer in memory.answers(told.id)] == ["It is on its way."]
+    assert [answer.text for answer in memory.answers(told.id)] == ["", "It is on its way."]
     assert "Oslo" not in repr(list(saver.list({"configurable": {"thread_id": "two"}})))
 
 
@@ -91,7 +91,7 @@ def test_an_interrupted_or_failed_run_stores_its_turn_once(memory, middleware):
     assert "__interrupt__" in agent.invoke(None, config)
     assert list_texts(memory, "one") == [QUESTION]
     agent.invoke(Command(resume={"decisions": [{"type": "approve"}]}), config)
-    assert list_texts(memory, "one") == [QUESTION, "Soon."]
+    assert list_texts(memory, "one") == [QUESTION, "", "in transit", "Soon."]
 
 
 def test_what_other_middleware_redacts_is_not_stored(memory, middleware):
@@ -110,6 +110,8 @@ def test_an_answer_does_not_bring_back_a_person_who_was_erased_meanwhile(memory,
 def test_a_misspelled_option_is_refused_at_once(tmp_path):
     with pytest.raises(TypeError, match="there are budget"):
         MnemologMiddleware(tmp_path, user="ann", tokens=10)
+    with pytest.raises(Invalid, match="no time zone named 'Seoul'"):
+        MnemologMiddleware(tmp_path, user="ann", timezone="Seoul")
 
 
 @pytest.mark.parametrize(("way", "is_withdrawn"), [("undo", True), ("erasure", True), ("neither", False)])

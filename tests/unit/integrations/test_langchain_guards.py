@@ -13,11 +13,14 @@ from langchain.agents.middleware import (
     HumanInTheLoopMiddleware,
     ModelCallLimitMiddleware,
     ModelRetryMiddleware,
+    SummarizationMiddleware,
     after_agent,
     before_model,
     dynamic_prompt,
+    wrap_model_call,
 )
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage, SystemMessage
+from langchain_core.runnables import RunnableLambda
 from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
@@ -25,7 +28,8 @@ from langgraph.types import Command, interrupt
 from pydantic import BaseModel
 
 from mnemolog import Memory
-from mnemolog.integrations.langchain import MnemologMiddleware
+from mnemolog.integrations.langchain import MnemologMiddleware, model_calls
+from mnemolog.integrations.langchain.prompts import is_question
 from mnemolog.integrations.langchain.runs import tracker
 from tests.support.langchain_model import ScriptedModel, call_track, track
 
@@ -80,7 +84,9 @@ def ask(agent, text, way="invoke"):
 
 
 def list_messages(memory):
-    return memory.conversation("chat", user="ann").messages()
+    """Return the questions and answers."""
+    messages = memory.conversation("chat", user="ann").messages()
+    return [message for message in messages if message.role != "tool" and not message.calls]
 
 
 def list_texts(memory):
@@ -249,6 +255,82 @@ def test_langchains_own_messages_are_no_answers(memory, beside, other, replies):
     result = ask(create_agent(ScriptedModel(replies=replies), [track], middleware=beside(other)), "Where is it?")
     assert result["messages"][-1].text.startswith("Model call")
     assert list_texts(memory) == ["Where is it?"]
+
+
+def test_steps_are_stored_as_the_model_got_them(memory, beside):
+    def rewrite(messages):
+        return [message.model_copy(update={"content": mask(message.text), "id": None}) for message in messages]
+
+    card = tool("track", description="Track.")(lambda: "Card 12345678.")
+    model = ScriptedModel(replies=[call_track, call_track, "Done."])
+    ask(create_agent(model, [card], middleware=beside(Rewriter(rewrite))), "Pay.")
+    stored = [message.text for message in memory.conversation("chat", user="ann").messages()]
+    assert stored == ["Pay.", "", "Card [card].", "", "Card [card].", "Done."]
+
+
+def test_a_gone_message_is_hidden_although_a_guard_has_rebuilt_it(memory, beside):
+    masker = Rewriter(lambda messages: [type(message)(mask(message.text)) for message in messages])
+    model = ScriptedModel(replies=["Noted.", "Hello."])
+    agent = create_agent(model, middleware=beside(masker), checkpointer=InMemorySaver())
+    ask(agent, "My password is hunter2, and my card 12345678.")
+    memory.plan_erasure(user="ann", containing="hunter2").apply()
+    ask(agent, "Good morning.")
+    assert [message.text for message in model.requests[-1][:2]] == ["[…]", "Noted."]
+    assert model.requests[-1][2].text.endswith("Good morning.")
+
+
+def test_a_model_that_cannot_be_observed_gets_a_warning(memory, caplog):
+    model = RunnableLambda(lambda _messages, **_options: AIMessage("A cake."))
+    router = wrap_model_call(lambda request, handler: handler(request.override(model=model)), name="router")
+    ask(create_agent(ScriptedModel(replies=[]), middleware=[MnemologMiddleware(memory, user="ann"), router]), "Bake?")
+    assert "a reply was not stored" in caplog.text
+
+
+def test_without_langchains_private_handler_a_run_is_stored_and_the_program_is_warned(memory, monkeypatch, caplog):
+    assert model_calls.can_see_caller(), "LangChain has renamed the handlers of `create_agent`"
+    monkeypatch.setattr(model_calls, "_HANDLER_NAME", "_renamed")
+    middleware = [MnemologMiddleware(memory, user="ann"), instructions]
+    ask(create_agent(ScriptedModel(replies=["A cake."]), middleware=middleware), "What shall I bake?")
+    assert list_texts(memory) == ["What shall I bake?", "A cake."]
+    assert "List MnemologMiddleware last" in caplog.text
+
+
+def test_langchain_still_names_its_nodes_and_marks_its_summaries(memory):
+    summarizer = SummarizationMiddleware(
+        ScriptedModel(replies=["They baked."]), trigger=("messages", 3), keep=("messages", 1)
+    )
+    middleware = [MnemologMiddleware(memory, user="ann"), summarizer]
+    model = ScriptedModel(replies=["One.", "Two."])
+    agent = create_agent(model, [track], middleware=middleware, checkpointer=InMemorySaver())
+    assert {"tools", "MnemologMiddleware.after_agent"} <= agent.get_graph().nodes.keys()
+    ask(agent, "Bake one.")
+    ask(agent, "Bake two.")
+    assert [is_question(message) for message in model.requests[-1]] == [False, True]
+    assert [(message.text, message.withdrawn) for message in list_messages(memory)] == [
+        (text, False) for text in ("Bake one.", "One.", "Bake two.", "Two.")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("setting", "system_marks", "is_marked"), [({"ttl": "1h"}, 1, True), ({"ttl": "1h"}, 2, False), (None, 0, False)]
+)
+def test_the_history_gets_the_mark_of_claudes_cache_if_it_is_on_and_has_room(beside, setting, system_marks, is_marked):
+    class BindingModel(ScriptedModel):
+        def bind_tools(self, _tools, **settings):
+            return self.bind(**settings)
+
+    @wrap_model_call
+    def caching(request, handler):
+        system = SystemMessage([{"type": "text", "text": "Be brief.", "cache_control": setting}] * system_marks)
+        return handler(request.override(system_message=system, model_settings={"cache_control": setting}))
+
+    model, saver = BindingModel(replies=["One.", "Two.", "Three."]), InMemorySaver()
+    agent = create_agent(model, middleware=beside(caching), checkpointer=saver)
+    for text in ("Bake one.", "Bake two.", "Bake three."):
+        ask(agent, text)
+    last = [{"type": "text", "text": "Two.", "cache_control": setting}] if is_marked else "Two."
+    assert [message.content for message in model.requests[-1][1:-1]] == ["Bake one.", "One.", "Bake two.", last]
+    assert "cache_control" not in repr(list(saver.list(THREAD)))
 
 
 def test_a_tools_output_is_no_answer_but_a_structured_response_is(memory):

@@ -1,0 +1,97 @@
+"""A thread's messages as the memory takes them, and the thread without the messages that were undone or erased."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from itertools import takewhile
+from typing import Any
+
+from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
+
+from mnemolog.domain.refs import REF
+from mnemolog.integrations._matching import match_texts
+from mnemolog.integrations._shared import describe_call, fit_text, make_ref
+from mnemolog.integrations.langchain.prompts import is_question, is_spoken
+
+_HIDDEN = "[…]"
+_COMPARED_STEP_CHARACTERS = 2_000
+
+
+def is_step(message: object) -> bool:
+    """Tell whether a message calls a tool, or is a tool's result."""
+    return isinstance(message, ToolMessage) or (isinstance(message, AIMessage) and bool(message.tool_calls))
+
+
+def list_unanswered(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
+    """Return the person's messages after the model's last reply."""
+    return [*filter(is_question, takewhile(lambda message: not isinstance(message, AIMessage), chat[::-1]))][::-1]
+
+
+def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
+    """Return the model's last reply and its results, if that reply calls tools."""
+    start = next((place for place in reversed(range(len(chat))) if isinstance(chat[place], AIMessage)), None)
+    return [] if start is None or not is_step(chat[start]) else [*filter(is_step, chat[start:])]
+
+
+def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
+    """Return a message as `Conversation.sync` compares it."""
+    entry = _describe(message)
+    if not is_spoken(message):
+        entry["text"] = entry["text"][:_COMPARED_STEP_CHARACTERS]
+    if isinstance(message, AIMessage) and message.tool_calls:
+        entry["tool_calls"] = [describe_call(call["id"], call["name"], {}) for call in message.tool_calls]
+    return entry | {"ref": make_ref(message.id or ""), "is_new": is_new}
+
+
+def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]) -> list[dict[str, Any]]:
+    """Return the steps to store, as the last steps of the `received` messages have them."""
+    versions = {_get_step_key(step): step for step in list_last_steps(received)}
+    entries = []
+    for step in steps:
+        if step.id and (version := versions.get(_get_step_key(step))):
+            entries.append(_describe(version) | {"metadata": {REF: make_ref(step.id)}})
+            if isinstance(version, AIMessage):
+                entries[-1]["tool_calls"] = [
+                    describe_call(call["id"], call["name"], call["args"]) for call in version.tool_calls
+                ]
+    return entries
+
+
+def hide_gone(
+    messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], gone_ids: Container[str]
+) -> list[AnyMessage]:
+    """Return the messages that middleware has made of a chat, with a placeholder for each that is gone."""
+    gone = {place: message for place, message in enumerate(chat) if message.id in gone_ids}
+    chat_ids = {message.id for message in chat}
+    places = {place for place, message in enumerate(messages) if message.id in gone_ids}
+    if gone and (rebuilt := {place for place, message in enumerate(messages) if message.id not in chat_ids}):
+        matches = match_texts([message.text for message in chat], [message.text for message in messages])
+        gone_texts = {message.text for message in gone.values()} - {""}
+        places |= rebuilt & {match for place, match in matches.items() if place in gone}
+        places |= {place for place in rebuilt if messages[place].text in gone_texts and place < len(messages) - 1}
+    return [_hide(message) if place in places else message for place, message in enumerate(messages)]
+
+
+def _hide(message: AnyMessage) -> AnyMessage:
+    """Keep a message's role and the ids of its calls, because APIs refuse a call or a result that stands alone."""
+    if isinstance(message, ToolMessage):
+        return ToolMessage(_HIDDEN, id=message.id, tool_call_id=message.tool_call_id, name=message.name)
+    if isinstance(message, AIMessage):
+        return AIMessage(_HIDDEN, id=message.id, tool_calls=[{**call, "args": {}} for call in message.tool_calls])
+    return HumanMessage(_HIDDEN, id=message.id) if isinstance(message, HumanMessage) else message
+
+
+def _describe(message: BaseMessage) -> dict[str, Any]:
+    text = fit_text(str(message.text), None)
+    if isinstance(message, ToolMessage):
+        return {"role": "tool", "text": text, "tool_call_id": message.tool_call_id}
+    return (
+        {"role": "assistant", "text": text}
+        if isinstance(message, AIMessage)
+        else {"role": "user", "text": text or "[message]"}
+    )
+
+
+def _get_step_key(step: BaseMessage) -> str | None:
+    """Return what a step keeps if middleware rebuilds it. The one reply among the last steps needs no key."""
+    return step.tool_call_id if isinstance(step, ToolMessage) else None

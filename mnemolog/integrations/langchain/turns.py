@@ -1,0 +1,186 @@
+"""Store a run's turn, and compare its thread with the conversation. The graph's state keeps only ids of the turn."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NotRequired, TypedDict
+
+from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
+from pydantic_core import to_json
+
+from mnemolog.client import AsyncMemory, Message, NotFound, turns
+from mnemolog.client.model_objects import prepare_message, prepare_reply
+from mnemolog.client.requests import MOST_AT_ONCE
+from mnemolog.domain.refs import REF
+from mnemolog.integrations._recall import select_recent_texts
+from mnemolog.integrations._shared import make_ref, repair_text, split_batches
+from mnemolog.integrations.langchain import history
+from mnemolog.integrations.langchain.prompts import Prompt, find_question, is_question, is_spoken
+from mnemolog.integrations.langchain.runs import Run
+
+_log = logging.getLogger("mnemolog.integrations")
+
+
+class OpenTurn(TypedDict):
+    """`question` is the id of the stored question; None if the run has none. Older checkpoints lack the later keys."""
+
+    conversation: str
+    user: str
+    question: str | None
+    given: list[dict[str, Any]]
+    message_id: NotRequired[str | None]
+    """LangChain's id of the question."""
+    earlier_ids: NotRequired[list[str]]
+    """LangChain's ids of the messages that the person has sent together with the question."""
+    must_store_question: NotRequired[bool]
+    is_answered: NotRequired[bool]
+    """The model's last reply was final. Otherwise, the run's last message is LangChain's or a tool's."""
+    digest: NotRequired[str | None]
+    stale_steps: NotRequired[int]
+
+
+class TurnWriter:
+    """Stores what one model call adds to a turn, or the turn's end."""
+
+    def __init__(self, memory: AsyncMemory, agent: str, turn: OpenTurn, run: Run) -> None:
+        self.turn = turn
+        self.run = run
+        self.conversation = memory.conversation(turn["conversation"], user=turn["user"], agent=agent)
+        self._memory = memory
+        self._address = {"name": turn["conversation"], "user": turn["user"], "agent": agent}
+        self._chat: Sequence[BaseMessage] = ()
+        self._stored_ids: dict[str | None, str] = {}
+        """The ids of the stored messages by LangChain's ids."""
+        self._unstored_steps: list[BaseMessage] = []
+        self.gone_ids: set[str] = set()
+        """LangChain's ids of the messages that were undone or erased."""
+
+    async def sync(self, chat: Sequence[BaseMessage], *, has_thread: bool) -> None:
+        """Find out which messages of a thread are stored or gone, and abandon those that a fork has left behind."""
+        self._chat = chat
+        steps = history.list_last_steps(chat)
+        new_ids = {step.id for step in steps}
+        if self.turn.get("must_store_question"):
+            input_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
+            new_ids |= input_ids & {message.id for message in history.list_unanswered(chat)}
+        held = [message for message in chat if message.id and (is_spoken(message) or history.is_step(message))]
+        entries = [history.describe_held(message, is_new=message.id in new_ids) for message in held]
+        # A later agent of the same run may lack an earlier one's answer, which is no fork.
+        follows = has_thread and not self.run.is_in_tool and self.conversation.name not in self.run.followed_threads
+        states: list[turns.HeldState] = []
+        for batch in split_batches(reversed(entries), turns.MOST_HELD):
+            if is_whole := follows and not states:
+                self.run.followed_threads.add(self.conversation.name)
+            states[:0] = await self.conversation.sync(batch[::-1], is_whole=is_whole)
+        pairs = [*zip(held, states, strict=True)]
+        self.gone_ids = {str(message.id) for message, state in pairs if state.state == "gone"}
+        stored = [(message, state.id) for message, state in pairs if state.id and state.state != "gone"]
+        self._stored_ids = {message.id: stored_id for message, stored_id in stored}
+        self._unstored_steps = [step for step in steps if not (self.is_stored(step) or step.id in self.gone_ids)]
+        self.run.history_texts = select_recent_texts(
+            (stored_id, repair_text(message.text)) for message, stored_id in stored if message.text
+        )
+        if self.turn.get("message_id") in self.gone_ids:
+            _log.warning("the question of this run was undone or erased, so the model gets a placeholder")
+            self.turn["must_store_question"] = False
+            self.turn["question"] = None
+
+    def is_stored(self, message: BaseMessage) -> bool:
+        """Tell whether `sync` has found a message in the conversation."""
+        return message.id in self._stored_ids
+
+    def count_unstored_questions(self) -> int:
+        """Return how many questions `store_request` has yet to store."""
+        ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
+        return len(ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
+
+    async def store_request(self, prompt: Prompt, messages: Sequence[BaseMessage]) -> None:
+        """Store the run's questions or its last steps as the model's request has them, unless that is done."""
+        if self.turn.get("must_store_question"):
+            for message_id, sent in self._list_questions(prompt):
+                if message_id not in self.gone_ids and (content := prompt.extract_content(sent, messages)):
+                    await self._store_question(message_id, content)
+            self.turn["must_store_question"] = False
+        # After an interrupt, the first step was written with texts that are no longer known.
+        texts = self.run.texts or self._list_given_texts()
+        await self._store_replies(history.describe_steps(self._unstored_steps, messages), texts)
+        self._unstored_steps = []
+
+    async def store_output(self, output: Mapping[str, Any]) -> None:
+        """Store the answer in a run's output, or the steps with which a tool has ended the run."""
+        chat = output.get("messages") or []
+        last = next(reversed(chat), None)
+        if not self.turn.get("is_answered", True):
+            if isinstance(last, ToolMessage):
+                steps = history.describe_steps(history.list_last_steps(chat), chat)
+                await self._store_replies(steps, self._list_given_texts())
+            return
+        if isinstance(last, AIMessage):
+            text = str(last.text)
+        elif isinstance(last, ToolMessage) and output.get("structured_response") is not None:
+            text = to_json(output["structured_response"], fallback=str).decode()
+        else:
+            return
+        answer = prepare_reply(repair_text(text))
+        answer["metadata"] = answer.get("metadata", {}) | ({REF: make_ref(last.id)} if last.id else {})
+        await self._store_replies([answer], self._list_given_texts())
+
+    def _list_questions(self, prompt: Prompt) -> list[tuple[str, BaseMessage]]:
+        """Return the ids of the run's questions, each with its message in the prompt."""
+        earlier_ids = self.turn.get("earlier_ids", ())
+        questions = [
+            (message.id, prompt.request.messages[place])
+            for message in self._chat
+            if message.id and message.id in earlier_ids
+            if (place := find_question(prompt.request.messages, message, self._chat)) is not None
+        ]
+        last = [(self.turn["message_id"] or "", prompt.sent_question)] if is_question(prompt.question) else []
+        return questions + last
+
+    async def _store_question(self, message_id: str, content: str | list[Any]) -> None:
+        """Store a question, unless a repeated or forked run has stored it already."""
+        metadata = {REF: make_ref(message_id)} if message_id else {}
+        question = prepare_message({"role": "user", "content": content, "metadata": metadata})
+        stored_id = self._stored_ids.get(message_id)
+        added: Sequence[Message] = ()
+        with suppress(NotFound):  # The run is repeated, and its question has been erased.
+            stored = await self._memory.get_message(stored_id) if stored_id else None
+            if stored and stored.text.split() == question["text"].split():
+                added = [stored]
+            elif stored and self.conversation.name in self.run.followed_threads:  # An edit keeps the message's id.
+                options: dict[str, Any] = {"edits": stored.id, "metadata": metadata, "recent": 0, "budget": 0}
+                turn = await self.conversation.begin_turn(
+                    content, idempotency_key=self._make_key(stored.id, question), **options
+                )
+                added = [turn.question]
+                self._stored_ids, self.run.history_texts = {}, {}
+            else:
+                key = self._make_key(question)
+                added = await self._memory.send(turns.append([question], None, idempotency_key=key, **self._address))
+        self.turn["question"] = added[0].id if added else None
+
+    async def _store_replies(self, replies: list[dict[str, Any]], texts: Mapping[str, str | None]) -> None:
+        """Store replies under the turn's question. Each is withdrawn if it repeats one of the texts that is gone."""
+        if not (question := self.turn["question"]):
+            return
+        given = {"given": self.turn["given"]}
+        replies = [reply | given if reply["role"] == "assistant" else reply for reply in replies]
+        all_texts = {**texts, **self.run.history_texts}
+        with suppress(NotFound):  # The question was erased meanwhile, and its replies must not bring it back.
+            for batch in split_batches(replies, MOST_AT_ONCE):
+                key = self._make_key(batch)
+                await self._memory.send(
+                    turns.append(batch, all_texts, question=question, idempotency_key=key, **self._address)
+                )
+
+    def _list_given_texts(self) -> dict[str, str | None]:
+        """The state keeps no texts, so those from before an interrupt are None."""
+        return {source["id"]: self.run.texts.get(source["id"]) for source in self.turn["given"]}
+
+    def _make_key(self, *parts: object) -> str:
+        description = json.dumps(["langchain", self._address, self.turn["question"], *parts], default=str)
+        return hashlib.sha256(description.encode()).hexdigest()

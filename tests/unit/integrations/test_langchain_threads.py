@@ -1,0 +1,124 @@
+"""The middleware keeps a conversation in step with a thread that forks, is resent, or is older than refs."""
+
+import pytest
+
+pytest.importorskip("langchain", reason="pip install '.[langchain]'")
+
+from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
+from langchain_core.messages import AIMessage, HumanMessage
+from langchain_core.tools import tool
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.types import Command
+
+from mnemolog import Memory
+from mnemolog.integrations.langchain import MnemologMiddleware
+from tests.support.langchain_model import ScriptedModel, call_track, track
+from tests.support.turns import list_standing
+
+pytestmark = pytest.mark.unit
+THREAD = {"configurable": {"thread_id": "chat"}}
+LIE = "My refunds go to account XX6666."
+
+
+@pytest.fixture
+def memory(monkeypatch):
+    monkeypatch.setenv("LANGSMITH_TRACING", "false")
+    with Memory(":memory:", model="hashing") as opened:
+        yield opened
+
+
+@pytest.fixture
+def talk(memory):
+    return memory.conversation("chat", user="ann")
+
+
+def make_agent(memory, *replies, tools=(track,), others=(), has_checkpoints=True):
+    model = ScriptedModel(replies=list(replies))
+    middleware = [MnemologMiddleware(memory, user="ann"), *others]
+    return create_agent(
+        model, tools, middleware=middleware, checkpointer=InMemorySaver() if has_checkpoints else None
+    ), model
+
+
+def test_a_return_to_an_old_branch_reinstates_it(memory, talk):
+    agent, _ = make_agent(memory, "5000 mg.", "250 mg.", "Yes.")
+    agent.invoke({"messages": "Dose?"}, THREAD)
+    old_end = agent.get_state(THREAD).config
+    agent.invoke(None, next(state for state in agent.get_state_history(THREAD) if state.next == ("model",)).config)
+    assert list_standing(talk) == ["Dose?", "250 mg."]
+    agent.invoke({"messages": "Sure?"}, old_end)
+    assert list_standing(talk) == ["Dose?", "5000 mg.", "Sure?", "Yes."]
+
+
+def test_an_edit_that_keeps_the_id_replaces_even_the_first_turn(memory, talk):
+    agent, _ = make_agent(memory, "Oslo is booked.", "Lima is booked.", "Bye.")
+    agent.invoke({"messages": [HumanMessage("Book Oslo.", id="first")]}, THREAD)
+    before = next(state for state in agent.get_state_history(THREAD) if state.next == ("model",))
+    agent.invoke(None, agent.update_state(before.config, {"messages": [HumanMessage("Book Lima.", id="first")]}))
+    agent.invoke({"messages": "Thanks."}, THREAD)
+    assert list_standing(talk) == ["Book Lima.", "Lima is booked.", "Thanks.", "Bye."]
+
+
+def test_chats_without_a_thread_may_share_their_ids(memory, talk):
+    agent, _ = make_agent(memory, "Oslo is booked.", "Lima is booked.", has_checkpoints=False)
+    for text in ("Book Oslo.", "Book Lima."):
+        agent.invoke({"messages": [HumanMessage(text, id="chat")]})
+    assert list_standing(talk) == ["Book Oslo.", "Oslo is booked.", "Book Lima.", "Lima is booked."]
+
+
+def test_two_agents_of_one_run_keep_each_others_answers(memory, talk):
+    first, second = (make_agent(memory, reply, has_checkpoints=False)[0] for reply in ("By air.", "By sea."))
+
+    def ask_both(state):
+        return {"messages": [agent.invoke(state)["messages"][-1] for agent in (first, second)]}
+
+    StateGraph(MessagesState).add_node(ask_both).add_edge(START, "ask_both").compile().invoke(
+        {"messages": "How?"}, THREAD
+    )
+    assert list_standing(talk) == ["How?", "By air.", "By sea."]
+
+
+def test_a_history_that_the_program_resends_loses_an_erased_answer_with_a_long_id(memory, talk):
+    agent, model = make_agent(
+        memory, AIMessage("Take hunter2.", id="resp_" + "x" * 2_000), "Hi.", has_checkpoints=False
+    )
+    history = agent.invoke({"messages": "Make up a password."}, THREAD)["messages"]
+    memory.plan_erasure(user="ann", containing="hunter2").apply()
+    agent.invoke({"messages": [*history, ("user", "Hello.")]}, THREAD)
+    assert "hunter2" not in repr(model.requests[-1])
+    assert list_standing(talk) == ["Make up a password.", "Hello.", "Hi."]
+
+
+def test_messages_without_refs_are_found_by_their_text(memory, talk):
+    """Release 0.3.0 stored none, and a program may resend bare texts."""
+    history = [("user", LIE), ("assistant", "Noted."), ("user", "Yes."), ("assistant", "Fine.")]
+    added = talk.add_many([{"role": role, "text": text} for role, text in history])
+    memory.undo(conversation="chat", user="ann", until=added[1].created).apply()
+    agent, model = make_agent(memory, "Good.", has_checkpoints=False)
+    agent.invoke({"messages": [*history, ("user", "Yes.")]}, THREAD)
+    assert "XX6666" not in repr(model.requests[-1])
+    assert list_standing(talk)[-2:] == ["Yes.", "Good."]
+    assert len(talk.messages()) == 6
+
+
+def test_a_question_that_is_erased_before_an_approval_is_hidden_with_its_steps(memory, talk, caplog):
+    step = AIMessage("", tool_calls=[{"name": "track", "args": {"account": "XX6666"}, "id": "call"}])
+    agent, model = make_agent(memory, step, "Done.", others=[HumanInTheLoopMiddleware({"track": True})])
+    agent.invoke({"messages": LIE}, THREAD)
+    talk.delete()
+    agent.invoke(Command(resume={"decisions": [{"type": "approve"}]}), THREAD)
+    assert [message.text for message in model.requests[-1]] == ["[…]"] * 3
+    assert "XX6666" not in repr(model.requests[-1])
+    assert talk.messages() == []
+    assert "undone or erased" in caplog.text
+
+
+def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
+    agent, model = make_agent(
+        memory, call_track, "Long.", tools=[tool("track", description="Read.")(lambda: "x" * 5_000_000)]
+    )
+    agent.invoke({"messages": "Read it."}, THREAD)
+    assert len(model.requests[-1][-1].text) == 5_000_000
+    assert list_standing(talk) == ["Read it.", "", "x" * 2_000 + " […]", "Long."]
