@@ -99,7 +99,7 @@ nav:
           - How recall chooses: ranking.md
           - How echoes are found: echoes.md
           - Hooks in detail: hooks.md
-          - Guardrails, filters and caches: guardrails.md
+          - Turns, guardrails and caches: guardrails.md
           - Guarantees: guarantees.md
       - Formats:
           - Proofs: audit-format.md
