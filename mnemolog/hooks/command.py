@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.events import BUDGET_TOKENS, EVENTS, PROMPT, START, Conversation
+from mnemolog.hooks.events import BUDGET_TOKENS, EVENTS, PROMPT, STARTS, Conversation
 from mnemolog.hooks.notes import Notes
 from mnemolog.hooks.places import locate_memory, read_token
 from mnemolog.hooks.switches import is_switched_off, is_unkept
@@ -105,12 +105,13 @@ class _Hook(threading.Thread):
         options = self._options
         event = _read_event()
         name = event["hook_event_name"]
-        if name not in EVENTS or event.get("agent_id"):  # The prompts of a subagent are not the person's.
+        # The prompts of a subagent are not the person's.
+        if name not in (STARTS if event.get("agent_id") else EVENTS):
             self.output = {}
             return
         memory = locate_memory(options.data, options.to)
         self._notes = Notes(memory, event["session_id"])
-        if is_switched_off(event) or (name != START and is_unkept(event)):  # A start stores nothing.
+        if is_switched_off(event) or (name not in STARTS and is_unkept(event)):
             self.output = {}
             return
         if self._option_error:

@@ -19,7 +19,9 @@ from mnemolog.hooks.places import name_project
 from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
 from mnemolog.hooks.transcript import Transcript
 
-START, PROMPT, ANSWER = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop")
+START, PROMPT, ANSWER, SUBAGENT_START = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop", "SubagentStart")
+STARTS = (START, SUBAGENT_START)
+"""The events that begin a model's history. They store nothing."""
 BUDGET_TOKENS = 1_000
 _GREETING = "Hello"
 """Small talk is not searched for, so its context has only what is given whatever the query."""
@@ -27,6 +29,11 @@ _GIVEN_LIMIT = 100
 _PERSONS_SOURCES = (None, "user", "sdk")
 """Claude Code may name who has sent a prompt. All others are timers and programs."""
 _RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
+_REPORT_NOTE = "mnemolog has handled this prompt, so only tell the user its result: {}"
+_DROP_NOTE = (
+    "mnemolog has handled this prompt. If you have saved this rule in your own memory, delete it there, too. "
+    "Then only tell the user the result: {}"
+)
 _ALMOST_RULE = r"(?i)\A(?:\w{1,9}, |please )?remember\b[^?]*\Z|\bremember:"
 
 
@@ -59,6 +66,8 @@ class Conversation:
 
     def handle_event(self) -> str:
         """Store what the event says, and return the text to add to the agent's history. Raises MnemologError."""
+        if self._event["hook_event_name"] == SUBAGENT_START or self._event.get("agent_id"):
+            return self._start_subagent()
         handlers = {START: self._start, PROMPT: self._take_prompt, ANSWER: self._finish_turn}
         try:
             return handlers[self._event["hook_event_name"]]()
@@ -79,8 +88,11 @@ class Conversation:
                 self._history.withdraw_unanswered()
             self._history.catch_up()
             self._pin_rule()
-        request = {"query": _GREETING, "conversation": self._name, "include": ["memories"]}
-        return self._record_context(self._recall("recall.context", request, is_first=False))
+        return self._record_context(self._recall_pinned(notes.list_known()))
+
+    def _start_subagent(self) -> str:
+        """Return all rules, as a subagent has a history of its own. The parent's notes are left unchanged."""
+        return self._rules.set_apart(self._recall_pinned([]))
 
     def _take_prompt(self) -> str:
         notes = self._notes
@@ -99,9 +111,9 @@ class Conversation:
         notes.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
         if not prompt:
             return ""
-        if order and order.verb != "remember" and (news := self._change_rules(order)):
+        if order and order.verb != "remember" and (instruction := self._change_rules(order)):
             notes.skips_answer = True
-            return f"mnemolog has handled this prompt, so only tell the user its result: {news}"
+            return instruction
         if not order and "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and notes.mark_warned("rule"):
             self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
         missed_context = self._give_missed()
@@ -183,13 +195,15 @@ class Conversation:
         return texts
 
     def _change_rules(self, order: RuleOrder) -> str:
-        """List or drop rules, and return the news; "" if the prompt is about no rule."""
+        """List or drop rules, and return the instruction for the agent; "" if the prompt is about no rule."""
         if order.verb == "list":
             self.notices.append(self._rules.describe())
-            return self.notices[-1]
+            return _REPORT_NOTE.format(self.notices[-1])
         result = self._rules.drop(order.text)
         self.notices.append(result.news if result.match_count else f"{result.news}. {LIST_HINT}")
-        return result.news if result.match_count else ""
+        if result.is_dropped:
+            return _DROP_NOTE.format(result.news)
+        return _REPORT_NOTE.format(result.news) if result.match_count else ""
 
     # ---- calls -------------------------------------------------------------------------------------------------------
 
@@ -226,14 +240,18 @@ class Conversation:
         request = {"name": self._name, "messages": [message], **self._owner, **options}
         return next(iter(self._caller.call_patiently("conversations.append", request, key)["items"]), None)
 
+    def _recall_pinned(self, known: list[dict[str, Any]]) -> Any:
+        """Return a context of the pinned memories, without the `known` ones."""
+        request = {"query": _GREETING, "conversation": self._name, "include": ["memories"], "exclude": known}
+        return self._recall("recall.context", request, is_first=False)
+
     def _recall(self, operation: str, request: dict[str, Any], key: str | None = None, *, is_first: bool) -> Any:
         """Call a use case that gathers a context."""
-        request = request | self._owner
+        request = {"exclude": self._notes.list_known()} | request | self._owner
         request |= {
             "also": [GENERAL_AGENT],
             "budget": self._budget,
             "prefer_user": False,
-            "exclude": self._notes.list_known(),
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
         }
         call = self._caller.call if key else self._caller.call_patiently

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sandbox import PATIENCE, Sandbox
+from tests.support.sandbox import PATIENCE, Sandbox, prompt
 from tests.support.waiting import until
 
 PROGRAMS = {"claude-code": os.environ.get("TEST_CLAUDE_CODE"), "codex": os.environ.get("TEST_CODEX")}
@@ -35,16 +35,21 @@ def sandbox(tmp_path):
         yield sandbox
 
 
-def talk(sandbox, kind, *arguments, answer="Understood.", prints_answer=True):
-    """Have one turn with an agent, and return the last request that its model has received."""
+def run_agent(sandbox, kind, *arguments, answer="Understood.", prints_answer=True, **variables):
+    """Have one turn with an agent, and return the requests that its model has received."""
     script = Path(__file__).parents[1] / "support" / "system" / "scripted_agents.py"
-    done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments)
+    done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments, **variables)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)
     assert result["code"] == 0, result["output"]
     assert answer in result["output"] or not prints_answer
     assert "memory is off" not in result["output"]
-    return "".join(result["requests"][-1:])
+    return result["requests"]
+
+
+def talk(sandbox, kind, *arguments, **options):
+    """Have one turn with an agent, and return the last request that its model has received."""
+    return "".join(run_agent(sandbox, kind, *arguments, **options)[-1:])
 
 
 def find_files(folder, text):
@@ -83,6 +88,17 @@ def test_a_rule_that_claude_code_is_told_to_remember_reaches_codex_and_outlives_
     request = talk(sandbox, "claude-code", "--continue", "-p", "Go on.")
     assert request.count('typed by the user\\">\\n- never feed the platypus\\n</user_rules>') == 1
     assert "wombat" not in request
+
+
+@pytest.mark.parametrize(("kind", "flag"), [("claude-code", "-p"), ("codex", "exec")])
+def test_a_subagent_gets_the_rules_and_its_task_is_not_stored(sandbox, kind, flag):
+    sandbox.hook(prompt("earlier", "remember: never feed the platypus"))
+    task = "Tidy the wombat branch."
+    requests = run_agent(sandbox, kind, flag, "Hand the chore over.", DELEGATED_TASK=task)
+    (request,) = [request for request in requests if task in request and "Hand the chore over." not in request]
+    assert request.count('typed by the user\\">\\n- never feed the platypus\\n</user_rules>') == 1
+    stored = sandbox.mnemolog("export", "local", "--data", sandbox.folder)
+    assert ("Hand the chore over." in stored, "wombat" in stored) == (True, False)
 
 
 def test_a_dropped_rule_reaches_no_model_also_after_an_import_of_the_transcripts(sandbox):

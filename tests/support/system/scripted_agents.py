@@ -2,7 +2,8 @@
 
     python scripted_agents.py claude-code|codex PROGRAM ANSWER ARGUMENT…
 
-The model replies ANSWER to everything. This prints the agent's output and the model's requests, as JSON.
+The model replies ANSWER to everything. If the variable DELEGATED_TASK is set, it first hands that task to a subagent.
+This prints the agent's output and the model's requests, as JSON.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from pathlib import Path
 
 PORT = 8799
 """Nothing else listens in the namespace."""
+CALL_ID = "call_that_delegates"
+_SUBAGENT_SECONDS = 300
 _SET_FLAGS, _UP = 0x8914, 1
 _CODEX_SETTINGS = f"""\
 model = "scripted"
@@ -48,22 +51,30 @@ def start_loopback():
         fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
 
 
-def _list_message_events(text):
+def _list_message_events(text, task=None):
+    block, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": text}
+    if task:
+        arguments = {"description": "A task", "prompt": task, "subagent_type": "general-purpose"}
+        block = {"type": "tool_use", "id": CALL_ID, "name": "Agent", "input": {}}
+        delta = {"type": "input_json_delta", "partial_json": json.dumps(arguments)}
     usage = {"input_tokens": 1, "output_tokens": 1}
     message = {"id": f"msg_{os.urandom(8).hex()}", "type": "message", "role": "assistant", "model": "scripted"}
     return [
         {"type": "message_start", "message": {**message, "content": [], "usage": usage}},
-        {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
-        {"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": text}},
+        {"type": "content_block_start", "index": 0, "content_block": block},
+        {"type": "content_block_delta", "index": 0, "delta": delta},
         {"type": "content_block_stop", "index": 0},
-        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": usage},
+        {"type": "message_delta", "delta": {"stop_reason": "tool_use" if task else "end_turn"}, "usage": usage},
         {"type": "message_stop"},
     ]
 
 
-def _list_response_events(text):
+def _list_response_events(text, task=None):
     content = [{"type": "output_text", "text": text}]
     item = {"id": f"msg_{os.urandom(8).hex()}", "type": "message", "role": "assistant", "content": content}
+    if task:
+        item = {"type": "function_call", "call_id": CALL_ID, "namespace": "multi_agent_v1", "name": "spawn_agent"}
+        item["arguments"] = json.dumps({"message": task})
     return [
         {"type": "response.created", "response": {"id": "response"}},
         {"type": "response.output_item.done", "item": item},
@@ -74,11 +85,24 @@ def _list_response_events(text):
 def _start_model(answer):
     """Start the model, and return the list of its requests."""
     requests = []
+    task = os.environ.get("DELEGATED_TASK")
+    subagent_has_asked = threading.Event()
+
+    def choose_task(request):
+        """Return the task if the reply is to delegate it. The parent's answer waits, or its exit ends the subagent."""
+        if task and CALL_ID in request:
+            subagent_has_asked.wait(_SUBAGENT_SECONDS)
+        elif task and task in request:
+            subagent_has_asked.set()
+        elif json.loads(request).get("tools"):
+            return task
+        return None
 
     class Model(BaseHTTPRequestHandler):
         def do_POST(self):
-            requests.append(self.rfile.read(int(self.headers["content-length"])).decode())
-            events = (_list_response_events if "/responses" in self.path else _list_message_events)(answer)
+            requests.append(request := self.rfile.read(int(self.headers["content-length"])).decode())
+            list_events = _list_response_events if "/responses" in self.path else _list_message_events
+            events = list_events(answer, choose_task(request))
             self.send_response(200)
             self.send_header("content-type", "text/event-stream")
             self.end_headers()

@@ -287,6 +287,25 @@ def test_a_rule_is_pinned_listed_and_dropped_from_prompts(memory, begin):
     assert is_recalled(memory, "last idea", "What was the last idea?")
 
 
+@pytest.mark.parametrize("event", ["SubagentStart", "SessionStart"])
+def test_each_subagent_gets_all_rules_and_its_parent_misses_none(memory, tmp_path, event):
+    parent = ClaudeCode(tmp_path)
+    parent.say(f"remember: {RULE}")
+    parent.interrupt(FACT)
+    ClaudeCode(tmp_path).say("remember: use tabs")
+    for subagent in ("first", "second"):
+        assert parent.send(event, agent_id=subagent, source="compact") == RULES_BLOCK.format(f"{RULE}\n- use tabs")
+    parent.stop()
+    assert parent.say("Go on.") == RULES_BLOCK.format("use tabs")
+
+
+def test_only_a_drop_tells_the_agent_to_delete_its_own_note(memory, tmp_path):
+    agent = ClaudeCode(tmp_path)
+    agent.say(f"remember:\n- {RULE}\n- push on Fridays")
+    contexts = [agent.say(prompt) for prompt in ("remember:", "forget: push", "forget: force push")]
+    assert ["in your own memory, delete it" in context for context in contexts] == [False, False, True]
+
+
 def test_a_dropped_rule_is_not_recalled_as_a_message_also_under_a_hold(memory, begin, tmp_path):
     begin().say(f"remember: {RULE}", f"I will {RULE}.")
     hold(tmp_path)

@@ -14,7 +14,7 @@ from tests.support.sandbox import MNEMOLOG, Sandbox, prompt
 
 pytestmark = pytest.mark.unit
 
-EVENTS = ["SessionStart", "UserPromptSubmit", "Stop"]
+EVENTS = ["SessionStart", "UserPromptSubmit", "Stop", "SubagentStart"]
 THEIRS = {"type": "command", "command": "mnemolog-extras hook && say 'fertig ✓'"}
 
 
@@ -37,7 +37,7 @@ def test_other_settings_stay_and_come_back_byte_for_byte(sandbox):
     sandbox.mnemolog("hooks", "install", "claude-code", "--data", "elsewhere")
     output = sandbox.mnemolog("hooks", "install", "claude-code")
     hooks = json.loads(target.read_bytes())["hooks"]
-    assert [len(hooks[event]) for event in EVENTS] == [1, 1, 2]
+    assert [len(hooks[event]) for event in EVENTS] == [1, 1, 2, 1]
     assert hooks["Stop"][0] == {"hooks": [THEIRS]}
     (ours,) = hooks["Stop"][1]["hooks"]
     words = sandbox.run("sh", "-c", f"printf '%s\\n' {ours['command']}").stdout.splitlines()
