@@ -8,11 +8,20 @@ from mnemolog.projections.recall.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
 """`estimate_tokens` counts at least one token for so many characters."""
+_MOST_CACHED_COUNTS = 50_000
+_counts: dict[int, int] = {}
+"""A cache, since each turn counts the last one's messages again. Its keys are hashes, so it keeps no erased text."""
 
 
 def count_tokens(text: str, limit: int) -> int:
     """Return the tokens of a text. A text that is surely above `limit` is not counted, and gets `limit` + 1."""
-    return limit + 1 if len(text) > limit * _MOST_TOKEN_CHARACTERS else estimate_tokens(text)
+    if len(text) > limit * _MOST_TOKEN_CHARACTERS:
+        return limit + 1
+    if (count := _counts.get(hash(text))) is None:
+        if len(_counts) >= _MOST_CACHED_COUNTS:
+            _counts.clear()
+        count = _counts[hash(text)] = estimate_tokens(text)
+    return count
 
 
 def cut_text(text: str, tokens: int) -> str:
@@ -20,7 +29,7 @@ def cut_text(text: str, tokens: int) -> str:
     length = min(len(text), max(tokens, 0) * _MOST_TOKEN_CHARACTERS)
     while True:
         candidate = keep_ends(text, length)
-        if not length or (estimate := estimate_tokens(candidate)) <= tokens:
+        if not length or (estimate := count_tokens(candidate, len(candidate))) <= tokens:
             return candidate
         length = length * tokens * 49 // (estimate * 50)
 
