@@ -17,6 +17,7 @@ import httpx
 import pytest
 
 from mnemolog import Memory
+from mnemolog.process.server_process import ServerProcess
 from tests.support.model_clients.scripted_apis import ANSWER, serve_apis
 from tests.support.model_clients.scripted_calls import CALLS, RESULT, WORDS
 from tests.support.sdk.servers import Embedded
@@ -26,6 +27,7 @@ ROOT = Path(__file__).parents[2]
 PROGRAMS = ROOT / "tests/support/model_clients"
 PYTHON = os.environ.get("TEST_MODEL_CLIENTS")
 LLAMA_SERVER = os.environ.get("TEST_LLAMA_SERVER")
+SHORT = {"max_tokens": 2, "grammar": "root ::= [a-z] [a-z]"}
 pytestmark = [
     pytest.mark.system,
     pytest.mark.skipif(not PYTHON, reason="TEST_MODEL_CLIENTS names no Python with the clients of model APIs"),
@@ -87,6 +89,13 @@ def test_a_tool_loop_with_each_real_client_is_stored_and_the_next_turn_has_its_r
 @contextmanager
 def serve_model(home, template):
     """Yield a function that sends a prompt to llama.cpp."""
+    with start_llama_cpp(home, template) as url, httpx.Client(base_url=url, trust_env=False, timeout=60) as http:
+        yield lambda messages, **more: http.post("/v1/chat/completions", json={"messages": messages, **SHORT, **more})
+
+
+@contextmanager
+def start_llama_cpp(home, template):
+    """Yield the address of a llama.cpp server with a tiny model."""
     run_program("tiny_model.py", home, "tiny.gguf")
     options = ["--offline", "--host", "127.0.0.1", "--port", "0", "--threads", "1", "--parallel", "1"]
     command = [LLAMA_SERVER, "--model", "tiny.gguf", "--jinja", "--chat-template", template, *options]
@@ -102,11 +111,7 @@ def serve_model(home, template):
             return re.search(r"listening on (http://127\.0\.0\.1:\d+)", text)
 
         try:
-            with httpx.Client(base_url=until(find_address)[1], trust_env=False, timeout=60) as http:
-                request = {"max_tokens": 2, "grammar": "root ::= [a-z] [a-z]"}
-                yield lambda messages, **more: http.post(
-                    "/v1/chat/completions", json={"messages": messages, **request, **more}
-                )
+            yield until(find_address)[1]
         finally:
             process.kill()
 
@@ -204,3 +209,25 @@ def test_llama_cpp_refuses_no_window_with_steps_cuts_and_dates(tmp_path):
     assert all("I plan a trip." in prompt and f"[{now - timedelta(days=9):%Y-%m-%d}]" in prompt for prompt in prompts)
     assert any(RESULT in prompt for prompt in prompts)
     assert any(0 < prompt.count("It is a long story.") < 90 for prompt in prompts)
+
+
+@pytest.mark.skipif(not LLAMA_SERVER, reason="TEST_LLAMA_SERVER names no llama.cpp server")
+def test_llama_cpp_answers_through_the_chat_route(tmp_path):
+    with start_llama_cpp(tmp_path, STRICT) as url:
+        settings = {"MNEMOLOG_MODEL": "hashing", "MNEMOLOG_CHAT_URL": f"{url}/v1"}
+        server = ServerProcess(tmp_path / "data", "--no-auth", environment=os.environ | settings)
+        try:
+            headers = {"mnemolog-user": "ann", "mnemolog-conversation": "chat"}
+            with httpx.Client(base_url=server.wait_ready().url, headers=headers, trust_env=False, timeout=60) as http:
+                assert http.get("/openai/v1/models").json()["data"]
+                assert http.post("/memories", json={"text": "Likes tea.", "pinned": True}).is_success
+                history = [{"role": "user", "content": "Tea?"}]
+                whole = http.post("/openai/v1/chat/completions", json={"messages": history, **SHORT}).json()
+                history += [whole["choices"][0]["message"], {"role": "user", "content": "Cake?"}]
+                stream = http.post("/openai/v1/chat/completions", json={"messages": history, "stream": True, **SHORT})
+                stored = http.get("/conversations/chat/messages").json()["items"]
+        finally:
+            server.stop()
+    streamed = "".join(re.findall(r'"content":"([a-z]+)"', stream.text))
+    assert [message["text"] for message in stored] == [*(message["content"] for message in history), streamed]
+    assert all(message["given"] for message in stored[1::2])

@@ -84,6 +84,10 @@ class IdleLearning:
         )
         if not newest or newest[0]["created"] > before:
             return
+        # A pending question waits until a reply accepts it, so its conversation is read ever less often until it grows.
+        unchanged = hash((conversation, newest[0]["id"]))
+        if unchanged in self._backoffs and self._backoffs[unchanged].resting:
+            return
         ctx = Context(Principal(conversation.tenant, ACTOR))
         after = None
         target = Conversation(agent=conversation.agent, invoker=conversation.user, group=conversation.name)
@@ -91,6 +95,8 @@ class IdleLearning:
             learned = await self._learner.learn_piece(
                 ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after, Task()
             )
+            if not learned.messages and after is None:
+                self._backoffs.setdefault(unchanged, Backoff()).rest()
             if (after := parse_cursor(learned.next)) is None:
                 return
 

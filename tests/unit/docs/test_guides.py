@@ -24,6 +24,7 @@ BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTA
 LINE_CHARACTERS = 88
 RUN_ELSEWHERE = {
     "audit.md": "unit/docs/test_audit.py",
+    "chat.md": "system/test_chat_page.py",
     "client.md": "unit/docs/test_client.py",
     "coding-agents.md": "system/test_hooks.py",
     "consuming.md": "system/test_kafka_pages.py",
