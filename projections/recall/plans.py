@@ -103,13 +103,21 @@ def find_plan(text: str, said: date, days: Collection[date], *, by_assistant: bo
     text = text[:_READ_CHARACTERS]
     languages = detect_languages(split_words(text))
     for sentence in split_sentences(text):
-        named = find_days(sentence, languages, said).days.intersection(days)
+        mentions = find_days(sentence, languages, said)
+        named = mentions.days.intersection(days)
         # "How can I help you today?" is no plan, but "Can you remind me to call Mia tomorrow?" is one.
         if by_assistant or has_question(sentence):
             named.discard(said)
-        if named and not (by_assistant and has_question(sentence)) and not is_small_talk(sentence):
+        if named and not (by_assistant and has_question(sentence)) and not _is_farewell(sentence, mentions.rest):
             return sentence
     return None
+
+
+def _is_farewell(sentence: str, rest: str) -> bool:
+    """Tell whether a sentence such as "Talk to you tomorrow" is a greeting, with or without its day."""
+    words = split_words(rest)
+    is_greeting = any(load_vocabulary(language).addresses.occur_in(words) for language in detect_languages(words))
+    return is_small_talk(sentence) or (is_greeting and is_small_talk(rest))
 
 
 def add_plans(

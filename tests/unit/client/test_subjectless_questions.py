@@ -93,7 +93,7 @@ def test_hidden_messages_and_filters_hold(memory, user, say, recall, question):
 def test_a_question_about_a_day_gets_the_plans_that_name_it(say, recall):
     plans = [("In two weeks: exam.", 14), ("Dentist on March 12th.", 9), ("Thursday: bins.", 3), (PLAN, 1)]
     others = [("Dentist again on March 12th.", 16), ("Thursday: piano.", 8), ("Tomorrow: gym.", 2)]
-    others += [("Last Thursday: rain.", 1), ("Bye, see you tomorrow!", 1)]
+    others += [("Last Thursday: rain.", 1), ("Bye, talk to you again tomorrow!", 1)]
     for text, days_ago in plans + others:
         say(text, days_ago)
     say("Your table is booked for tomorrow.", 1, "assistant")
