@@ -30,7 +30,7 @@ _DIGITS = "72914"
 
 def read_translations(wheel: Path, language: str) -> dict[str, str]:
     """Return a language's translations by their English text."""
-    translations = {}
+    translations: dict[str, str] = {}
     with zipfile.ZipFile(wheel) as archive:
         for name in archive.namelist():
             if f"/locale/{language}/" in name and name.endswith(".mo"):

@@ -134,7 +134,9 @@ def measure_chat_plans(folder: Path, *, tuning: bool) -> Iterator[Figure]:
 def measure_languages(folder: Path, *, tuning: bool) -> Iterator[Figure]:
     """Yield for each language how often a day within two weeks is missed or misread in Recognizers-Text's cases."""
     for path in sorted((folder / "Specs").glob("*/DateParser.json")):
-        missed, misread, total = [], [], 0
+        missed: list[str] = []
+        misread: list[str] = []
+        total = 0
         for case in read_json(path)[not tuning :: 2]:
             value = case["Results"][0].get("Value") if len(case["Results"]) == 1 else None
             if not value or "Context" not in case:

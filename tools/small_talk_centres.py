@@ -44,7 +44,7 @@ def main() -> None:
     lines = []
     with tempfile.TemporaryDirectory() as folder:
         for name, model in MODELS.items():
-            settings = Settings(data=Path(folder), models=Path(folder), model=name, model_precision="float32")
+            settings = Settings(data=Path(folder), models=folder, model=name, model_precision="float32")
             embedder = load_embedder(settings)
             entry = {"inputs": hash_inputs(model), "centres": compute_centres(embedder).round(_DECIMALS).tolist()}
             lines.append(f'  "{shorten_model_name(name)}": {json.dumps(entry)}')

@@ -1,16 +1,19 @@
 """Find the earlier turns that a turn may continue. Its place in the conversation decides, and not its wording.
 
 "Evening is good" says nothing of the menu that is being planned. So a turn that is short, or that follows a question of
-the assistant, also gets what its request finds, and what all turns since then find together.
+the assistant, also gets a little of what its request finds, and of what all turns since then find together.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from mnemolog.domain.ports.search import RankedMessage
 from mnemolog.domain.values.times import DAY
 from mnemolog.projections.recall.query import keep_ends
+from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import has_question, is_small_talk
 
 PAUSE_MICROSECONDS = DAY // 8
@@ -47,3 +50,38 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
             thread.append(keep_ends(text, _TURN_CHARACTERS))
             continues = _is_short(text)
     return thread[::-1]
+
+
+def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
+    """Return the few hits that a turn keeps of the search for an earlier turn. A question keeps its short reply.
+
+    The person's statements come first, and of those each conversation's best hit: the best hits overall are mostly
+    similar requests and their neighbours, while a follow-up needs the facts and preferences that still apply.
+    """
+    seen = Counter[tuple[str, str]]()
+    ranked = []
+    for unit in _attach_replies(sorted(hits, key=lambda hit: -hit.score)):
+        row = unit[0].message
+        chat = row["agent"], row["group"]
+        is_statement = row["role"] != "ASSISTANT" and not has_question(row["content"])
+        ranked.append(((not is_statement, seen[chat]), unit))
+        seen[chat] += 1
+    chosen: list[RankedMessage] = []
+    for _, unit in sorted(ranked, key=lambda entry: entry[0]):
+        if len(chosen) < WEIGHTS.inherited_messages:
+            chosen += unit
+    return chosen
+
+
+def _attach_replies(hits: Sequence[RankedMessage]) -> list[list[RankedMessage]]:
+    """Group each hit with the replies that the search has attached: they follow it in its chat, with the same score."""
+    units: list[list[RankedMessage]] = []
+    expected = None
+    for hit in hits:
+        row = hit.message
+        if (hit.score, row["agent"], row["group"], row["number"]) == expected:
+            units[-1].append(hit)
+        else:
+            units.append([hit])
+        expected = (hit.score, row["agent"], row["group"], row["number"] + 1)
+    return units

@@ -128,6 +128,8 @@ def test_a_new_subject_inherits_only_a_few_messages_and_no_half_of_an_exchange(m
     assert 4 <= len(inherited) <= 8
     assert inherited[1::2] == ["Yes."] * len(inherited[::2])
     assert len(talk.context("yes please").items) > 20
+    rule = memory.conversation("rule", user=user).add("user", "No hose may ever be used in that garden of ours.")
+    assert rule.text in list_texts(talk.context("Convert 70 Fahrenheit"))
 
 
 def test_filters_and_further_agents(memory, user):

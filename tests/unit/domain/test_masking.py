@@ -64,8 +64,8 @@ SECRETS = [
         ("password: {}", secret)
         for secret in ("Größe2026!übel", "Люди2026!", "ñandú€2026", "さくら2026!", "ab密码12345")
     ),
-    ("Mot de passe\u00a0: {}.", "Été2026!x"),
-    ("Le mot de passe est « {} », merci.", "Été2026!x"),
+    ("Mot de passe\u00a0: {}.", "Été2026!x"),  # codespell:ignore
+    ("Le mot de passe est « {} », merci.", "Été2026!x"),  # codespell:ignore
     ("Das Passwort ist {}, danke.", "Größe2026!übel"),
     ("Mein Passwort lautet: {}", "Größe2026!übel"),
     ("Contraseña de la base de datos: {}", "Invierno26!"),
