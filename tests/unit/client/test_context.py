@@ -124,11 +124,13 @@ def test_a_new_subject_inherits_only_a_few_messages_and_no_half_of_an_exchange(m
         memory.conversation(number, user=user).add_many(exchange)
     talk = memory.conversation("today", user=user)
     talk.add_many([{"role": "user", "text": "Water my garden"}, {"role": "assistant", "text": "Anything else?"}])
+    memory.wait_indexed(user=user)
     inherited = list_texts(talk.context("Convert 70 Fahrenheit"))
     assert 4 <= len(inherited) <= 8
     assert inherited[1::2] == ["Yes."] * len(inherited[::2])
     assert len(talk.context("yes please").items) > 20
     rule = memory.conversation("rule", user=user).add("user", "No hose may ever be used in that garden of ours.")
+    memory.wait_indexed(user=user)
     assert rule.text in list_texts(talk.context("Convert 70 Fahrenheit"))
 
 

@@ -35,9 +35,11 @@ def say(memory, user):
 
 @pytest.fixture
 def recall(memory, user):
-    return lambda query, **more: [
-        item.text for item in memory.context(query, **{"user": user, "now": THURSDAY} | more).items
-    ]
+    def list_texts(query, **more):
+        memory.wait_indexed(user=user)
+        return [item.text for item in memory.context(query, **{"user": user, "now": THURSDAY} | more).items]
+
+    return list_texts
 
 
 @pytest.mark.parametrize("question", [ABOUT_ME, "What have we talked about?", "你了解我吗"])
@@ -93,7 +95,7 @@ def test_hidden_messages_and_filters_hold(memory, user, say, recall, question):
 def test_a_question_about_a_day_gets_the_plans_that_name_it(say, recall):
     plans = [("In two weeks: exam.", 14), ("Dentist on March 12th.", 9), ("Thursday: bins.", 3), (PLAN, 1)]
     others = [("Dentist again on March 12th.", 16), ("Thursday: piano.", 8), ("Tomorrow: gym.", 2)]
-    others += [("Last Thursday: rain.", 1), ("Bye, talk to you again tomorrow!", 1)]
+    others += [("Last Thursday: rain.", 1), ("Bye, see you tomorrow!", 1)]
     for text, days_ago in plans + others:
         say(text, days_ago)
     say("Your table is booked for tomorrow.", 1, "assistant")

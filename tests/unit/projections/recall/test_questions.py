@@ -107,6 +107,11 @@ def test_a_question_for_plans_names_their_day(ahead, queries):
         assert count_days(find_asked_days(query, WEDNESDAY)) == ahead, query
 
 
+@pytest.mark.parametrize("text", ["See you tomorrow!", "Bye, talk to you again tomorrow!", "Bis morgen"])
+def test_a_farewell_is_no_plan(text):
+    assert find_plan(text, WEDNESDAY, [WEDNESDAY + timedelta(1)]) is None
+
+
 @pytest.mark.parametrize("today", [date.min, date.max])
 def test_the_ends_of_the_calendar_have_no_plans(today):
     assert find_asked_days("What did I plan for Friday?", today) == set()
