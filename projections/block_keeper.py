@@ -6,6 +6,7 @@
 3. The projection comes first. A partition with a backlog of facts gets no blocks, a block is followed by a pause that
    is as long as its making, and no error here reaches the projector.
 4. Redis is asked only after a projector has called `request`.
+5. A store that is nearly full gets no blocks. Searches make the missing ones for themselves meanwhile.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import asyncio
 import logging
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from mnemolog.domain.ports.storage import Span
 from mnemolog.domain.values.errors import MnemologError
@@ -28,13 +29,17 @@ _log = logging.getLogger(__name__)
 _GATHER_SECONDS = 1.0
 """How long requests are gathered, so that a busy partition's queue is not read after every batch."""
 _RETRY_SECONDS = 5.0
+_ROOM_BYTES = 8 << 20
+"""Enough for a block of long texts whose words all differ."""
 
 
 class BlockKeeper:
     """Works off the queues of the partitions that one process projects."""
 
-    def __init__(self, store: RedisStore) -> None:
+    def __init__(self, store: RedisStore, measure_room: Callable[[], Awaitable[float]] | None = None) -> None:
+        """`measure_room` returns how many bytes the store can still take."""
         self._store = store
+        self._measure_room = measure_room
         self._requests: dict[int, float] = {}
         """For each partition whose queue may have work, when it is to be read (`time.monotonic`)."""
         self._suspended: set[int] = set()
@@ -69,6 +74,9 @@ class BlockKeeper:
     async def _take_turn(self, partition: int) -> None:
         """Make one block for the first index in a partition's queue, and plan the next turn unless it is empty."""
         del self._requests[partition]  # A request that comes from now on may concern what this turn does not see.
+        if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:
+            self._requests[partition] = time.monotonic() + _RETRY_SECONDS
+            return
         start_time = time.monotonic()
         try:
             if (queue_head := await self._store.rotate_block_queue(partition)) is None:

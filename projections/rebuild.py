@@ -7,6 +7,7 @@
 3. If there are differences, the new version is not used unless a person accepts them (`accept`): they may be the very
    repair that was wanted.
 4. Each partition is handed over once the new version has come as far as the live one, so readers never see older data.
+5. If the store has no room for both versions, the new one is deleted again, so that the live one can go on.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import Protocol
 from mnemolog.domain.codec import decode_fact
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Checkpoint, Log, Store
-from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.errors import Unavailable, WriteRefused
 from mnemolog.domain.values.records import CONTROL_KEY
 from mnemolog.domain.values.view_ops import Put, Rank
 from mnemolog.projections.projector import Projector, project
@@ -67,6 +68,14 @@ Filling = Callable[[str], Awaitable[None]]
 """Fills all partitions of a version in other processes, each as `fill` does."""
 
 
+RequireRoom = Callable[[], Awaitable[None]]
+"""Raises WriteRefused if the store is full."""
+
+
+async def _assume_room() -> None:
+    """Do nothing, for a store without a limit."""
+
+
 @dataclass(frozen=True, slots=True)
 class RebuildResult:
     """The result of a rebuild. `differences` name the rows and indexes that differ from the version before."""
@@ -77,18 +86,20 @@ class RebuildResult:
     flipped: bool
 
 
-async def fill(log: Log, store: Store, partition: int, on_progress: OnProgress) -> None:
+async def fill(
+    log: Log, store: Store, partition: int, on_progress: OnProgress, require_room: RequireRoom = _assume_room
+) -> None:
     """Fill a partition up to the end that the log has now."""
     projector, end = Projector(log, store, partition), await log.end(partition)
-    await _project_until(
-        end, projector, lambda: on_progress(f"fill partition {partition}", projector.checkpoint.offset, end)
-    )
+    while projector.checkpoint.offset < end and await projector.step():
+        on_progress(f"fill partition {partition}", projector.checkpoint.offset, end)
+        await require_room()
 
 
 class Rebuild:
     """A rebuild of all partitions. `store` opens the store of one version."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 -- options, by name
         self,
         log: Log,
         versions: Versions,
@@ -97,6 +108,7 @@ class Rebuild:
         on_progress: OnProgress = ignore_progress,
         *,
         filling: Filling | None = None,
+        require_room: RequireRoom = _assume_room,
         seed: int = 0,
     ) -> None:
         """`on_progress` is called with the progress. `filling` fills the partitions elsewhere, if it is given."""
@@ -106,6 +118,7 @@ class Rebuild:
         self._partitions = range(partitions)
         self._on_progress = on_progress
         self._filling = filling
+        self._require_room = require_room
         self._random = random.Random(seed)  # noqa: S311 -- it draws samples
 
     async def run(self, *, accept: bool = False) -> RebuildResult:
@@ -128,14 +141,13 @@ class Rebuild:
         old = await self._versions.live()
         new = str(int(old) + 1)
         successors = [await self._versions.find_successor(partition, old) for partition in self._partitions]
-        if new not in successors:
-            await self._drop(new)
         old_store = self._open_store(old)
         new_store = self._open_store(new)
-        if self._filling is not None:
-            await self._filling(new)
         projectors = [Projector(self._log, new_store, partition) for partition in self._partitions]
-        await self._fill(projectors)
+        if new in successors:
+            await self._fill(projectors, _assume_room)  # Only finishing this rebuild frees the old version's room.
+        else:
+            await self._fill_from_start(new, projectors)
         compared = 0
         differences = list[str]()
         for partition in self._partitions if new not in successors else ():
@@ -156,7 +168,19 @@ class Rebuild:
         async for deleted_count in self._versions.drop(version, self._partitions):
             self._on_progress(f"drop version {version}", deleted_count, 0)
 
-    async def _fill(self, projectors: Sequence[Projector]) -> None:
+    async def _fill_from_start(self, version: str, projectors: Sequence[Projector]) -> None:
+        """Fill a version anew. If the store becomes full, delete the version and raise Unavailable."""
+        await self._drop(version)
+        try:
+            if self._filling is not None:
+                await self._filling(version)
+            await self._fill(projectors, self._require_room)
+        except WriteRefused as error:
+            await self._drop(version)
+            message = "the store has no room for a second version of the views, so that is deleted: enlarge the store"
+            raise Unavailable(message) from error
+
+    async def _fill(self, projectors: Sequence[Projector], require_room: RequireRoom) -> None:
         """Fill up to the ends that the log has now. With constant writes, a final end would never come."""
         ends = [await self._log.end(partition) for partition in self._partitions]
         unfinished = set(self._partitions)
@@ -165,6 +189,7 @@ class Rebuild:
                 projector = projectors[partition]
                 if not await projector.step() or projector.checkpoint.offset >= ends[partition]:
                     unfinished.discard(partition)
+                await require_room()
             filled_offsets = sum(min(p.checkpoint.offset, end) for p, end in zip(projectors, ends, strict=True))
             self._on_progress("fill", filled_offsets, sum(ends))
 
@@ -233,9 +258,8 @@ async def _read_index(partition: int, name: str, store: Store) -> object:
     return await store.count(partition, name), ends
 
 
-async def _project_until(end: int, projector: Projector, on_step: Callable[[], None] = lambda: None) -> None:
+async def _project_until(end: int, projector: Projector) -> None:
     while await projector.step():
-        on_step()
         if projector.checkpoint.offset >= end:
             return
 

@@ -52,6 +52,23 @@ groups:
           summary: "{{ $value }} settings of the topics were changed, and may lose records or keep erased ones"
           runbook: docs/alerts.md#mnemologtopicchanged
 
+      - alert: MnemologStoreFilling
+        expr: max by (resource) (mnemolog_store_used_ratio) > 0.75
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the state store uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}"
+          runbook: docs/alerts.md#mnemologstorefilling
+
+      # Just below the default of MNEMOLOG_REDIS_FULL_PERCENT, because the usage stops rising there.
+      - alert: MnemologStoreFull
+        expr: max by (resource) (mnemolog_store_used_ratio) > 0.88
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the state store uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}, and refuses additions from 90%"
+          runbook: docs/alerts.md#mnemologstorefull
+
       - alert: MnemologProjectionLate
         expr: max by (partition) (mnemolog_lag_seconds{role="projector"}) > 10
         for: 2m

@@ -144,3 +144,26 @@ tests:
             exp_annotations:
               summary: 2% of the requests are answered 5xx
               runbook: docs/alerts.md#mnemologerrors
+
+  - interval: 1m
+    name: a store that fills up is told once, however many gateways see it, first as a warning
+    input_series:
+      - {series: 'mnemolog_store_used_ratio{job="mnemolog-gateway", instance="a", resource="memory"}', values: "0.5x9 0.8x9 0.9x9"}
+      - {series: 'mnemolog_store_used_ratio{job="mnemolog-gateway", instance="b", resource="memory"}', values: "0.5x9 0.8x9 0.9x9"}
+    alert_rule_test:
+      - {alertname: MnemologStoreFilling, eval_time: 9m, exp_alerts: []}
+      - {alertname: MnemologStoreFull, eval_time: 19m, exp_alerts: []}
+      - alertname: MnemologStoreFilling
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: memory}
+            exp_annotations:
+              summary: the state store uses 80% of its memory
+              runbook: docs/alerts.md#mnemologstorefilling
+      - alertname: MnemologStoreFull
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: critical, resource: memory}
+            exp_annotations:
+              summary: the state store uses 90% of its memory, and refuses additions from 90%
+              runbook: docs/alerts.md#mnemologstorefull

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from mnemolog.process.clock import now
+from mnemolog.projections.redis_store.capacity import StoreCapacity
 from mnemolog.projections.redis_store.client import Client, RedisTransport, connect
 from mnemolog.projections.redis_store.earlier_releases import EarlierViews
 from mnemolog.projections.redis_store.files import RedisFiles
@@ -58,6 +59,11 @@ def store(
 def redis_files(settings: Settings) -> RedisFiles:
     """Return an object that cleans the files of this Redis, with its own client. Raises BadConfiguration."""
     return RedisFiles(redis(settings), now, app=app_name(settings), pause=settings.redis_rewrite)
+
+
+def store_capacity(settings: Settings) -> StoreCapacity:
+    """Return an object that measures how full this Redis is, with its own client. Raises BadConfiguration."""
+    return StoreCapacity(redis(settings), app_name(settings), settings.partitions, settings.redis_full_percent)
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 
 from mnemolog.cluster.outcomes import Outcomes, PendingOutcome
@@ -103,9 +103,20 @@ class KafkaCommands:
     """The port `Commands`. Use it only in the event loop that called `start`."""
 
     def __init__(
-        self, cluster: Cluster, log: KafkaLog, store: Store, *, write_wait: float, encode: Encode = encode_command
+        self,
+        cluster: Cluster,
+        log: KafkaLog,
+        store: Store,
+        *,
+        write_wait: float,
+        encode: Encode = encode_command,
+        admit: Callable[[Sequence[Envelope]], Awaitable[None]],
     ) -> None:
-        """`write_wait` limits appending and waiting, in seconds. `encode` also signs, if necessary."""
+        """`write_wait` limits appending and waiting, in seconds. `encode` also signs, if necessary.
+
+        `admit` raises WriteRefused for commands that must not be appended now.
+        """
+        self._admit = admit
         self._partitions = cluster.partitions
         self._log = log
         self._outcomes = Outcomes(cluster, self._read_first_checkpoint)
@@ -137,6 +148,7 @@ class KafkaCommands:
 
     async def submit(self, envelope: Envelope) -> Outcome:
         """Publish a command and return its outcome once reads show it. Raises Unavailable."""
+        await self._admit([envelope])
         partition = partition_of(envelope.slot, self._partitions)
         try:
             async with asyncio.timeout(self._write_wait):
@@ -152,6 +164,7 @@ class KafkaCommands:
 
     async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
         """Append commands; return their places, and the outcomes that reads show within `wait` seconds."""
+        await self._admit(envelopes)
         partitions = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
         with ExitStack() as listening:
             try:

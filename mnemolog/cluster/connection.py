@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Sequence
 from typing import Self
 
-from mnemolog.cluster.clients import OPERATOR, cluster, store
+from mnemolog.cluster.clients import OPERATOR, cluster, store, store_capacity
 from mnemolog.cluster.commands import KafkaCommands
+from mnemolog.domain.additions import is_addition
+from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.storage import Checkpoint
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.queries import StoreQueries
@@ -33,10 +36,13 @@ class Connections:
         self._connect_error = "it has not been reached yet"
         self._log = KafkaLog(kafka)
         self.store = store(settings, find_end=self._log.end)
+        self.capacity = store_capacity(settings)
+        # Extraction finishes work on data that is stored already. After a refusal it would pay a model again.
+        self._admits_all = role == "extraction"
         self.signatory = Signatory(settings)
         encode = self.signatory.encode
         wait = settings.write_wait
-        self.commands = KafkaCommands(kafka, self._log, self.store, write_wait=wait, encode=encode)
+        self.commands = KafkaCommands(kafka, self._log, self.store, write_wait=wait, encode=encode, admit=self._admit)
         self.queries = StoreQueries(self.store, kafka.partitions)
 
     async def __aenter__(self) -> Self:
@@ -78,6 +84,7 @@ class Connections:
         await self.commands.stop()
         await self._log.close()
         await self.store.close()
+        await self.capacity.close()
 
     async def end(self, partition: int) -> int:
         """Return the offset after a partition's last fact. Raises Unavailable."""
@@ -86,11 +93,13 @@ class Connections:
     async def check_health(self) -> dict[str, str]:
         """Return the servers that prevent correct answers now, each with a reason.
 
-        `WRITES` says that Kafka has gone away since the start. Reads do not need it.
+        `WRITES` says that Kafka has gone away since the start, or that the store is full. Reads work all the same.
         """
         if not self.connected:
             return {"kafka": self._connect_error}
         reasons = {}
+        if full := await self.capacity.explain_full():
+            reasons[WRITES] = full
         if trouble := self.commands.check_health():
             reasons[WRITES if self.commands.has_listened else "kafka"] = trouble
         states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
@@ -99,6 +108,11 @@ class Connections:
         if failures and not any(isinstance(state, Checkpoint) for state in states):
             reasons["store"] = failures[0]
         return reasons
+
+    async def _admit(self, envelopes: Sequence[Envelope]) -> None:
+        """Raise WriteRefused for additions while the store is full (`domain/additions.py`)."""
+        if not self._admits_all and any(is_addition(envelope.command) for envelope in envelopes):
+            await self.capacity.require_room()
 
     async def _check_partition(self, partition: int) -> Checkpoint | str | None:
         """Return a partition's checkpoint, None if it has no facts, or the reason why it cannot be read."""

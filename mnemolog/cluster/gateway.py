@@ -92,6 +92,9 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             async def render_metrics() -> bytes:
                 if usage_recorder is not None:
                     show_usage(watch.metrics, usage_recorder)
+                watch.metrics.store_used.clear()
+                if usage := await connections.capacity.measure():
+                    watch.metrics.store_used.labels(usage.resource).set(usage.ratio)
                 return await page(watch.metrics, roles)
 
             own_index = None if settings.qdrant else models

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from mnemolog.cluster.clients import open_earlier_views, redis_files, store
+from mnemolog.cluster.clients import open_earlier_views, redis_files, store, store_capacity
 from mnemolog.cluster.role import MonitoredWork, WorkerRole
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.topics import FACTS
@@ -126,7 +126,8 @@ async def _open_work(
     files = redis_files(settings)
     views = store(settings, files.note_drop)
     rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")
-    keeper = BlockKeeper(views)
+    capacity = store_capacity(settings)
+    keeper = BlockKeeper(views, capacity.measure_room)
     keeping = asyncio.create_task(keeper.run(), name="mnemolog-blocks")
     try:
         async with open_earlier_views(settings) as earlier:
@@ -143,5 +144,6 @@ async def _open_work(
     finally:
         rewriting.cancel()
         keeping.cancel()
+        await capacity.close()
         await views.close()
         await files.close()

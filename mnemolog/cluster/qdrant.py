@@ -63,7 +63,12 @@ def create_qdrant_client(settings: Settings, seconds: float = _WRITE_SECONDS) ->
 def describe_collection(settings: Settings, embedder: Embedder) -> Collection:
     """Return the deployment's collection for a model."""
     return Collection(
-        app_name(settings), embedder.model, embedder.dimension, settings.qdrant_shards, settings.qdrant_replicas
+        app_name(settings),
+        embedder.model,
+        embedder.dimension,
+        settings.qdrant_shards,
+        settings.qdrant_replicas,
+        settings.qdrant_on_disk,
     )
 
 

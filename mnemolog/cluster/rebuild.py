@@ -9,7 +9,7 @@ import asyncio
 import sys
 from functools import partial
 
-from mnemolog.cluster.clients import app_name, cluster, parse_skipped, redis
+from mnemolog.cluster.clients import app_name, cluster, parse_skipped, redis, store_capacity
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.process import pool
 from mnemolog.process.progress_bar import ProgressBar
@@ -25,7 +25,7 @@ async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bo
     """Fill the next version and make it the live one; return the exit code."""
     log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
     transport = RedisTransport(client)
-    versions = RedisVersions(transport, app)
+    versions, capacity = RedisVersions(transport, app), store_capacity(settings)
     try:
         await log.start()
         records = sum([await log.end(partition) for partition in range(settings.partitions)])
@@ -37,9 +37,11 @@ async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bo
             settings.partitions,
             bar.update,
             filling=partial(_fill_in_parallel, settings, versions.rebuild, jobs, bar.update) if is_parallel else None,
+            require_room=capacity.require_room,
         )
         report = await rebuilder.run(accept=accept)
     finally:
+        await capacity.close()
         await transport.close()
         await log.close()
     for line in report.differences:
@@ -65,11 +67,13 @@ def fill_in_process(settings: Settings, rebuild: str, version: str, partition: i
     async def fill_it() -> None:
         log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
         views = RedisStore(client, app=app, version=version, skipped=parse_skipped(settings))
+        capacity = store_capacity(settings)
         try:
             await log.start()
             async with RedisVersions(RedisTransport(client), app, rebuild).lock_rebuild():
-                await fill(log, views, partition, on_progress)
+                await fill(log, views, partition, on_progress, capacity.require_room)
         finally:
+            await capacity.close()
             await views.close()
             await log.close()
 

@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from mnemolog.cluster.clients import cluster
+from mnemolog.cluster.clients import cluster, store, store_capacity
 from mnemolog.cluster.role import MonitoredWork, WorkerRole
+from mnemolog.cluster.router_budget import RouterBudget
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.monitoring.instrumentation import Instrumentation
@@ -24,6 +25,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 _log = logging.getLogger("mnemolog.runtime.distributed.routing")
 _RETRY_SECONDS = 1.0
 _POLL_SECONDS = 10.0
+_CATCH_UP_SECONDS = 0.05
 
 
 class RouterRole(WorkerRole):
@@ -71,15 +73,22 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
     # The role's own log closes a partition's readers when the inbox's of that number is revoked.
     log = KafkaLog(cluster(settings, "router"))
     arrivals = Arrivals(log, settings.partitions)
+    capacity, views = store_capacity(settings), store(settings)
 
     async def work(condition: PartitionHealth) -> None:
+        budget = RouterBudget(capacity, views, settings.partitions)
         while True:
             try:
                 async with open_router(kafka, condition.partition, settings.rules(), encode, arrivals) as router:
                     while True:
+                        full = await capacity.explain_full() if router.is_held else ""
                         condition.report_progress(router.position)
+                        condition.report_blocked(full)
+                        if router.is_held:
+                            await asyncio.sleep(_RETRY_SECONDS if full else _CATCH_UP_SECONDS)
                         refused = router.refused
-                        records = await router.step()
+                        records = await router.step(partial(budget.find_allowance, router.sent))
+                        budget.spend(records)
                         condition.known_end = router.acknowledged_end
                         # Behind an open transaction no record comes, and the lag grows from the last report.
                         if records or condition.known_end <= router.position or condition.behind is None:
@@ -94,3 +103,5 @@ async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> 
         yield work
     finally:
         await log.close()
+        await capacity.close()
+        await views.close()

@@ -79,6 +79,12 @@ class Metrics:
             buckets=_LATENCY_BUCKETS_SECONDS,
             registry=registry,
         )
+        self.store_used = Gauge(
+            "mnemolog_store_used_ratio",
+            "How full the state store is, by resource: memory (Redis), disk (Kvrocks). Gateways on Kafka show it.",
+            ["resource"],
+            registry=registry,
+        )
         self.unembedded = Counter(
             "mnemolog_unembedded", "Texts that the model failed on: no search finds them.", registry=registry
         )

@@ -15,7 +15,7 @@ from mnemolog.domain import cloud_event
 from mnemolog.domain.aggregates import memory, message, session_commands, space
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.queries import PublishResult
-from mnemolog.domain.values.errors import Malformed, Unavailable
+from mnemolog.domain.values.errors import Malformed, Unavailable, WriteRefused
 from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Context
@@ -40,6 +40,8 @@ class Publishing(UseCases):
         try:
             async with asyncio.timeout(timeout_seconds):
                 results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
+        except WriteRefused as error:
+            raise ServiceError(Failure.AWAY, f"no command was taken: {error}") from None
         except (Unavailable, TimeoutError):
             detail = (
                 f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether"

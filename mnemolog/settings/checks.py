@@ -76,9 +76,9 @@ def _check_values(settings: Settings) -> Iterator[str]:
         if (value := getattr(settings, name)) not in choices:
             choice_names = [choice or "nothing" for choice in choices]
             yield f"{variable(name)} must be {', '.join(choice_names[:-1])} or {choice_names[-1]}, not {value!r}"
-    for name in ("port", "health_port"):
-        if not 0 <= (port := getattr(settings, name)) <= _LAST_PORT:
-            yield f"{variable(name)} must be 0 to {_LAST_PORT}, not {port}"
+    for name, maximum in {"port": _LAST_PORT, "health_port": _LAST_PORT, "redis_full_percent": 99}.items():
+        if not 0 <= (number := getattr(settings, name)) <= maximum:
+            yield f"{variable(name)} must be 0 to {maximum}, not {number}"
     for name in _WAITS:
         if not 0 < (seconds := getattr(settings, name)) <= _MAX_WAIT_SECONDS:
             yield f"{variable(name)} must be more than 0 and at most {_MAX_WAIT_SECONDS} seconds, not {seconds}"

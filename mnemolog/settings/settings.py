@@ -212,11 +212,15 @@ class Settings:
     redis_rewrite: Annotated[
         float, "the least seconds between two rewrites of Redis' files after rows were removed; 0 requests none"
     ] = 600.0
+    redis_full_percent: Annotated[
+        int, "additions are refused while this much of Redis' memory or Kvrocks' disk is used; 0 refuses none"
+    ] = 90
     qdrant: Annotated[str, "the URL of a Qdrant server; without one, each gateway keeps its own index"] = ""
     qdrant_key: Annotated[str, "the API key for that server, if it requires one"] = field(default="", repr=False)
     qdrant_ca: Annotated[str, "a file of certificate authorities for Qdrant (https://), in PEM"] = ""
     qdrant_shards: Annotated[int, "shards of a new collection in Qdrant; 0 is the server's default"] = 0
     qdrant_replicas: Annotated[int, "copies of each shard of a new collection; 0 is the server's default"] = 0
+    qdrant_on_disk: Annotated[bool, "have Qdrant keep the vectors on disk, and only a cache of them in memory"] = False
     session_seconds: Annotated[int, "seconds without a heartbeat after which others take a worker's partitions"] = 6
     handover_seconds: Annotated[int, "the most seconds that a stopping sequencer works on while others catch up"] = 30
     health_port: Annotated[int, "the port of a worker's health page and metrics; 0 is none"] = 0

@@ -11,7 +11,7 @@ import hashlib
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Any
 
@@ -46,6 +46,8 @@ class Collection:
     shards: int = field(default=0, compare=False)
     replicas: int = field(default=0, compare=False)
     """Both count only when it is created; 0 is the server's default."""
+    on_disk: bool = field(default=False, compare=False)
+    """Whether the server must keep the vectors on disk. They stay exact, so searches find the same."""
 
     @property
     def name(self) -> str:
@@ -149,7 +151,7 @@ async def resolve_collection(client: AsyncQdrantClient, collection: Collection) 
         for candidate in existing
         if (identify_model(candidate.model), candidate.dimension) == (key, collection.dimension)
     ]
-    return collection if collection in matches or not matches else matches[0]
+    return collection if collection in matches or not matches else replace(collection, model=matches[0].model)
 
 
 async def prepare(client: AsyncQdrantClient, collection: Collection) -> None:
@@ -206,12 +208,16 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
         if not await client.collection_exists(collection.name):
             await client.create_collection(
                 collection.name,
-                vectors_config=models.VectorParams(size=collection.dimension, distance=models.Distance.COSINE),
+                vectors_config=models.VectorParams(
+                    size=collection.dimension, distance=models.Distance.COSINE, on_disk=collection.on_disk or None
+                ),
                 shard_number=collection.shards or None,
                 replication_factor=collection.replicas or None,
                 optimizers_config=_VACUUM,
                 metadata={"model": collection.model, "dimension": collection.dimension},
             )
+        elif collection.on_disk:
+            await _move_vectors_to_disk(client, collection)
     except UnexpectedResponse as error:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
@@ -224,6 +230,13 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
         (GONE, models.IntegerIndexParams(type=integer, range=True, lookup=False)),
     ):
         require_completed(await client.create_payload_index(collection.name, name, schema, wait=True))
+
+
+async def _move_vectors_to_disk(client: AsyncQdrantClient, collection: Collection) -> None:
+    """Have the server move an existing collection's vectors to disk, which it does in the background."""
+    vectors = (await client.get_collection(collection.name)).config.params.vectors
+    if isinstance(vectors, models.VectorParams) and not vectors.on_disk:
+        await client.update_collection(collection.name, vectors_config={"": models.VectorParamsDiff(on_disk=True)})
 
 
 def _check_version(version: str) -> None:

@@ -41,6 +41,7 @@ from redis.exceptions import (
     AskError,
     MovedError,
     NoScriptError,
+    OutOfMemoryError,
     ReadOnlyError,
     RedisError,
     ResponseError,
@@ -48,7 +49,7 @@ from redis.exceptions import (
 )
 from redis.exceptions import ConnectionError as LostConnection
 
-from mnemolog.domain.values.errors import Corrupt, Unavailable
+from mnemolog.domain.values.errors import Corrupt, Unavailable, WriteRefused
 from mnemolog.projections.circuit_breaker import CircuitBreaker
 
 
@@ -363,6 +364,8 @@ def _explain_error(error: Exception) -> Exception:
     text = str(error) or "no answer in time"
     if text.startswith("WRONGTYPE"):
         return Corrupt(f"Redis has other data under mnemolog's keys ({text}): run mnemolog projections rebuild")
+    if isinstance(error, OutOfMemoryError):
+        return WriteRefused(f"the state store (Redis) has no memory left ({text}): raise its maxmemory")
     if isinstance(error, ReadOnlyError):
         return Unavailable(f"the state store (Redis) is a replica ({text}): MNEMOLOG_REDIS must lead to the master")
     if isinstance(error, AskError | TryAgainError) or "non local key" in text:  # a MovedError is an AskError

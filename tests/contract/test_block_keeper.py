@@ -73,9 +73,9 @@ class Views:
         return [span.rows for span, _ in await self.store.blocks(0, index, "words", limit=1_000)]
 
     @asynccontextmanager
-    async def run_keeper(self, *partitions):
+    async def run_keeper(self, *partitions, measure_room=None):
         """Run a keeper with a store of its own, as a new process would."""
-        keeper = BlockKeeper(self.corner.store())
+        keeper = BlockKeeper(self.corner.store(), measure_room)
         for partition in partitions or [0]:
             keeper.request(partition)
         task = asyncio.create_task(keeper.run())
@@ -237,6 +237,24 @@ def test_guarantee_7_a_block_that_is_made_during_an_erasure_is_made_again(runner
             erased.set()
             await views.wait_for_queue()
         assert [block.fields["ids"] async for block in BlockShelf(views.store, 0, ANN).read("words")] == [ids[1:100]]
+
+    runner.run(scenario())
+
+
+def test_a_full_store_gets_its_blocks_once_it_has_room(runner, views):
+    made_while_full = []
+
+    async def measure_room():
+        if len(made_while_full) == 5:
+            return 1 << 30
+        made_while_full.append(len(views.made))
+        return 1_000
+
+    async def scenario():
+        await views.add(ANN, 201)
+        async with views.run_keeper(measure_room=measure_room):
+            await views.wait_for_queue()
+        assert (made_while_full, await views.list_sizes(ANN)) == ([0] * 5, [200])
 
     runner.run(scenario())
 

@@ -10,6 +10,7 @@ import asyncio
 import json
 import math
 from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -219,6 +220,27 @@ def test_the_tenant_is_an_index_of_its_own() -> None:
         assert isinstance(schema["tenant"].params, models.KeywordIndexParams)
         assert schema["tenant"].params.is_tenant
     finally:
+        asyncio.run(made.close())
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+@pytest.mark.parametrize("kind", ["front", "server"])
+def test_vectors_on_disk_give_the_same_hits(kind: str, is_moved: bool) -> None:
+    """In a new collection, and in one that had its vectors in memory. The front shows only what is requested."""
+    in_memory, made = (qdrants.vectors(kind, MODEL, DIMENSION) for _ in range(2))
+    on_disk = QdrantVectors(made.client, replace(made.where, on_disk=True))
+    points = [point(number) for number in range(300)]
+    try:
+        in_memory.run(in_memory.inner.apply(0, points, [], 2))
+        made.run((made.inner if is_moved else on_disk).apply(0, points[:200], [], 1))
+        made.run(on_disk.apply(0, points[200:], [], 2))
+        assert made.run(made.client.get_collection(made.where.name)).config.params.vectors.on_disk
+        for query in map(vector, range(0, 300, 30)):
+            expected = [hit.id for hit in in_memory.run(in_memory.inner.search(SCOPE, query, 20))]
+            assert len(expected) == 20
+            assert [hit.id for hit in made.run(on_disk.search(SCOPE, query, 20))] == expected
+    finally:
+        asyncio.run(in_memory.close())
         asyncio.run(made.close())
 
 

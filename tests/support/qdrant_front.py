@@ -59,6 +59,7 @@ class Front:
         routes = {
             "GET": lambda: local.get_collection(name),
             "PUT": lambda: self._create(name, models.CreateCollection(**body)),
+            "PATCH": lambda: self._update(name, models.UpdateCollection(**body)),
             "DELETE": lambda: local.delete_collection(name),
             "GET/exists": lambda: {"exists": local.collection_exists(name)},
             "PUT/index": lambda: local.create_payload_index(name, **dict(models.CreateFieldIndex(**body))),
@@ -78,6 +79,11 @@ class Front:
             raise ConflictError
         self._local.create_collection(name, request.vectors, metadata=request.metadata)
         self._skip_flushes(self._local.collections[name])
+        return True
+
+    def _update(self, name, request):
+        """Only record where the vectors should be, since the local mode has them in memory anyway."""
+        self._local.collections[name].config.vectors.on_disk = request.vectors[""].on_disk
         return True
 
     @staticmethod
@@ -132,7 +138,7 @@ def serve(port, folder):
             self.end_headers()
             self.wfile.write(content)
 
-        do_GET = do_PUT = do_POST = do_DELETE = answer  # noqa: N815 -- the names that http.server calls
+        do_GET = do_PATCH = do_PUT = do_POST = do_DELETE = answer  # noqa: N815 -- the names that http.server calls
 
         def log_message(self, *_):
             pass

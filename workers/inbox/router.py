@@ -7,6 +7,7 @@
 3. A refused record becomes a dead letter, and delays no other.
 4. An inbox that was made again, or has lost its end, uses offsets again. The router then finds its place by the time.
 5. The log keeps the positions that it has seen. Without a commit, the router continues from these.
+6. While the store has no room, it stops before the next addition (`domain/additions.py`). Deletions before that pass.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ import asyncio
 import logging
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
+from mnemolog.domain.additions import is_addition
 from mnemolog.domain.aggregates.maintenance import ExpireRecord, RecordTarget
 from mnemolog.domain.codec import Encode, Envelope
 from mnemolog.domain.idempotency import WORKERS
@@ -99,6 +101,10 @@ class Router:
         self._committed = self._check_at = time.monotonic()
         self._check_pause = _FIRST_CHECK_SECONDS
         self.refused = 0
+        self.sent: dict[int, int] = {}
+        """By partition of the command topic, the offset after the last command that this router has sent."""
+        self.is_held = False
+        """Whether the last step forwarded nothing because of its allowance."""
 
     async def start(self, opened_at: float) -> None:
         """Go to the committed offset, or further if the log had seen more at `opened_at` (monotonic)."""
@@ -127,12 +133,22 @@ class Router:
         """Close the reader."""
         await self._reader.close()
 
-    async def step(self) -> Sequence[CommandRecord]:
-        """Forward the next batch and return its records; wait a little if there are none."""
+    async def step(self, find_allowance: Callable[[], Awaitable[float]] | None = None) -> Sequence[CommandRecord]:
+        """Forward the next batch and return its records; wait a little if there are none.
+
+        The batch ends before the first addition that begins after as many bytes as `find_allowance` returns.
+        """
         if time.monotonic() > self._check_at:
             await self._announce_position(await self._read_arrived(self._check_at - _FIRST_CHECK_SECONDS / 2))
         fetched = await self._reader.read(self.position, _BATCH_OFFSETS, self._end)
         records = [command_of(record) for record in fetched if record.offset < fetched[0].offset + _BATCH_OFFSETS]
+        allowed = self._cut_batch(records, await find_allowance()) if records and find_allowance else records
+        self.is_held = bool(records) and not allowed
+        if self.is_held:
+            if time.monotonic() - self._committed > _RECOMMIT_SECONDS:
+                await self._commit(self.position)
+            return []
+        records = allowed
         next_offset = records[-1].offset + 1 if records else max(self.position, self._end)  # passes markers
         if not records:
             await self._update_end()
@@ -143,6 +159,20 @@ class Router:
         if next_offset > self.position or time.monotonic() - self._committed > _RECOMMIT_SECONDS:
             await self._commit(next_offset)
         return records
+
+    def _cut_batch(self, records: list[CommandRecord], allowance: float) -> list[CommandRecord]:
+        for count, record in enumerate(records):
+            if allowance <= 0 and self._is_addition(record):
+                return records[:count]
+            allowance -= len(record.value or b"")
+        return records
+
+    def _is_addition(self, record: CommandRecord) -> bool:
+        try:
+            envelope = admit_record(record, bytes(32), self._rules)
+        except Exception:  # noqa: BLE001 -- the record becomes a dead letter
+            return False
+        return not isinstance(envelope, Rejected) and is_addition(envelope.command)
 
     async def _update_end(self) -> None:
         """Ask where the partition ends. Raises Unavailable if that is before the position, which is then wrong."""
@@ -206,7 +236,10 @@ class Router:
             await self._producer.send(self._cluster.topic(topic), value, key, partition, headers=headers)
             for topic, partition, (key, value, headers) in outgoing
         ]
-        await asyncio.gather(*deliveries)
+        for (topic, partition, _), stored in zip(outgoing, await asyncio.gather(*deliveries), strict=True):
+            # Kafka may name no offset for a record that it has recognised as a repetition.
+            if topic == COMMANDS:
+                self.sent[partition] = max(stored.offset + 1, self.sent.get(partition, 0))
 
     async def _commit(self, next_offset: int) -> None:
         """Commit an offset, with the time (ms)."""

@@ -39,11 +39,14 @@ def test_a_collection_is_created_at_the_urls_port_with_its_shards_and_replicas(u
         body = {"title": "qdrant", "version": "1.18.3", "result": {"aliases": [], "exists": False}}
         return httpx.Response(200 if request.method == "GET" else 503, json=body)
 
-    collection = describe_collection(Settings(qdrant_shards=6, qdrant_replicas=2), HashingEmbedder())
+    collection = describe_collection(
+        Settings(qdrant_shards=6, qdrant_replicas=2, qdrant_on_disk=True), HashingEmbedder()
+    )
     with pytest.raises(Unavailable, match="503"):
         asyncio.run(ensure(connect(url, transport=httpx.MockTransport(answer)), collection))
     created = json.loads(requests[-1].content)
     assert (requests[-1].url.netloc, created["shard_number"], created["replication_factor"]) == (address, 6, 2)
+    assert created["vectors"]["on_disk"]
 
 
 def test_a_gateway_names_a_qdrant_that_is_down_and_stays_ready():

@@ -1,0 +1,128 @@
+"""Measure how full the server of the views is: Redis' memory, or Kvrocks' disk.
+
+1. In a cluster, the fullest node counts.
+2. A measurement is cached for a tenth of a second, and concurrent callers share the request.
+3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from mnemolog.domain.values.errors import Unavailable, WriteRefused
+from mnemolog.projections.redis_store.client import Client, RedisTransport
+from mnemolog.projections.redis_store.plan import PartitionKeys
+from mnemolog.projections.redis_store.versions import FIRST
+
+_log = logging.getLogger(__name__)
+_CACHE_SECONDS = 0.1
+_BACKOFF_SECONDS = 5.0
+_WAIT_SECONDS = 1.0
+"""How long after its start a measurement is waited for."""
+_DISCOVERY_SECONDS = 60.0
+
+
+class Usage(NamedTuple):
+    """How many bytes a server uses, and how many it can use."""
+
+    resource: Literal["memory", "disk"]
+    used: int
+    limit: int
+
+    @property
+    def ratio(self) -> float:
+        """The used fraction of the limit."""
+        return self.used / self.limit
+
+
+class StoreCapacity:
+    """The room that is left for the views. It belongs to one event loop."""
+
+    def __init__(self, client: Client, app: str, partitions: int, full_percent: int) -> None:
+        """The store counts as full from `full_percent` of its limit; with 0 it never does."""
+        self._wire = RedisTransport(client)
+        self._keys = [PartitionKeys(app, FIRST, partition).checkpoint for partition in range(partitions)]
+        self._full_percent = full_percent
+        self._usage: Usage | None = None
+        self._refresh: asyncio.Task[None] | None = None
+        self._started_at = self._valid_until = self._discover_at = -math.inf
+        self._has_warned = False
+
+    async def measure(self) -> Usage | None:
+        """Return the usage of the fullest node, or None if it is unknown."""
+        now = time.monotonic()
+        if self._refresh is None or (self._refresh.done() and now >= self._valid_until):
+            self._refresh = asyncio.create_task(self._refresh_usage(), name="mnemolog-capacity")
+            self._started_at = now
+        if not self._refresh.done():
+            await asyncio.wait([self._refresh], timeout=max(0, self._started_at + _WAIT_SECONDS - now))
+        return self._usage
+
+    async def measure_room(self) -> float:
+        """Return how many bytes may be added until the store counts as full; infinity if that is unknown."""
+        usage = await self.measure() if self._full_percent else None
+        return math.inf if usage is None else usage.limit * self._full_percent / 100 - usage.used
+
+    async def explain_full(self) -> str:
+        """Return why nothing may be added now, or "" if there is room."""
+        if await self.measure_room() > 0 or self._usage is None:
+            return ""
+        return (
+            f"the state store is full ({self._usage.ratio:.0%} of its {self._usage.resource} is used): nothing is added"
+            " until data is erased or the store is enlarged; reads, erasures and revocations go on"
+        )
+
+    async def require_room(self) -> None:
+        """Raise WriteRefused if the store is full."""
+        if reason := await self.explain_full():
+            raise WriteRefused(reason)
+
+    async def close(self) -> None:
+        """Close every connection."""
+        if self._refresh is not None:
+            self._refresh.cancel()
+            await asyncio.wait([self._refresh])
+        await self._wire.close()
+
+    async def _refresh_usage(self) -> None:
+        try:
+            self._usage = await self._read_usage()
+        except Unavailable as error:
+            if not self._has_warned:
+                _log.warning("cannot check how full the state store is: %s", error)
+            self._has_warned = True
+            self._valid_until = time.monotonic() + _BACKOFF_SECONDS
+        else:
+            self._has_warned = False
+            self._valid_until = time.monotonic() + _CACHE_SECONDS
+
+    async def _read_usage(self) -> Usage | None:
+        if self._has_warned or time.monotonic() >= self._discover_at:
+            for key in self._keys:  # A cluster redirects these requests, and so names its nodes.
+                await self._wire.ask(("EXISTS", key))
+            self._discover_at = time.monotonic() + _DISCOVERY_SECONDS
+        usages = []
+        for node in self._wire.nodes(self._keys):
+            async with self._wire.link(node) as link:
+                if link.is_kvrocks:
+                    usages.append(_parse_disk_usage(await link.read_info("keyspace")))
+                else:
+                    usages.append(_parse_memory_usage(await link.read_info("memory")))
+        return max((usage for usage in usages if usage.limit > 0), key=lambda usage: usage.ratio, default=None)
+
+
+def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
+    """Count memory as Redis does before it refuses a write. Without `maxmemory`, the limit is the machine's memory."""
+    used = int(info.get("used_memory", 0)) - int(info.get("mem_not_counted_for_evict", 0))
+    return Usage("memory", used, int(info.get("maxmemory", 0)) or int(info.get("total_system_memory", 0)))
+
+
+def _parse_disk_usage(info: Mapping[str, str]) -> Usage:
+    """Compare Kvrocks' files with the room that they can reach. Other programs' files only lower that limit."""
+    used = int(info.get("used_db_size", 0))
+    return Usage("disk", used, used + int(info.get("disk_capacity", 0)) - int(info.get("used_disk_size", 0)))

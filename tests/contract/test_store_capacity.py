@@ -1,0 +1,124 @@
+"""How full the server of the views is, by what real servers report."""
+
+import asyncio
+import math
+import os
+import shutil
+import signal
+
+import pytest
+from redis import Redis
+from redis.crc import key_slot
+
+from mnemolog.domain.values.errors import WriteRefused
+from mnemolog.domain.values.view_ops import Put
+from mnemolog.projections.redis_store import capacity as capacity_module
+from mnemolog.projections.redis_store.capacity import StoreCapacity
+from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.store import RedisStore
+from tests.support.redis_servers import KvrocksServer, RedisServer, run_cluster
+from tests.support.store_story import at
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.contract
+
+
+@pytest.fixture
+def start(request, monkeypatch):
+    monkeypatch.setattr(capacity_module, "_CACHE_SECONDS", 0)
+    monkeypatch.setattr(capacity_module, "_WAIT_SECONDS", 60)
+
+    def start_server(*settings, kind=RedisServer):
+        server = kind(*settings)
+        request.addfinalizer(server.remove)
+        return server
+
+    return start_server
+
+
+def ask(url, question, full_percent=90):
+    async def run():
+        capacity = StoreCapacity(connect(url), "app", 16, full_percent)
+        try:
+            return await question(capacity)
+        finally:
+            await capacity.close()
+
+    return asyncio.run(run())
+
+
+def test_a_store_counts_as_full_before_redis_refuses_a_write(start):
+    server = start("--maxmemory", "20mb")
+
+    async def fill(capacity):
+        with Redis.from_url(server.url) as client:
+            while not await capacity.explain_full():
+                client.rpush("filling", bytes(100_000))
+            with pytest.raises(WriteRefused, match=r"is full \(9[01]% of its memory is used\)"):
+                await capacity.require_room()
+            assert await asyncio.to_thread(ask, server.url, StoreCapacity.measure_room, 0) == math.inf
+            client.delete("filling")
+        await capacity.require_room()
+
+    ask(server.url, fill)
+
+
+def test_a_redis_without_any_memory_left_names_the_remedy(start):
+    server = start("--maxmemory", "1")
+
+    async def write():
+        store = RedisStore(connect(server.url))
+        with pytest.raises(WriteRefused, match="raise its maxmemory"):
+            await store.apply(0, 0, [Put("a", {})], at(1))
+        await store.close()
+
+    asyncio.run(write())
+
+
+def test_without_a_limit_the_machines_memory_counts(start):
+    server = start()
+    with Redis.from_url(server.url) as client:
+        assert ask(server.url, StoreCapacity.measure).limit == client.info("memory")["total_system_memory"]
+
+
+def test_a_server_that_refuses_info_is_never_full(start):
+    server = start("--rename-command", "INFO", "", "--maxmemory", "1")
+    assert ask(server.url, StoreCapacity.measure) is None
+    assert ask(server.url, StoreCapacity.explain_full) == ""
+
+
+def test_the_last_measurement_stands_while_the_server_hangs(start, monkeypatch):
+    server = start("--maxmemory", "20mb")
+
+    async def measure_twice(capacity):
+        first = await capacity.measure()
+        monkeypatch.setattr(capacity_module, "_WAIT_SECONDS", 0.01)
+        os.kill(server.pid, signal.SIGSTOP)
+        assert await capacity.measure() == first
+        return first
+
+    assert ask(server.url, measure_twice).limit == 20 << 20
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("start")
+def test_in_a_cluster_the_fullest_node_counts():
+    with run_cluster() as url, Redis.from_url(url) as first:
+        slots = first.execute_command("CLUSTER", "SLOTS")
+        port = next(node[1] for low, high, node in slots if low <= key_slot(b"p0") <= high)
+        assert not url.endswith(f":{port}")
+        with Redis("127.0.0.1", port) as other:
+            other.config_set("maxmemory", 10 << 20)
+        assert ask(url, StoreCapacity.measure).limit == 10 << 20
+
+
+def test_kvrocks_is_limited_by_the_free_disk(start):
+    server = start(kind=KvrocksServer)
+    with Redis.from_url(server.url, protocol=2) as client:
+        client.set("filling", bytes(5_000_000))
+        client.execute_command("COMPACT")
+        until(lambda: client.info("keyspace")["used_db_size"])
+    usage = ask(server.url, StoreCapacity.measure)
+    assert usage.resource == "disk"
+    assert 5_000_000 <= usage.used < 11_000_000, "a compaction has two copies for a moment"
+    assert usage.limit - usage.used == pytest.approx(shutil.disk_usage(server.folder).free, rel=0.2)
