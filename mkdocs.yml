@@ -81,6 +81,7 @@ nav:
       - On Kafka:
           - Keeping your own copy: consuming.md
           - Growing: growing.md
+          - Views on disk: kvrocks.md
           - Upgrading: kafka-upgrading.md
       - SAP and DataRobot:
           - Their SDKs: sdks.md

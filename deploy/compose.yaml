@@ -3,6 +3,7 @@
 #   docker compose -f deploy/compose.yaml up --build --wait                 serves http://127.0.0.1:8080
 #   docker compose -f deploy/compose.yaml run --rm --build demo             runs the demo on it
 #   docker compose -f deploy/compose.yaml --profile watch up --wait         with Prometheus (9090) and Grafana (3000)
+#   VIEWS=kvrocks docker compose -f deploy/compose.yaml --profile kvrocks up --wait     with the views on disk
 #   docker compose -f deploy/compose.yaml exec gateway mnemolog clients create --tenant acme
 #   docker compose -f deploy/compose.yaml down                              keeps the volumes; `down --volumes` does not
 #
@@ -16,7 +17,7 @@ x-settings: &settings
   MNEMOLOG_RUNTIME: kafka
   MNEMOLOG_KAFKA: kafka:9092
   MNEMOLOG_PARTITIONS: "16"
-  MNEMOLOG_REDIS: redis://redis:6379/0
+  MNEMOLOG_REDIS: redis://${VIEWS:-redis}:6379/0
   MNEMOLOG_QDRANT: http://qdrant:6333
   MNEMOLOG_HOST: 0.0.0.0
   MNEMOLOG_LOG_FORMAT: json
@@ -53,6 +54,7 @@ x-worker: &worker
   depends_on:
     topics: {condition: service_completed_successfully}
     redis: {condition: service_healthy}
+    kvrocks: {condition: service_healthy, required: false}
     qdrant: {condition: service_healthy}
 
 services:
@@ -94,6 +96,33 @@ services:
     restart: unless-stopped
     healthcheck:
       test: ["CMD", "redis-cli", "ping"]
+      interval: 5s
+      timeout: 3s
+      retries: 6
+
+  # Keeps the rows on disk, in Redis' place, if VIEWS=kvrocks is set. Without old write-ahead logs, erased data leaves
+  # its files.
+  kvrocks:
+    image: apache/kvrocks:2.14.0
+    profiles: [kvrocks]
+    entrypoint: [kvrocks]
+    command:
+      - --bind
+      - 0.0.0.0
+      - --port
+      - "6379"
+      - --dir
+      - /var/lib/kvrocks
+      - --rocksdb.wal_ttl_seconds
+      - "0"
+      - --rocksdb.wal_size_limit_mb
+      - "0"
+      - --rocksdb.block_cache_size
+      - "512"
+    volumes: ["kvrocks:/var/lib/kvrocks"]
+    restart: unless-stopped
+    healthcheck:
+      test: ["CMD", "redis-cli", "-p", "6379", "ping"]
       interval: 5s
       timeout: 3s
       retries: 6
@@ -253,6 +282,7 @@ services:
 volumes:
   kafka:
   redis:
+  kvrocks:
   qdrant:
   secrets:
   signing:

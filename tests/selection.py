@@ -122,7 +122,7 @@ def _choose_group(item: pytest.Item) -> str:
         return "kafka"  # or a second process would start a broker
     if re.match(r"tests/sdk/.*\[embedded\b", test):
         return "embedded"
-    shared = re.search(r"\[(kafka|secured|seeds \d+)\b", test)
+    shared = re.search(r"\[(kafka|secured|kvrocks|seeds \d+)\b", test)
     if shared is None:
         return _file(test)
     return "second kafka" if shared[1] == "kafka" and re.match(SECOND, test) else shared[1]

@@ -31,21 +31,18 @@ _GUIDES = {"test_sap_guide.py", "test_datarobot_guide.py"}
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Of the suite on secured servers, keep what both user guides say: TLS and logins are the same for every request.
 
-    The whole of it runs where it is asked for.
+    The whole of it runs where it is asked for. On Kvrocks, keep the suites of both official clients.
     """
-    if os.environ.get(WHOLE):
-        return
-    left = [
-        item
-        for item in items
-        if isinstance(item, pytest.Function)
-        and item.path.parent == Path(__file__).parent
-        and hasattr(item, "callspec")
-        and item.callspec.params.get("runtime") == "secured"
-        and item.path.name not in _GUIDES
-    ]
+    left = [item for item in items if item.path.parent == Path(__file__).parent and _is_left_out(item)]
     config.hook.pytest_deselected(items=left)
     items[:] = [item for item in items if item not in set(left)]
+
+
+def _is_left_out(item: pytest.Item) -> bool:
+    runtime = item.callspec.params.get("runtime") if hasattr(item, "callspec") else None
+    if runtime == "kvrocks":
+        return not item.path.name.startswith(("test_sap", "test_datarobot"))
+    return runtime == "secured" and item.path.name not in _GUIDES and not os.environ.get(WHOLE)
 
 
 @pytest.fixture(autouse=True, scope="session")
@@ -58,7 +55,7 @@ def _plain_http() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="package", params=["embedded", "kafka", "secured"])
+@pytest.fixture(scope="package", params=["embedded", "kafka", "secured", "kvrocks"])
 def runtime(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, exported_models: Path
 ) -> Iterator[Runtime]:
@@ -72,7 +69,7 @@ def runtime(
         yield Distributed(base, exported_models, both.kafka, both.redis)
         return
     kafka = request.getfixturevalue("kafka")  # skips where there is none, so before anything is started
-    redis = redis_servers.RedisServer()
+    redis = redis_servers.KvrocksServer() if request.param == "kvrocks" else redis_servers.RedisServer()
     yield Distributed(base, exported_models, kafka, {"redis": redis.url, "qdrant": qdrants.named()})
     redis.remove()
 

@@ -34,7 +34,7 @@ spec:
       ports: [{protocol: TCP, port: 8081}]
 ---
 # DNS, and the servers. Limit the latter to your addresses in an overlay. Port 4318 is for traces (OTLP over HTTP).
-# Managed services use 9093 to 9098 for Kafka, and 6380 for Redis.
+# Managed services use 9093 to 9098 for Kafka, and 6380 for Redis. Kvrocks listens on 6666.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -50,6 +50,7 @@ spec:
     - ports:
         - {protocol: TCP, port: 9092, endPort: 9098}
         - {protocol: TCP, port: 6379, endPort: 6380}
+        - {protocol: TCP, port: 6666}
         - {protocol: TCP, port: 6333}
         - {protocol: TCP, port: 4318}
 ---

@@ -18,7 +18,7 @@ from tests.support import qdrants
 from tests.support.brokers import Kafka
 from tests.support.killing.matrix import ACTS, NEEDS_NEW_LOG, strike
 from tests.support.killing.processes import Deployment
-from tests.support.redis_servers import RedisServer
+from tests.support.redis_servers import KvrocksServer, RedisServer
 
 _ROLES = ("router", "sequencer", "projector")
 
@@ -30,11 +30,13 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=10, help="how often each process is killed")
     parser.add_argument("--rate", type=int, default=220, help="commands a second that are published meanwhile")
     parser.add_argument("--only", choices=ACTS, action="append", help="one kind of kill; may be repeated")
+    parser.add_argument("--kvrocks", action="store_true", help="with Kvrocks in Redis' place (see TEST_KVROCKS)")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="mnemolog-kill-") as base:
         folder = Path(base)
         (folder / "broker").mkdir()
-        broker, redis, qdrant = Broker(folder / "broker"), RedisServer(), qdrants.killable()
+        redis = KvrocksServer() if options.kvrocks else RedisServer()
+        broker, qdrant = Broker(folder / "broker"), qdrants.killable()
         broker.start()
         try:
             return _matrix(Kafka(broker.servers, broker), redis, qdrant, folder, options)

@@ -115,6 +115,14 @@ def redis(deployment: Deployment, load: Load) -> float:
     return time.monotonic() - began
 
 
+def redis_crash(deployment: Deployment, load: Load) -> float:
+    """Kill Redis or Kvrocks, and start it again on its files, which must have whole batches only."""
+    deployment.redis.restart()
+    before, began = len(load.memories), time.monotonic()
+    _until(lambda: len(load.memories) > before + 5, load, "no gateway takes a write")
+    return time.monotonic() - began
+
+
 def qdrant(deployment: Deployment, load: Load) -> float:
     """Kill Qdrant and start it again on what it has; nothing else stands still meanwhile."""
     server = deployment.qdrant
@@ -213,7 +221,7 @@ ACTS: dict[str, Act] = {
     act.__name__: act
     for act in (
         *(sequencer, router, projector, vectors, gateway, freeze, kafka, redis, qdrant, offsets, rolling),
-        *(pause_kafka, pause_redis, pause_qdrant),
+        *(redis_crash, pause_kafka, pause_redis, pause_qdrant),
     )
 }
 NEEDS_NEW_LOG = frozenset({"rolling"})
