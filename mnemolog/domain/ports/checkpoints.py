@@ -45,8 +45,7 @@ def advance_checkpoint(checkpoint: Checkpoint, records: Sequence[FactRecord]) ->
 
 async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether a checkpoint was made from the facts that a partition has now. Raises Unavailable."""
-    end = await log.end(partition)
-    if checkpoint.offset > end:
+    if checkpoint.offset > await log.end(partition):
         return False
     before = await read_last_record(log, partition, checkpoint.offset, _has_position)
     if before is not None and before.completed >= checkpoint.position:
@@ -54,15 +53,15 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
         return before.completed == checkpoint.position and has_same_command
     if before is not None and before.offset == checkpoint.offset - 1:
         return False
-    return checkpoint.position == START or await _was_replaced(log, partition, checkpoint, end)
+    return checkpoint.position == START or await _was_replaced(log, partition, checkpoint)
 
 
-async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint, end: int) -> bool:
+async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether compaction may have removed the record before a checkpoint.
 
     Only a later record causes that: an erasure's fact, or the next control record.
     """
-    start = checkpoint.offset
+    start, end = checkpoint.offset, await log.end(partition)  # A folder's log may have replaced it just now.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if after := next(filter(_has_position, page), None):
             starts_same_command = after.completed == checkpoint.position and after.headers.get("index") == "0"

@@ -12,6 +12,7 @@ import pytest
 from mnemolog.domain.ports.checkpoints import advance_checkpoint, attach_command, encode_last_command, matches_log
 from mnemolog.domain.ports.storage import Checkpoint, Scope
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.domain.values.ids import make_id
 from mnemolog.domain.values.records import CONTROL_KEY, Position, Transaction
 from mnemolog.domain.values.rules import Rules
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
@@ -129,6 +130,24 @@ def test_every_checkpoint_of_a_log_matches_it_after_any_compaction(seed):
     for below, nulls in [(0, False), (end // 2, False), (end, False), (end, True)]:
         pipeline.log.compact(0, below=below, nulls=nulls)
         assert [one for one in checkpoints if not asyncio.run(matches_log(pipeline.log, 0, one))] == []
+
+
+def test_a_record_that_is_replaced_during_the_check_is_no_mismatch(monkeypatch):
+    """A folder's log removes its control record at once when it gets the next, while the index's thread checks."""
+    pipeline = Pipeline()
+    asyncio.run(pipeline.sequencings[0].mark())
+    fill(pipeline, 1)
+    pipeline.ask(delete_memory(make_id(0, 0, b"unknown", 0)))
+    checkpoint, read_facts = advance_checkpoint(Checkpoint(0), pipeline.facts()), pipeline.log.facts
+
+    async def replace_then_read(*arguments):
+        monkeypatch.undo()
+        await pipeline.sequencings[0].mark()
+        pipeline.log.compact(0)
+        return await read_facts(*arguments)
+
+    monkeypatch.setattr(pipeline.log, "facts", replace_then_read)
+    assert asyncio.run(matches_log(pipeline.log, 0, checkpoint))
 
 
 @pytest.mark.parametrize("following", ["nothing", "the same command", "an earlier command", "another epoch"])
