@@ -6,6 +6,7 @@
 3. Only one fetch runs at a time.
 4. If the issuer is unavailable, known keys are accepted for an hour. After that, or without any, `Unavailable` is
    raised.
+5. After a failed fetch, a token with a known key does not wait for the next one, because the issuer may hang.
 
 We do not use PyJWT's own client: it sends a request each time while the issuer is unavailable, and ignores keys without
 an id.
@@ -51,11 +52,15 @@ class IssuerKeys:
         self._keys: dict[str | None, IssuerKey] | None = None
         self._tried_at = float("-inf")
         self._fetched_at = float("-inf")
+        self._has_failed = False
         self._fetching: asyncio.Task[None] | None = None
 
     async def key(self, identifier: str | None) -> IssuerKey | None:
         """Return the key with this id, or the only key if a token names none. Raises Unavailable if none is known."""
-        if self._keys is None or identifier not in self._keys or self._is_older_than(self._lifetime):
+        is_known = self._keys is not None and identifier in self._keys
+        if is_known and self._has_failed and not self._is_older_than(self._outage_seconds):
+            self._start_fetch()
+        elif not is_known or self._is_older_than(self._lifetime):
             await self._await_refresh()
         if self._keys is None or self._is_older_than(max(self._outage_seconds, self._lifetime)):
             message = "the issuer's keys could not be fetched, so its tokens cannot be checked; try again shortly"
@@ -86,7 +91,9 @@ class IssuerKeys:
             self._keys = select_usable_keys(await self._fetch())
         except (OSError, ValueError, TypeError) as error:
             _log.warning("the issuer's keys could not be fetched: %s", error)
+            self._has_failed = True
         else:
+            self._has_failed = False
             self._fetched_at = time.monotonic()
 
 

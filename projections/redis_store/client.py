@@ -48,6 +48,7 @@ from redis.exceptions import (
     TryAgainError,
 )
 from redis.exceptions import ConnectionError as LostConnection
+from redis.exceptions import TimeoutError as ConnectTimeout
 
 from mnemolog.domain.values.errors import Corrupt, Unavailable, WriteRefused
 from mnemolog.projections.circuit_breaker import CircuitBreaker
@@ -310,7 +311,7 @@ class RedisTransport:
                 await pool.release(connection)
         except (RedisError, OSError, TimeoutError) as error:
             self._client.failed(pool, error)
-            if isinstance(error, TimeoutError):
+            if isinstance(error, TimeoutError | ConnectTimeout):
                 breaker = CircuitBreaker(lambda: self._ask_owner(pool, lambda link: link.ask(("PING",))), self._timeout)
                 self._breakers.setdefault(pool, breaker).open(str(_explain_error(error)))
             raise _explain_error(error) from error

@@ -334,3 +334,23 @@ def test_tokens_without_tenant_or_audience_need_a_setting(oidc):
         {"aud": "another", "client_id": "console"},
     ):
         assert status(told, oidc.token(**claims)) == 401, claims
+
+
+def test_a_hanging_issuer_delays_a_known_key_only_once() -> None:
+    """After a failed fetch, the next runs in the background. A key that it finds withdrawn is then refused."""
+    jwk = jwt.algorithms.OKPAlgorithm.to_jwk(ed25519.Ed25519PrivateKey.generate().public_key(), as_dict=True)
+
+    async def run() -> None:
+        answers: asyncio.Queue[Any] = asyncio.Queue()
+        keys = IssuerKeys(answers.get, pause=0, lifetime=0)
+        for answer in ({"keys": [jwk | {"kid": "first"}]}, {"error": "timed out"}):
+            answers.put_nowait(answer)
+            assert await keys.key("first")
+        async with asyncio.timeout(30):
+            assert await keys.key("first")
+        for _ in range(2):
+            answers.put_nowait({"keys": [jwk | {"kid": "second"}]})
+        assert await keys.key("second")
+        assert await keys.key("first") is None
+
+    asyncio.run(run())
