@@ -216,7 +216,7 @@ class Indexer:
             )
             await self._vectors.discard(self._partition, self._partitions)
             stored = Checkpoint(0)
-        projected = await self._store.checkpoint(self._partition)
+        projected = await self._store.read_checkpoint(self._partition)
         if projected and not await matches_log(self._log, self._partition, projected):
             # A memory without a row would count as deleted, and get no vector.
             message = "the views were made from another log; the index waits until a projector has rebuilt them"

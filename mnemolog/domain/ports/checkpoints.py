@@ -64,9 +64,13 @@ async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> boo
     start, end = checkpoint.offset, await log.end(partition)  # A folder's log may have replaced it just now.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if after := next(filter(_has_position, page), None):
-            starts_same_command = after.completed == checkpoint.position and after.headers.get("index") == "0"
-            is_same_epoch = after.completed.epoch == checkpoint.position.epoch
-            return is_same_epoch and after.completed >= checkpoint.position and not starts_same_command
+            try:
+                position = after.completed
+            except (KeyError, ValueError):  # A damaged record says nothing, and whoever reads on reports it.
+                return True
+            starts_same_command = position == checkpoint.position and after.headers.get("index") == "0"
+            is_same_epoch = position.epoch == checkpoint.position.epoch
+            return is_same_epoch and position >= checkpoint.position and not starts_same_command
         start = page[-1].offset + 1
     return False
 
