@@ -55,7 +55,7 @@ def describe_event(event: Event, metadata: Mapping[str, Any]) -> list[dict[str, 
     # A message with a time of its own counts as imported, and background learning would pass over a live chat.
     if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
         shared["created"] = time.isoformat()
-    messages = [
+    messages: list[dict[str, Any]] = [
         {
             "role": "tool",
             "text": fit_text(dump_json(result.response), metadata),

@@ -79,9 +79,9 @@ class SessionWriter:
         states: list[turns.HeldState] = []
         for batch in split_batches(messages, turns.MOST_HELD):
             is_last = len(states) + len(batch) == len(messages)
-            states += await self._memory.send(
-                turns.sync(batch, store=store, is_whole=is_whole and is_last, **self._address)
-            )
+            request = turns.sync(batch, store=store, is_whole=is_whole and is_last, **self._address)
+            page = await self._memory.send(request)
+            states += page
         return states
 
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:

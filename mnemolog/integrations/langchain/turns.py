@@ -159,8 +159,7 @@ class TurnWriter:
                 added = [turn.question]
                 self._stored_ids, self.run.history_texts = {}, {}
             else:
-                key = self._make_key(question)
-                added = await self._memory.send(turns.append([question], None, idempotency_key=key, **self._address))
+                added = await self.conversation.add_many([question], idempotency_key=self._make_key(question))
         self.turn["question"] = added[0].id if added else None
 
     async def _store_replies(self, replies: list[dict[str, Any]], texts: Mapping[str, str | None]) -> None:

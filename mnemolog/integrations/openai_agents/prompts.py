@@ -37,7 +37,8 @@ def build_request(request: ModelInputData, context: str, place: int | None, stal
 
 def list_request_texts(request: ModelInputData) -> list[str]:
     """Return the instructions and the texts of the messages."""
-    contents = [item.get("content") for item in request.input if isinstance(item, dict)]
+    items: list[Any] = request.input  # A filter may return anything.
+    contents = [item.get("content") for item in items if isinstance(item, dict)]
     return [text for content in (request.instructions, *contents) for text in list_texts(content)]
 
 
