@@ -59,8 +59,9 @@ def read_locomo(folder: Path, number: int, session: int, turns: slice, user: str
 
 
 def read_realtalk(folder: Path, name: str, turns: slice, user: str) -> Chat:
-    """Return some turns of the first session of a chat of REALTALK."""
-    session = load_json(folder / "REALTALK", f"data/{name}.json")["session_1"]
+    """Return some turns of the first two sessions of a chat of REALTALK, all dated on its first day."""
+    chat = load_json(folder / "REALTALK", f"data/{name}.json")
+    session = chat["session_1"] + chat["session_2"]
     day = datetime.strptime(session[0]["date_time"], "%d.%m.%Y, %H:%M:%S").replace(tzinfo=UTC).date()
     return Chat(day, [("user" if one["speaker"] == user else "assistant", one["clean_text"]) for one in session[turns]])
 
@@ -145,7 +146,7 @@ def _load_checking(folder: Path) -> dict[str, list[Piece]]:
         # More than 6,000 bytes, so that the first piece has the full size.
         "full": [
             Piece(
-                read_realtalk(folder, "Chat_3_Kevin_Paola", slice(20), "Kevin"),
+                read_realtalk(folder, "Chat_3_Kevin_Paola", slice(30), "Kevin"),
                 ("basketball", "Pistons", "Juventus", "warm weather"),
                 false=("Nadal|Real Madrid|Athens|play(s|ed)? tennis",),
             )

@@ -76,7 +76,9 @@ async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: 
         for new, choice in choices.items()
         if await confirm_pair(reader, candidates[new][choice.position], new, meter, repeats=choice.repeats)
     }
-    return confirmed if confirmed and await pass_controls(reader, meter) else {}
+    relations = sorted({choice.repeats for choice in confirmed.values()})
+    trusted = [repeats for repeats in relations if await pass_controls(reader, meter, repeats=repeats)]
+    return {new: choice for new, choice in confirmed.items() if choice.repeats in trusted}
 
 
 async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:

@@ -15,7 +15,7 @@ from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.similarity import find_stems
 from mnemolog.projections.words.telling import split_sentences
 
-_ABOUT_ASSISTANT = re.compile(r"(?:the )?assistant\b", re.IGNORECASE)
+_ABOUT_ASSISTANT = re.compile(r"the assistant\b", re.IGNORECASE)
 _NAME_OR_NUMBER = re.compile(r"(?<=\s)[A-Z0-9]\w*")
 _ASKS = "what|which|who|where|why|how|is|are|does|should"
 _MAY_ASK = "when|any|were|do|did|can|could|shall|would|may|might|must|have"
@@ -25,7 +25,7 @@ _INVERTED_SELF = re.compile(rf"\b(?!when)(?:should|will|am|{_MAY_ASK}) (?:I|we)\
 _SELF = re.compile(r"\b(?:I|we|my|our|mine|as an?)\b", re.IGNORECASE)
 _OTHER = re.compile(r"\b(?:you|your|congrats|congratulations)\b", re.IGNORECASE)
 _ASSENT = re.compile(
-    r"\W*(?:(?:yes|yeah|yep|ok|okay|sure|right|correct|exactly|agreed|fine|good|perfect|deal|let.s|go|do it|sounds good"
+    r"\W*(?:(?:yes|yeah|yep|ok|okay|sure|correct|exactly|agreed|fine|perfect|deal|let.s|go ahead|do it|sounds good"
     r"|me too|same|so (?:do|am) I|ja|genau|oui|d.accord|s[ií]|vale)\b|[好是对行])",
     re.IGNORECASE,
 )

@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.client import AsyncMemory, Conflict, Memory, NotFound
+from mnemolog.client import AsyncMemory, Conflict, Invalid, Memory, NotFound
 from tests.support.sdk.wire import Http, bearer
 from tests.support.waiting import until
 
@@ -43,6 +43,15 @@ def test_a_message_takes_along_what_the_model_has_seen_with_it(memory, language_
     assert talk.estimate_learning().messages == 1
     assert texts(talk.learn(instructions="Note drinks.").added) == ["I like tea."]
     assert "Note drinks." in language_model.asked[-1][1]["messages"][0]["content"]
+
+
+def test_a_server_dates_messages_in_the_zone_of_the_request(memory, language_model):
+    talk = memory.conversation("chat", user="ann")
+    talk.add("user", "I see the dentist tomorrow.", created="2026-06-10T08:00+09:00")
+    with pytest.raises(Invalid, match="no time zone named 'Seoul'"):
+        talk.learn(timezone="Seoul")
+    talk.learn(timezone="Asia/Seoul")
+    assert "2026-06-10 Wednesday" in language_model.questions[0]
 
 
 @pytest.mark.parametrize(

@@ -58,14 +58,20 @@ class Model:
 def read_pair(handler):
     """Return the old and the new note if the request asks about one pair, and else None."""
     question = handler.body["messages"][-1]["content"]
-    return [json.loads(line[5:]) for line in question.split("\n")] if question.startswith("Old: ") else None
+    return [line[5:] for line in question.split("\n")] if question.startswith("Old: ") else None
+
+
+def confirm(handler, *, agrees):
+    """Answer a question about one pair."""
+    keeping, retiring = handler.body["response_format"]["json_schema"]["schema"]["properties"]["old"]["enum"]
+    said(handler, json.dumps({"old": retiring if agrees else keeping}))
 
 
 def take_notes(handler):
     """Note each sentence of the user that begins with "I" or "My"; it outdates one with the same first three words."""
     if pair := read_pair(handler):
         old, new = (note.split()[:4] for note in pair)
-        said(handler, json.dumps({"old": "outdated" if old == new else "valid"}))
+        confirm(handler, agrees=old == new)
         return
     lines = [json.loads(line) for line in handler.body["messages"][-1]["content"].splitlines()]
     if "new" in lines[0]:

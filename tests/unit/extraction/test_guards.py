@@ -49,6 +49,7 @@ def is_stored(chat, sentence, event):
         ("I lost my job as a banker. | I lost my job at Acme.", "The user lost a job as a banker at Acme.", 0),
         ("I study law. | I study at the university of Leeds.", "The user studies law in Leeds.", 0),
         ("Hi. | I keep bees. | That is nice.", "The user keeps bees.", 2),
+        ("Hi. | I keep bees. | Good for you!", "The user keeps bees.", 2),
         ("Ich koche gern. | Ich wohne in Graz und koche auch.", "Der Nutzer wohnt in Graz und kocht gern.", 0),
     ],
 )
@@ -101,6 +102,7 @@ def test_a_time_that_nobody_said_is_dropped(chat, sentence):
         ("What can I cook for my vegan daughter Mia?", "The user's daughter Mia is vegan.", 0),
         ("I am allergic to nuts, what can I bake?", "The user has a nut allergy.", 0),
         ("Was backe ich bei meiner Allergie gegen Mandeln?", "Der Nutzer hat eine Allergie gegen Mandeln.", 0),
+        ("I am an assistant professor.", "Assistant professor.", 0),
         ("have two kids", "The user has two kids.", 0),
         ("You should always answer in French.", "The user wants answers in French.", 0),
         ("I swim on Mondays.", "The user swims every Monday.", 0),

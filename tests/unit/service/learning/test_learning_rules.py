@@ -72,15 +72,15 @@ def read_lines(question):
     return [json.loads(line) for line in question.splitlines()]
 
 
-def answer_with(model, memories, choose=lambda _: "none", verdict="outdated"):
-    """Answer with these memories, choose among the candidates, and give the verdict on a pair with a new memory."""
+def answer_with(model, memories, choose=lambda _: "none"):
+    """Answer with these memories, choose among the candidates, and confirm each pair with a new memory."""
 
     def answer(request):
         if pair := models.read_pair(request):
-            body = {"old": verdict if pair[1] in memories else "valid"}
-        else:
-            lines = read_lines(model.questions[-1])
-            body = {line["number"]: choose(line) for line in lines} if "new" in lines[0] else {"memories": memories}
+            models.confirm(request, agrees=pair[1] in memories)
+            return
+        lines = read_lines(model.questions[-1])
+        body = {line["number"]: choose(line) for line in lines} if "new" in lines[0] else {"memories": memories}
         models.said(request, json.dumps(body))
 
     model.says = answer
@@ -179,7 +179,7 @@ def test_a_repeat_outdates_nothing_unless_a_change_lies_between(chat, memory, us
 def test_the_model_says_whether_a_sentence_repeats_or_changes(chat, model, choice, sentence, reason):
     answer_with(model, ["The user is allergic to peanuts."])
     chat("monday", "Peanuts!").learn()
-    answer_with(model, [sentence], lambda _: choice, {"repeated": "same", "replaced": "outdated"}[reason])
+    answer_with(model, [sentence], lambda _: choice)
     assert [entry.retired for entry in chat("friday", "Peanuts!").learn().replaced] == [reason]
 
 

@@ -129,9 +129,8 @@ def test_a_wrongly_replaced_memory_can_be_restored_and_then_outlives_its_success
 
 def test_a_failed_control_question_is_logged(model, caplog):
     model.reset().says = lambda request: models.said(request, '{"old": "outdated"}')
-    assert not asyncio.run(
-        pass_controls(open_reader(Settings(extract_url=model.url, extract_model="stubborn")), Meter())
-    )
+    reader = open_reader(Settings(extract_url=model.url, extract_model="stubborn"))
+    assert not asyncio.run(pass_controls(reader, Meter(), repeats=False))
     assert "the model stubborn fails a control question" in caplog.text
 
 
