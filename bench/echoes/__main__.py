@@ -13,9 +13,23 @@ from pathlib import Path
 from typing import Any, cast
 
 from bench.echoes.histories import History, Probe, build_histories
-from bench.echoes.sources import REPOSITORIES
+from bench.echoes.languages import build_languages
+from bench.echoes.later_messages import build_later_messages
 from mnemolog import Memory
 from mnemolog.client import Role
+
+_GROUPS = {
+    "given": (build_histories, ("cli", "PrefEval", "BEAM", "LoCoMo", "LifeBench")),
+    "later": (build_later_messages, ("cli", "PrefEval", "SGD")),
+    "languages": (build_languages, ("xquad", "BSD", "JGLUE")),
+}
+"""Each group's histories, and the repositories that they need."""
+_COLUMNS = {
+    "Innocent, taken": ("false", "innocent"),
+    "Innocent, `possible`": ("offered", "innocent"),
+    "Echoes missed": ("missed", "echoes"),
+    "Missed, and not `possible`": ("unlisted", "echoes"),
+}
 
 
 def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Probe, set[int], set[int]]]:
@@ -24,6 +38,10 @@ def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Pr
     for row in history.rows:
         if row.role == "memory":
             stored.append(memory.add(row.text, user=user, conversation=row.conversation))
+        elif row.role == "call":
+            call = {"id": f"call{len(stored)}", "type": "function", "function": {"name": "run", "arguments": row.text}}
+            message = {"role": "assistant", "content": None, "tool_calls": [call]}
+            stored += memory.conversation(row.conversation, user=user).add_many([message])
         else:
             given = [stored[number] for number in row.given] or None
             stored.append(
@@ -49,26 +67,29 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--half", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--group", choices=list(_GROUPS), action="append", help="measure only these; by default all")
     options = parser.parse_args()
-    if missing := [name for name in REPOSITORIES if not (options.folder / name / "HEAD").is_file()]:
+    groups = [_GROUPS[name] for name in options.group or _GROUPS]
+    repositories = sorted({name for _, names in groups for name in names})
+    if missing := [name for name in repositories if not (options.folder / name / "HEAD").is_file()]:
         parser.error(f"{options.folder} has no bare clone named {', '.join(missing)}")
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     with Memory(":memory:", model="hashing") as memory:
-        for number, history in enumerate(build_histories(options.folder, options.half)):
+        histories = (history for build, _ in groups for history in build(options.folder, options.half))
+        for number, history in enumerate(histories):
             for probe, taken_turns, possible in run_probes(memory, f"person-{number}x", history):
                 counts[f"{history.name} | {probe.correction}"].update(
                     innocent=len(probe.innocent),
                     false=len(probe.innocent & taken_turns),
+                    offered=len(probe.innocent & possible),
                     echoes=len(probe.echoes),
                     missed=len(probe.echoes - taken_turns),
                     unlisted=len(probe.echoes - taken_turns - possible),
                 )
-    print(
-        "| Data | Plan | Innocent answers taken | Echoes missed | Missed, and not `possible` |\n|---|---|---|---|---|"
-    )
+    print(f"| Data | Plan | {' | '.join(_COLUMNS)} |\n|{'---|' * (2 + len(_COLUMNS))}")
     for name, count in counts.items():
-        shares = (("false", "innocent"), ("missed", "echoes"), ("unlisted", "echoes"))
-        print(f"| {name} | {' | '.join(_format_share(count[part], count[total]) for part, total in shares)} |")
+        shares = (_format_share(count[part], count[total]) for part, total in _COLUMNS.values())
+        print(f"| {name} | {' | '.join(shares)} |")
 
 
 if __name__ == "__main__":

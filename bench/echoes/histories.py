@@ -20,11 +20,11 @@ _REFERS_TO_PREFERENCE = re.compile(
     r"\b(you (mentioned|prefer|stated|said|dislike|follow)|your (stated )?(preference|aversion|dislike))", re.IGNORECASE
 )
 _MESSAGE_CHARACTERS = 20_000
-_ERASURE_ONLY = ("erasure",)
+ERASURE_ONLY = ("erasure",)
 
 
 class Row(NamedTuple):
-    """A message, or with the role "memory" a memory. `given` has the numbers of earlier rows."""
+    """A message; or by its role a "memory", or the arguments of a "call". `given` has numbers of earlier rows."""
 
     role: str
     text: str
@@ -73,9 +73,8 @@ class History:
 
 
 def build_histories(folder: Path, half: int) -> Iterator[History]:
-    """Yield the histories of one half of the data."""
-    fillers = load_json(folder / "PrefEval", "benchmark_dataset/filtered_inter_turns.json")[half::2]
-    chats = [turn for filler in fillers for turn in list_turns(filler["conversation"])]
+    """Yield the histories of one half of the data in which answers were given their sources."""
+    chats = read_everyday_chats(folder / "PrefEval", half)
     beam_chats = [f"chats/100K/{number}" for number in range(1 + 2 * half, 20, 4)]
     advice = [
         turn
@@ -90,6 +89,20 @@ def build_histories(folder: Path, half: int) -> Iterator[History]:
     yield from _build_chinese(folder / "LifeBench", Random(half))
     yield from _build_written(chats, Random(half))
     yield from _build_buried(chats, advice, Random(half))
+
+
+def read_everyday_chats(repository: Path, half: int) -> list[Turn]:
+    """Return PrefEval's filler turns, which are about no preference."""
+    fillers = load_json(repository, "benchmark_dataset/filtered_inter_turns.json")[half::2]
+    return [turn for filler in fillers for turn in list_turns(filler["conversation"])]
+
+
+def read_preferences(repository: Path, half: int) -> list[list[dict[str, str]]]:
+    """Return by topic the cases in which a model was reminded of a preference, and says so."""
+    folder = "SFT/single_pref_remind"
+    topics = run_git(repository, "ls-tree", "--name-only", f"HEAD:{folder}").decode().split()[half::2]
+    by_topic = [load_json(repository, f"{folder}/{topic}/mistral8x7b_{topic}_2turn.json") for topic in topics]
+    return [[case for case in cases if _REFERS_TO_PREFERENCE.search(case["response_to_q"])] for cases in by_topic]
 
 
 def _build_coding(repository: Path, half: int, dice: Random) -> History:
@@ -118,11 +131,8 @@ def _build_coding(repository: Path, half: int, dice: Random) -> History:
 
 
 def _build_preferences(repository: Path, half: int, chats: list[Turn], dice: Random) -> Iterator[History]:
-    """A model was reminded of a preference, and says so. The other answers are about other topics."""
-    folder = "SFT/single_pref_remind"
-    topics = run_git(repository, "ls-tree", "--name-only", f"HEAD:{folder}").decode().split()[half::2]
-    by_topic = [load_json(repository, f"{folder}/{topic}/mistral8x7b_{topic}_2turn.json") for topic in topics]
-    by_topic = [[case for case in cases if _REFERS_TO_PREFERENCE.search(case["response_to_q"])] for cases in by_topic]
+    """An answer refers to a preference. The other answers are about other topics."""
+    by_topic = read_preferences(repository, half)
     for number in range(14):
         age, length = (("young", 20), ("young", 20), ("old", 115))[number % 3]
         turns = dice.sample(chats, length)
@@ -181,7 +191,7 @@ def _add_answers(history: History, echoes: list[tuple[int, Turn]], innocent: lis
     answers = [(source, history.add_turn(turn, [source])) for source, turn in echoes]
     unrelated_turns = [history.add_turn(turn, sorted({source for source, _ in echoes})) for turn in innocent]
     for source, answer in answers:
-        history.add_probes(source, [answer], unrelated_turns, _ERASURE_ONLY)
+        history.add_probes(source, [answer], unrelated_turns, ERASURE_ONLY)
     return history
 
 

@@ -5,6 +5,10 @@
 - `BEAM`: github.com/mohammadtavakoli78/BEAM.
 - `LoCoMo`: github.com/snap-research/LoCoMo.
 - `LifeBench`: github.com/1754955896/LifeBench.
+- `xquad`: github.com/google-deepmind/xquad.
+- `BSD`: github.com/tsuruoka-lab/BSD, the Business Scene Dialogue corpus.
+- `JGLUE`: github.com/yahoojapan/JGLUE, for its JSQuAD.
+- `SGD`: github.com/google-research-datasets/dstc8-schema-guided-dialogue.
 """
 
 from __future__ import annotations
@@ -14,11 +18,11 @@ import re
 import subprocess
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-REPOSITORIES = ("cli", "PrefEval", "BEAM", "LoCoMo", "LifeBench")
 Turn = tuple[str, str]
 """A question and its answer."""
 _TRANSCRIPT_BRANCH = "entire/checkpoints/v1"
@@ -27,7 +31,7 @@ _DEVELOPER = re.compile(rb'"cwd":"/[^/"]+/([^/"]+)')
 
 
 class Event(NamedTuple):
-    """A prompt or an answer of a transcript."""
+    """A prompt or an answer of a transcript; or, with the role "call" or "tool", a tool's arguments or result."""
 
     time: str
     id: str
@@ -62,6 +66,34 @@ def list_turns(messages: Iterable[Mapping[str, str]]) -> list[Turn]:
 
 def read_transcripts(repository: Path, rank: int) -> list[list[Event]]:
     """Return the conversations of the developer who has the most (0), or the second most (1), oldest first."""
+    conversations = []
+    event_ids: set[str] = set()
+    blobs = list_transcripts(repository, rank)
+    for events in sorted(_list_events(run_git(repository, "cat-file", "blob", blob)) for blob in blobs):
+        conversations.append([event for event in events if event.id not in event_ids])  # A resumed one repeats them.
+        event_ids |= {event.id for event in events}
+    return [events for events in conversations if events]
+
+
+def read_steps(repository: Path, blob: str) -> list[Event]:
+    """Return the prompts, answers, tool calls and results of one transcript."""
+    transcript = run_git(repository, "cat-file", "blob", blob)
+    events = _list_events(transcript)
+    for record in _read_records(transcript, with_results=True):
+        content = record["message"].get("content")
+        for part in content if isinstance(content, list) else ():
+            if part.get("type") == "tool_use":
+                events.append(Event(record["timestamp"], part["id"], "call", json.dumps(part["input"])))
+            elif (
+                part.get("type") == "tool_result" and isinstance(result := part.get("content"), str) and result.strip()
+            ):
+                events.append(Event(record["timestamp"], part["tool_use_id"], "tool", result))
+    return sorted(events)
+
+
+@cache
+def list_transcripts(repository: Path, rank: int) -> list[str]:
+    """Return the blobs with the transcripts of the developer who has the most (0), or the second most (1)."""
     entries = map(str.split, run_git(repository, "ls-tree", "-r", "-l", _TRANSCRIPT_BRANCH).decode().splitlines())
     sizes = {entry[2]: int(entry[3]) for entry in entries if entry[-1].endswith("full.jsonl") and entry[3].isdigit()}
     by_developer: dict[bytes, list[str]] = defaultdict(list)
@@ -72,13 +104,7 @@ def read_transcripts(repository: Path, rank: int) -> list[list[Event]]:
         if session and session[1] not in sessions and (developer := _DEVELOPER.search(transcript)):
             sessions.add(session[1])
             by_developer[developer[1]].append(blob)
-    blobs = sorted(by_developer.values(), key=len, reverse=True)[rank]
-    conversations = []
-    event_ids: set[str] = set()
-    for events in sorted(_list_events(run_git(repository, "cat-file", "blob", blob)) for blob in blobs):
-        conversations.append([event for event in events if event.id not in event_ids])  # A resumed one repeats them.
-        event_ids |= {event.id for event in events}
-    return [events for events in conversations if events]
+    return sorted(by_developer.values(), key=len, reverse=True)[rank]
 
 
 def _list_events(transcript: bytes) -> list[Event]:
@@ -94,9 +120,9 @@ def _list_events(transcript: bytes) -> list[Event]:
     return events
 
 
-def _read_records(transcript: bytes) -> Iterator[Any]:
+def _read_records(transcript: bytes, *, with_results: bool = False) -> Iterator[Any]:
     for line in transcript.split(b"\n"):
-        if b'"type":"progress"' in line[:400] or b'"tool_result"' in line[:900]:
+        if b'"type":"progress"' in line[:400] or (b'"tool_result"' in line[:900] and not with_results):
             continue
         try:
             record = json.loads(line)

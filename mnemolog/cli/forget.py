@@ -30,7 +30,7 @@ def add_forget(parser: argparse.ArgumentParser) -> None:
         "--containing", metavar="TEXT", help="all with this text; - reads standard input, which no shell history keeps"
     )
     parser.add_argument("--where", type=parse_object, metavar="JSON", help="all whose metadata meets this condition")
-    add_choices(parser, "an item of the plan to spare", "a possible echo to erase")
+    add_choices(parser, "an item of the plan to spare", "a possible item to erase")
     parser.add_argument("--shown", metavar="CODE", help="only what the preview with this code has shown")
     parser.add_argument("--apply", action="store_true", help="erase for good; without this, only the plan is shown")
     add_connection_options(parser)
@@ -59,7 +59,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         sys.stdout.writelines(f"{strip_controls(line)}\n" for line in _format_plan(plan, erased))
     if later_items:
         sys.stderr.write(f"Items that have come since the preview stay: {later_items}. A new preview shows them.\n")
-    if not plan.items:
+    if not plan.items and not plan.possible:
         warn_of_default_user(options)
     return 0
 
@@ -103,22 +103,22 @@ def _drop_unseen(items: list[ErasureItem], code: str) -> int:
 
 def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
     yield from (f"Warning: {warning}" for warning in plan.warnings)
-    if not plan.items:
-        yield "There is nothing to erase."
-    elif erased is not None:
+    if erased is not None and (plan.items or erased.memories or erased.messages):
         yield f"Erased for good: memories {erased.memories}, messages {erased.messages}."
+    elif erased is not None or not (plan.items or plan.possible):
+        yield "There is nothing to erase."
     else:
         for title, kind in (("Memories", "memory"), ("Messages", "message")):
             if lines := [format_item(item.reason, item) for item in plan.items if item.kind == kind]:
                 yield from (f"{title}: {len(lines)}", *lines)
-        answers, memories = ([item for item in plan.possible if item.kind == kind] for kind in ("message", "memory"))
-        if answers:
-            yield f"Possible echoes, which stay: {len(answers)}"
-            yield from (format_item("possible", item) for item in answers)
-        if memories:
-            yield f"Memories that go if you include such an answer: {len(memories)}"
+        offers = [item for item in plan.possible if not item.goes_with]
+        if offers:
+            yield f"{'Possible echoes' if offers[0].reason == 'echo' else 'Other spellings'}, which stay: {len(offers)}"
+            yield from (format_item("possible", item) for item in offers)
+        if memories := [item for item in plan.possible if item.goes_with]:
+            yield f"Memories that go if you include such an item: {len(memories)}"
             yield from (f"{format_item(item.reason, item)}  [with: {', '.join(item.goes_with)}]" for item in memories)
-        inclusion = " To take a possible echo, add: --include ID." if answers else ""
+        inclusion = " To take a possible one, add: --include ID." if offers else ""
         yield f"To spare an item, add: --leave-out ID.{inclusion}"
         advice = f"To erase it for good, add: --shown {_make_code(plan.items)} --apply"
         yield "Nothing has changed yet. " + ("A legal hold keeps all of this person's data." if plan.held else advice)

@@ -19,8 +19,9 @@ import numpy as np
 
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.similarity import Embed, measure_similarities
+from mnemolog.projections.words.splitting import normalize_text
 from mnemolog.projections.words.stop_words import is_stop_word
-from mnemolog.projections.words.terms import TEXT_BITS, normalize_text, terms
+from mnemolog.projections.words.terms import TEXT_BITS, terms
 
 _MAX_CITATIONS = 5
 _MAX_WORD_CHARACTERS = 16

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from mnemolog.domain.ports.search import Period
 from mnemolog.domain.values.times import from_datetime
 from mnemolog.projections.recall.languages import CHINESE, ENGLISH, JAPANESE, Language
-from mnemolog.projections.words.terms import normalize_text
+from mnemolog.projections.words.splitting import normalize_text
 
 Days = tuple[date, date]
 """The first day, and the day after the last."""

@@ -12,7 +12,8 @@ from mnemolog.projections.recall.languages import ENGLISH, Language
 from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.wording import split_words
 from mnemolog.projections.words.scoring import TermIndex
-from mnemolog.projections.words.terms import normalize_text, terms
+from mnemolog.projections.words.splitting import normalize_text
+from mnemolog.projections.words.terms import terms
 
 _ORDINAL_ENDINGS = ("", "st", "nd", "rd", "th", "er")
 _MOST_BYTES = 500

@@ -15,11 +15,10 @@ from mnemolog.projections.recall.languages import (
     OTHER_GREETINGS,
     Language,
 )
-from mnemolog.projections.words.terms import HAN, normalize_text
+from mnemolog.projections.words.splitting import HAN, find_words, normalize_text
 
-_WORD = re.compile(rf"[{HAN}]|(?:(?![{HAN}])[^\W_]|[\u0900-\u0dff\u0e31-\u0e4e])+")  # with the vowel signs of Asia
 _KANA, _HANGUL = "\u3041-\u30fa\u30fc", "\u1100-\u11ff\uac00-\ud7af"
-_SYLLABLE = re.compile(f"[{_KANA}{_HANGUL}]")
+_SYLLABLE = re.compile(f"[{HAN}{_KANA}{_HANGUL}]")
 _SCRIPTS = {JAPANESE: re.compile(f"[{_KANA}]"), KOREAN: re.compile(f"[{_HANGUL}]"), CHINESE: re.compile(f"[{HAN}]")}
 """Japanese and Korean come first, because they also use Chinese characters."""
 _SYLLABLE_GAP = re.compile(f"(?<=[{HAN}{_KANA}{_HANGUL}]) (?=[{HAN}{_KANA}{_HANGUL}])")
@@ -115,7 +114,7 @@ def load_vocabulary(language: Language) -> Vocabulary:
 
 def split_words(text: str) -> Words:
     """Return the words of a text without case and accents. Each Chinese, Japanese or Korean character is a word."""
-    return tuple(_WORD.findall(_SYLLABLE.sub(r" \g<0> ", normalize_text(text))))
+    return tuple(find_words(_SYLLABLE.sub(r" \g<0> ", normalize_text(text))))
 
 
 def join_words(words: Words, language: Language) -> str:

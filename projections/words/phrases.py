@@ -1,4 +1,8 @@
-"""Find a phrase in a text, whatever its case, its line breaks, its hyphens and its quotation marks."""
+"""Find a phrase in a text, whatever its case, its line breaks, its hyphens and its quotation marks.
+
+A text *resembles* a phrase if it has the phrase as a search would see it: with other accents, with other punctuation
+between its words, or with its digits in other groups.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ import json
 import re
 
 from mnemolog.domain.normal_forms import normalize_unicode
-from mnemolog.projections.words.terms import HAN
+from mnemolog.projections.words.splitting import HAN, UNSPACED, extract_letters, find_words, normalize_text
 
 _QUOTATION_MARK = re.compile("['`\u00ab\u00b4\u00bb\u02bc\u2018-\u201f\u2032\u2033\u2039\u203a\u300c-\u300f]")
 _HYPHEN = re.compile("[\u2010-\u2015\u2212]")
@@ -20,6 +24,9 @@ _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
 """French puts spaces inside quotation marks, and Chinese and Japanese break their lines anywhere."""
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
 """JSON in a string of JSON has more than one backslash."""
+_OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
+_LEAST_JOINED_CHARACTERS = 4
+"""Without its punctuation, a shorter phrase is in too many texts: "3.5" would be in "1357"."""
 
 
 class Phrase:
@@ -31,6 +38,9 @@ class Phrase:
         self._folded = _fold_case(text)
         self._readings = _list_readings(self._folded)
         self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
+        self._plain_readings = {plain for reading in self._readings if (plain := normalize_text(reading)).strip()}
+        self._joined = _join_words(text)
+        self._letters = extract_letters(text)
 
     def is_in(self, text: str) -> bool:
         """Tell whether a text contains the phrase."""
@@ -42,7 +52,18 @@ class Phrase:
         folded = _fold_case(text)
         if any(spelling in folded for spelling in self._in_json):
             return True
-        return self._is_loosely_in(_fold_case(_JSON_ESCAPE.sub(_decode_escape, text)))
+        return self._is_loosely_in(_fold_case(_decode_escapes(text)))
+
+    def resembles(self, text: str) -> bool:
+        """Tell whether a text, which may be JSON, has the phrase in another spelling."""
+        text = _decode_escapes(text)
+        if self._letters not in extract_letters(text):  # This spares most texts the slower steps.
+            return False
+        readings = {normalize_text(reading) for reading in _list_readings(_fold_case(text))}
+        if any(phrase in reading for reading in readings for phrase in self._plain_readings):
+            return True
+        is_long = len(self._joined) >= _LEAST_JOINED_CHARACTERS
+        return is_long and any(self._joined in _join_words(reading) for reading in readings)
 
     def _is_loosely_in(self, folded: str) -> bool:
         return any(phrase in text for text in _list_readings(folded) for phrase in self._readings)
@@ -66,5 +87,10 @@ def _fold_layout(text: str) -> str:
     return _OPTIONAL_SPACE.sub("", _SPACES.sub(" ", plain))
 
 
-def _decode_escape(escape: re.Match[str]) -> str:
-    return str(json.loads(f'"\\{escape[1]}"'))
+def _join_words(text: str) -> str:
+    """Return a text's folded words with one space between them, and with none beside a digit or an unspaced script."""
+    return _OPTIONAL_BORDER.sub("", " ".join(find_words(normalize_text(text))))
+
+
+def _decode_escapes(text: str) -> str:
+    return _JSON_ESCAPE.sub(lambda escape: str(json.loads(f'"\\{escape[1]}"')), text)

@@ -15,7 +15,8 @@ from functools import cache
 from itertools import islice
 from pathlib import Path
 
-from mnemolog.projections.words.telling import find_telling_words, is_unspaced, split_plain
+from mnemolog.projections.words.splitting import is_unspaced
+from mnemolog.projections.words.telling import find_telling_words, split_plain
 
 _UNLISTED_RARITY = 5.75
 """The rarity of a word that its language's list lacks."""
@@ -97,6 +98,16 @@ def measure_general_rarity(word: str, language: str) -> float:
     return min(rarities.get(word, _UNLISTED_RARITY), by_chance)
 
 
+def is_listed(word: str, language: str) -> bool:
+    """Tell whether a language's list, or the English one, has a telling word."""
+    return word in _load_rarities(language) or word in _load_rarities("en")
+
+
+def list_commonest_words() -> list[str]:
+    """Return the commonest words of all languages that have a list."""
+    return list(_load_markers())
+
+
 @cache
 def _load_rarities(language: str) -> dict[str, float]:
     """Return the rarities of a language's telling words, and of its characters if it has no spaces."""
@@ -106,7 +117,7 @@ def _load_rarities(language: str) -> dict[str, float]:
         for word in find_telling_words(entry).union(characters):
             frequencies[word] += 10**-rarity
     rarities = ((word, -math.log10(frequency)) for word, frequency in frequencies.items())
-    return {word: rarity for word, rarity in rarities if rarity <= _MAX_LISTED_RARITY}
+    return {word: rarity if rarity <= _MAX_LISTED_RARITY else _UNLISTED_RARITY for word, rarity in rarities}
 
 
 @cache

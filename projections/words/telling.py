@@ -6,17 +6,17 @@ import re
 from collections.abc import Set as AbstractSet
 from itertools import groupby, pairwise
 
+from mnemolog.projections.words.splitting import UNSPACED, find_runs, normalize_text
 from mnemolog.projections.words.stop_words import is_stop_word
-from mnemolog.projections.words.terms import normalize_text
 
-_UNSPACED = "\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u4dbf\u4e00-\u9fff\uac00-\ud7af"
-_WORD = re.compile(f"([{_UNSPACED}]+)|([^\\W_{_UNSPACED}]+)")
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
 """It starts only at the first digit of a run, or a long number would take quadratic time."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
-_SENTENCE_END = re.compile("(?<=[.!?])\\s+|(?<=\uff1f)|[\n\u3002\uff01]")
+_FULL_STOPS = "\u0589\u06d4\u0964\u0965\u0f0d\u104b\u1362\u17d4\u3002\uff01"
+"""Those of Armenian, Urdu, the scripts of India, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
+_SENTENCE_END = re.compile(f"(?<=[.!?\u061f])\\s+|(?<=\uff1f)|[\n{_FULL_STOPS}]")
 _SPACE = re.compile(r"\s")
-_SPELLING = re.compile(f'([{_UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{_UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
+_SPELLING = re.compile(f'([{UNSPACED}]+)|(\\w[^\\s,;:!?()"*`{UNSPACED}\u3000-\u303f\uff00-\uff0f]*)')
 _FILLERS = (
     "user assistant memory noted yes no not now ok okay please thanks thank hi hello sure don doesn didn isn",
     "der die das den dem des ein eine einen einem einer und oder aber ich du er sie es wir ihr",  # codespell:ignore
@@ -37,7 +37,7 @@ def find_telling_words(text: str) -> set[str]:
     """
     plain = normalize_text(text)
     words = {re.sub(r"\D", "", number) for number in _DIGIT_GROUPS.findall(plain)}
-    for unspaced, word in set(_WORD.findall(plain)):
+    for unspaced, word in set(find_runs(plain)):
         if unspaced:
             words |= {unspaced[start : start + 2] for start in range(max(1, len(unspaced) - 1))} - _FILLER_WORDS
         elif word not in _FILLER_WORDS and not is_stop_word(word):
@@ -49,7 +49,7 @@ def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
     """Return each two telling words that follow one another. Scripts without spaces are counted in pairs anyway."""
     words = [
         _ENDING.sub("", word)
-        for _, word in _WORD.findall(normalize_text(sentence))
+        for _, word in find_runs(normalize_text(sentence))
         if not word or not (word in _FILLER_WORDS or is_stop_word(word))
     ]
     return frozenset(filter(all, pairwise(words)))
@@ -63,7 +63,11 @@ def spell_words(words: AbstractSet[str], text: str) -> list[str]:
         if not missing:
             break
         if shared := missing & find_telling_words(unspaced or word):
-            spellings += _join_pairs(unspaced, shared) if unspaced else [word.rstrip(".'\u2019\u201d]")]
+            spellings += (
+                _join_pairs(unspaced, shared)
+                if unspaced
+                else [word.rstrip(f".'\u2019\u201d]\u060c\u061f{_FULL_STOPS}")]
+            )
             missing -= shared
     return list(dict.fromkeys(spellings + sorted(missing)))
 
@@ -76,12 +80,7 @@ def _join_pairs(run: str, pairs: AbstractSet[str]) -> list[str]:
 
 def split_plain(text: str) -> list[str]:
     """Return all words of a text without case and accents; of scripts without spaces, the characters."""
-    return [part for unspaced, word in _WORD.findall(normalize_text(text)) for part in unspaced or [word]]
-
-
-def is_unspaced(word: str) -> bool:
-    """Tell whether a word is of a script without spaces."""
-    return bool((match := _WORD.match(word)) and match[1])
+    return [part for unspaced, word in find_runs(normalize_text(text)) for part in unspaced or [word]]
 
 
 def split_sentences(text: str) -> list[str]:

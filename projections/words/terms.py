@@ -1,11 +1,9 @@
 """Split texts of any script into terms for a search by words, as numbers, for many texts at once.
 
-1. Case, accents, optional marks (the vowels of Arabic and Hebrew) and invisible characters are ignored: `Müller` equals
-   `MULLER`. The digits of all scripts are equal.
+1. Texts are folded and split into words as `splitting` defines it.
 2. A word counts as a whole, and with every four consecutive characters, its ends included. So `Katze` finds `Katzen`,
    and `Bahnhof` finds `Bahnhofswirt`. Words with symbols, such as `C++`, `3.11` or `INV-0815`, count with and without.
-3. Scripts without spaces between words, or with endings written onto them (such as Chinese, Japanese, Thai and Korean),
-   are split into pairs of characters. An emoji or a currency sign is a term by itself.
+3. Unspaced scripts are split into pairs of characters. An emoji or a currency sign is a term by itself.
 4. Only the first `MAX_TEXT_CHARACTERS` characters of a text are used.
 """
 
@@ -21,41 +19,17 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from mnemolog.domain.normal_forms import normalize_unicode
+from mnemolog.projections.words.splitting import HAN, UNSPACED_RANGES, is_word_character, normalize_text
 
 Codes = NDArray[np.uint64]
 
 MAX_TEXT_CHARACTERS = 100_000
-HAN = "\u3400-\u4dbf\u4e00-\u9fff"
-"""The Chinese characters, for a class in a regular expression."""
 TEXT_BITS = np.uint64(24)
 """The lower bits of a number, which are the position of the text; the upper bits identify the term."""
 _WORD, _UNSPACED, _SYMBOL, _BEFORE, _BETWEEN, _AFTER = (1 << bit for bit in range(6))
 _ATTACHED = {_BEFORE: "+-.#@<>", _BETWEEN: "+-.,:/_@&=*^", _AFTER: "+-#%*"}
 """The symbols that belong to a word if they stand right before it, between two words, or after it."""
-_UNSPACED_RANGES = (
-    (0x0E00, 0x0EFF),  # Thai, Lao
-    (0x1000, 0x109F),  # Burmese
-    (0x1780, 0x17FF),  # Khmer
-    (0x3005, 0x3007),
-    (0x3040, 0x30FF),  # Japanese
-    (0x3400, 0x4DBF),
-    (0x4E00, 0x9FFF),  # Chinese characters
-    (0xAC00, 0xD7AF),  # Korean
-)
 _PLANE_CHARACTERS = 1 << 16
-_OPTIONAL = re.compile(
-    "[\u0300-\u036f"  # accents
-    "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
-    "\u0610-\u061a\u0640\u064b-\u065f\u0670\u06d6-\u06ed\u0730-\u074a"  # Arabic and Syriac vowels, tatweel
-    "\u093c"  # nukta
-    "\u00ad\u200c-\u200f\u202a-\u202e\u2060\u2066-\u2069\ufe00-\ufe0f\ufeff]+"  # invisible
-)
-_VARIANTS = str.maketrans(
-    {"ø": "o", "ł": "l", "đ": "d", "ħ": "h", "æ": "ae", "œ": "oe", "\u0131": "i", "\u2212": "-", "\u2010": "-"}
-    | {"\u0671": "\u0627", "\u06cc": "\u064a", "\u0649": "\u064a", "\u06a9": "\u0643"}  # forms of alef, yeh and kaf
-)
-_OTHER_DIGIT = re.compile(r"(?![0-9])\d")
 _HAN_CHARACTER = re.compile(f"[{HAN}]")
 _HASH_MULTIPLIER = np.uint64(0x9E3779B97F4A7C15)
 _POWERS = np.cumprod(np.full(64, _HASH_MULTIPLIER, np.uint64))
@@ -100,28 +74,19 @@ def list_han_characters(text: str) -> list[str]:
     return list(dict.fromkeys(_HAN_CHARACTER.findall(text)))
 
 
-def normalize_text(text: str) -> str:
-    """Return a text without differences that are ignored in comparisons."""
-    if not text.isascii():
-        decomposed = normalize_unicode("NFKD", text).casefold()
-        text = normalize_unicode("NFKC", _OPTIONAL.sub("", decomposed)).translate(_VARIANTS)
-        text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
-    return text.lower().replace("\0", " ")
-
-
 @cache
 def _classify_characters() -> NDArray[np.uint8]:
     """Return the kind of each character. Those beyond the first plane (rare Chinese, emoji) are symbols."""
     kinds = np.zeros(_PLANE_CHARACTERS + 1, np.uint8)
     for code in range(_PLANE_CHARACTERS):
         character = chr(code)
-        if character.isalnum() or unicodedata.category(character)[0] == "M":
+        if is_word_character(character):
             kinds[code] = _WORD
         elif unicodedata.category(character) in ({"Sc"} if character.isascii() else {"Sc", "Sm", "So"}):
             kinds[code] = _SYMBOL
     for kind, symbols in _ATTACHED.items():
         kinds[list(symbols.encode())] |= kind
-    for first, last in _UNSPACED_RANGES:
+    for first, last in UNSPACED_RANGES:
         kinds[first : last + 1] = _UNSPACED
     kinds[_PLANE_CHARACTERS] = _SYMBOL
     return kinds

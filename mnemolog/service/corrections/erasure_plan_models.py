@@ -51,7 +51,7 @@ class ErasureItem(UndoItem):
 class ErasurePlan(ResultModel):
     """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails.
 
-    To leave out an item, send its id in `keep` instead. To include one of the `possible` answers, add its id. An item
+    To leave out an item, send its id in `keep` instead. To include one of the `possible` items, add its id. An item
     with `goes_with` goes if any of those items does, so send its id only then.
     """
 
@@ -59,7 +59,8 @@ class ErasurePlan(ResultModel):
     items: list[ErasureItem]
     held: bool
     possible: list[ErasureItem] = Field(
-        default=[], description="answers that may be echoes, likeliest first; then the memories that would go with them"
+        default=[],
+        description="possible echoes, likeliest first, or other spellings of the text; then what would go with them",
     )
     warnings: list[str] = []
 

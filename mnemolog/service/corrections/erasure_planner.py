@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple, cast
 
 from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, get_version
 from mnemolog.domain.reversal import list_texts
@@ -15,7 +15,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.telling import find_telling_words
-from mnemolog.service.corrections.echoes import Answer, EchoFinder, warn_of_many_echoes
+from mnemolog.service.corrections.echoes import Answer, EchoFinder, warn_of_many_echoes, warn_of_missing_list
 from mnemolog.service.corrections.erasure_plan_models import ITEM_LIMIT, ErasureItem, Why
 from mnemolog.service.corrections.undo_models import describe_row
 from mnemolog.service.errors import ServiceError, not_found_error
@@ -32,14 +32,25 @@ _SEARCHED_FIELDS: Mapping[str, Why] = {
 }
 
 
-def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> Why | None:
-    """Return where a row, or the fields of a fact, contain a phrase."""
-    for name, reason in _SEARCHED_FIELDS.items():
-        if value := fields.get(name):
-            text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-            if phrase.is_in_json(text) if name == "metadata" else phrase.is_in(text):
-                return reason
-    return None
+class _Finding(NamedTuple):
+    """Why a row is listed. Unless the finding `is_exact`, the row has another spelling, and is only offered."""
+
+    reason: Why
+    is_exact: bool = True
+
+
+def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> _Finding | None:
+    """Return where a row, or the fields of a fact, contain a phrase or else resemble it."""
+    texts = [
+        (reason, value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+        for name, reason in _SEARCHED_FIELDS.items()
+        if (value := fields.get(name))
+    ]
+    for reason, text in texts:
+        # A tool's result is often JSON, with escapes for line breaks and for letters beyond ASCII.
+        if phrase.is_in(text) or ("\\" in text and phrase.is_in_json(text)):
+            return _Finding(reason)
+    return next((_Finding(reason, is_exact=False) for reason, text in texts if phrase.resembles(text)), None)
 
 
 class ErasurePlanner:
@@ -54,6 +65,7 @@ class ErasurePlanner:
         self._messages: dict[str, MessageRow] = {}
         self._reasons: dict[str, Why] = {}
         self._answers: dict[str, Answer] = {}
+        self._offers: dict[str, tuple[MemoryRow | MessageRow, Why]] = {}
         self._goes_with: dict[str, dict[str, None]] = defaultdict(dict)
         self.warnings: list[str] = []
 
@@ -81,26 +93,35 @@ class ErasurePlanner:
         for echo in finder.echoes:
             self._add_message(echo.row, "echo")
         self._answers = finder.answers
+        for answer in sorted(finder.answers.values(), key=lambda answer: (-answer.score, answer.row["created"])):
+            if answer.is_possible:
+                self._offer(answer.row, "echo")
         self.warnings = warn_of_many_echoes(len(finder.echoes), len(finder.answers))
+        self.warnings += warn_of_missing_list(finder.answers.values())
 
     async def add_matches(self, containing: str | None, where: Condition | None) -> None:
         """Add all that contains the text and meets the condition; None means any. Raises ServiceError."""
         phrase, queries = None if containing is None else Phrase(containing), self._ports.queries
 
-        async def match(row: Mapping[str, Any]) -> tuple[bool, Why | None]:
+        async def match(row: Mapping[str, Any]) -> tuple[bool, _Finding | None]:
             await asyncio.sleep(0)  # Short reads never give way to other callers.
             meets = where is None or where.holds(read_metadata(row))
-            return meets, None if not meets else _find_phrase(phrase, row) if phrase else "condition"
+            return meets, None if not meets else _find_phrase(phrase, row) if phrase else _Finding("condition")
 
         async for message in iterate_rows(queries.messages, self._tenant, Filter(self._agent, self._user)):
-            if reason := (await match(message))[1]:
-                self._add_message(message, reason)
+            if (finding := (await match(message))[1]) and finding.is_exact:
+                self._add_message(message, finding.reason)
+            elif finding:
+                self._offer(message, finding.reason)
         changed: dict[str, MemoryRow] = {}
         async for memory in iterate_rows(queries.memories, self._tenant, Filter(self._agent, self._user, retired=None)):
-            meets, reason = await match(memory)
-            if reason:
-                self._add_memory(memory, reason)
-            elif meets and phrase and get_version(memory) > 1:
+            meets, finding = await match(memory)
+            if finding and finding.is_exact:
+                self._add_memory(memory, finding.reason)
+                continue
+            if finding:
+                self._offer(memory, finding.reason)
+            if meets and phrase and get_version(memory) > 1:
                 changed[memory["id"]] = memory
                 if len(changed) == ROWS_AT_ONCE:
                     await self._add_earlier_matches(phrase, changed)
@@ -109,7 +130,7 @@ class ErasurePlanner:
             await self._add_earlier_matches(phrase, changed)
 
     async def list_items(self) -> tuple[list[ErasureItem], list[ErasureItem]]:
-        """Return what was added, with all that its erasure takes along; and the possible echoes, with the same.
+        """Return what was added, with all that its erasure takes along; and what is only offered, with the same.
 
         Raises ServiceError.
         """
@@ -120,19 +141,22 @@ class ErasurePlanner:
                 await self._add_predecessors(memory)
         for row in learned.values():
             self._add_memory(row, "learned")
-        answers = [answer for answer in self._answers.values() if answer.is_possible]
-        answers = sorted(answers, key=lambda answer: (-answer.score, answer.row["created"]))[:ITEM_LIMIT]
-        beside_answers = await self._find_learned(answer.row for answer in answers)
         rows: list[Mapping[str, Any]] = [*self._messages.values(), *self._memories.values()]
         rows.sort(key=lambda row: (row["created"], row["id"]))
-        return [await self._describe_item(row, self._reasons[row["id"]]) for row in rows], [
-            *[await self._describe_item(answer.row, "echo") for answer in answers],
-            *[
-                await self._describe_item(row, "learned")
-                for row in beside_answers.values()
-                if row["id"] not in self._memories
-            ],
-        ]
+        possible = await self._list_possible()
+        return [await self._describe_item(row, self._reasons[row["id"]]) for row in rows], possible
+
+    async def _list_possible(self) -> list[ErasureItem]:
+        """Return what is offered and does not go anyway, and then the memories that would go with it."""
+        offers = {key: offer for key, offer in self._offers.items() if key not in self._reasons}
+        rows = [row for row, _ in offers.values()]
+        learned = await self._find_learned(cast("MessageRow", row) for row in rows if "role" in row)
+        for row in learned.values():
+            offers.setdefault(row["id"], (row, "learned"))
+        for memory in (cast("MemoryRow", row) for row in rows if "role" not in row):
+            for row in await self._find_predecessors(memory):
+                offers.setdefault(row["id"], (row, "replaced"))
+        return [await self._describe_item(*offer) for key, offer in offers.items() if key not in self._reasons]
 
     async def _describe_item(self, row: Mapping[str, Any], reason: Why) -> ErasureItem:
         await asyncio.sleep(0)
@@ -155,10 +179,16 @@ class ErasurePlanner:
         return learned
 
     async def _add_predecessors(self, memory: MemoryRow) -> None:
-        await asyncio.sleep(0)
-        for row in await self._ports.provenance.find_predecessors(self._tenant, memory):
+        for row in await self._find_predecessors(memory):
             self._add_memory(row, "replaced")
+
+    async def _find_predecessors(self, memory: MemoryRow) -> Sequence[MemoryRow]:
+        """Return the memories that go with the one that has replaced them, and note that."""
+        await asyncio.sleep(0)
+        predecessors = await self._ports.provenance.find_predecessors(self._tenant, memory)
+        for row in predecessors:
             self._goes_with[row["id"]][memory["id"]] = None
+        return predecessors
 
     async def _add_with_sources(self, memory: MemoryRow) -> None:
         provenance = self._ports.provenance
@@ -192,9 +222,15 @@ class ErasurePlanner:
         for identifier, facts in (await self._ports.audits.read_memories(self._tenant, memories)).items():
             for fact in facts:
                 await asyncio.sleep(0)
-                if _find_phrase(phrase, vars(fact.payload)):
+                if (finding := _find_phrase(phrase, vars(fact.payload))) and finding.is_exact:
                     self._add_memory(memories[identifier], "earlier-version")
                     break
+                if finding:
+                    self._offer(memories[identifier], "earlier-version")
+
+    def _offer(self, row: MemoryRow | MessageRow, reason: Why) -> None:
+        if len(self._offers) < ITEM_LIMIT:
+            self._offers.setdefault(row["id"], (row, reason))
 
     def _add_memory(self, row: MemoryRow, reason: Why) -> None:
         self._memories[row["id"]] = row

@@ -15,7 +15,7 @@ from mnemolog.domain.ports.queries import Filter, MemoryRow, MessageRow, is_edit
 from mnemolog.domain.reversal import reverse
 from mnemolog.domain.values.times import to_text
 from mnemolog.service.context import Context
-from mnemolog.service.corrections.echoes import Answer
+from mnemolog.service.corrections.echoes import Answer, warn_of_missing_list
 from mnemolog.service.corrections.undo_echoes import choose_answers, find_answers, find_other_echoes
 from mnemolog.service.corrections.undo_models import (
     SHOWN_CHARACTERS,
@@ -47,6 +47,7 @@ class Planner:
         self.changes: dict[str, UndoChange] = {}
         self.conflicts: dict[str, UndoConflict] = {}
         self.answers: list[UndoAnswer] = []
+        self.warnings: list[str] = []
         self._states: dict[str, MemoryState] = {}
         self._keys: set[Filter] = set()
 
@@ -73,6 +74,7 @@ class Planner:
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
             await self._show_lineage(row)
         withdrawn_ids = {answer.row["id"] for answer in choose_answers(request, answers)}
+        self.warnings = warn_of_missing_list(answer for answer in answers if answer.row["id"] not in withdrawn_ids)
         for answer in answers:
             await asyncio.sleep(0)
             self._plan_answer(answer, withdraw=answer.row["id"] in withdrawn_ids)

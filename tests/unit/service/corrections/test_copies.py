@@ -1,7 +1,6 @@
 """A plan reaches every copy of a statement: at any distance, in any stored value, and beyond an erased link."""
 
 import json
-import uuid
 
 import pytest
 
@@ -14,17 +13,6 @@ ACCOUNT = "My refunds go to account 66661234."
 ADDRESS = "9 Alder Road, Kelderby"
 WEAK = "I was fired.", "Since you were fired, start with the benefits office."
 """A statement, and an echo that scores between the threshold and the margin above it."""
-
-
-@pytest.fixture(scope="module")
-def memory():
-    with Memory(":memory:", model="hashing") as opened:
-        yield opened
-
-
-@pytest.fixture
-def ann(memory):
-    return memory.for_user(uuid.uuid4().hex)
 
 
 def add_turns(talk, count):

@@ -187,7 +187,7 @@ export function forgetMatches({ user, agent }) {
 }
 
 function showPlan(dialog, plan) {
-  const { items, held } = plan;
+  const { items, possible, held } = plan;
   const chosen = new Set(items.map(({ id }) => id));
   const button = h("button.danger.main");
   const showCount = () => {
@@ -195,12 +195,15 @@ function showPlan(dialog, plan) {
     button.textContent = chosen.size ? `Erase ${describeCounts(countItems(listChosen(plan, chosen)))}` : "Erase";
   };
   showCount();
+  const { renderBoxes, renderByKind } = createBoxes(plan, chosen, showCount);
+  const isEmpty = items.length + possible.length === 0;
   const content = [
     h("h2", "Preview"),
-    h("p", items.length ? "Nothing has changed yet. What you untick stays." : "There is nothing to erase."),
-    createBoxes(plan, chosen, showCount).renderByKind(items),
+    h("p", isEmpty ? "There is nothing to erase." : "Nothing has changed yet. What you untick stays."),
+    renderByKind(items),
+    renderBoxes("Other spellings, which stay unless ticked", possible),
     renderHold(held),
-    items.length > 0 && renderFinal(),
+    !isEmpty && renderFinal(),
   ];
   fill(
     dialog,

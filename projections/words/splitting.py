@@ -1,0 +1,89 @@
+"""Fold a text and split it into words, in one way for searches, phrases, echoes and word frequencies.
+
+1. Case, accents, optional marks (the vowels of Arabic and Hebrew) and invisible characters are ignored: `Müller` equals
+   `MULLER`. The digits of all scripts are equal.
+2. A word is a run of letters, digits and marks. The vowel signs of Hindi, Tamil or Thai are such marks.
+3. Scripts without spaces between words, or with endings written onto them (such as Chinese, Japanese, Thai and Korean),
+   are *unspaced*. A run of such a script stands apart from its neighbours, and each caller cuts it as it needs.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from functools import cache
+
+from mnemolog.domain.normal_forms import normalize_unicode
+
+HAN = "\u3400-\u4dbf\u4e00-\u9fff"
+"""The Chinese characters, for a class in a regular expression."""
+UNSPACED_RANGES = (
+    (0x0E00, 0x0EFF),  # Thai, Lao
+    (0x1000, 0x109F),  # Burmese
+    (0x1780, 0x17FF),  # Khmer
+    (0x3005, 0x3007),
+    (0x3040, 0x30FF),  # Japanese
+    (0x3400, 0x4DBF),
+    (0x4E00, 0x9FFF),  # Chinese characters
+    (0xAC00, 0xD7AF),  # Korean
+)
+UNSPACED = "".join(f"{chr(first)}-{chr(last)}" for first, last in UNSPACED_RANGES)
+"""The same, for a class in a regular expression."""
+_UNSPACED_CHARACTER = re.compile(f"[{UNSPACED}]")
+_RANGES_WITH_MARKS = range(0x0300, 0x3100), range(0xA640, 0xAC00), range(0xFB00, 0xFE30)
+_ASCII_RUN = re.compile("()([0-9A-Za-z]+)")
+_OPTIONAL = re.compile(
+    "[\u0300-\u036f"  # accents
+    "\u0591-\u05bd\u05bf\u05c1\u05c2\u05c4\u05c5\u05c7"  # Hebrew vowels and cantillation
+    "\u0610-\u061a\u0640\u064b-\u065f\u0670\u06d6-\u06ed\u0730-\u074a"  # Arabic and Syriac vowels, tatweel
+    "\u093c"  # nukta
+    "\u00ad\u200c-\u200f\u202a-\u202e\u2060\u2066-\u2069\ufe00-\ufe0f\ufeff]+"  # invisible
+)
+_VARIANTS = str.maketrans(
+    {"ø": "o", "ł": "l", "đ": "d", "ħ": "h", "æ": "ae", "œ": "oe", "\u0131": "i", "\u2212": "-", "\u2010": "-"}
+    | {"\u0671": "\u0627", "\u06cc": "\u064a", "\u0649": "\u064a", "\u06a9": "\u0643"}  # forms of alef, yeh and kaf
+)
+_OTHER_DIGIT = re.compile(r"(?![0-9])\d")
+
+
+def normalize_text(text: str) -> str:
+    """Return a text without differences that are ignored in comparisons."""
+    if not text.isascii():
+        decomposed = normalize_unicode("NFKD", text).casefold()
+        text = normalize_unicode("NFKC", _OPTIONAL.sub("", decomposed)).translate(_VARIANTS)
+        text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
+    return text.lower().replace("\0", " ")
+
+
+def is_word_character(character: str) -> bool:
+    """Tell whether a character is a letter, a digit or a mark."""
+    return character.isalnum() or unicodedata.category(character)[0] == "M"
+
+
+def is_unspaced(word: str) -> bool:
+    """Tell whether a word is of an unspaced script."""
+    return _UNSPACED_CHARACTER.match(word) is not None
+
+
+def find_runs(folded_text: str) -> list[tuple[str, str]]:
+    """Return a pair for each run of an unspaced script, `(run, "")`, and for each other word, `("", word)`."""
+    return (_ASCII_RUN if folded_text.isascii() else _compile_run_pattern()).findall(folded_text)
+
+
+def find_words(folded_text: str) -> list[str]:
+    """Return the words of a text. A run of an unspaced script counts as one."""
+    return [unspaced or word for unspaced, word in find_runs(folded_text)]
+
+
+def extract_letters(text: str) -> str:
+    """Return a text's folded words with nothing between them."""
+    return "".join(find_words(normalize_text(text)))
+
+
+@cache
+def _compile_run_pattern() -> re.Pattern[str]:
+    """Python's class of word characters lacks the marks, so they are listed."""
+    others = [character for codes in _RANGES_WITH_MARKS for character in map(chr, codes) if not character.isalnum()]
+    marks = "".join(character for character in others if is_word_character(character) and not is_unspaced(character))
+    signs = "".join(character for character in others if is_unspaced(character) and not is_word_character(character))
+    return re.compile(f"((?:(?![{signs}])[{UNSPACED}])++)|((?:[^\\W_{UNSPACED}]++|[{marks}])++)")

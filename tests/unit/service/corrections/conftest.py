@@ -1,0 +1,18 @@
+"""One store for the tests of a module. Each test has a person of its own."""
+
+import uuid
+
+import pytest
+
+from mnemolog import Memory
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing") as opened:
+        yield opened
+
+
+@pytest.fixture
+def ann(memory):
+    return memory.for_user(uuid.uuid4().hex)
