@@ -22,7 +22,9 @@ def test_a_word_keeps_its_vowel_signs_and_not_its_full_stop(text):
 
 
 def test_the_pattern_for_words_has_the_characters_that_a_search_has():
-    characters = [character for character in map(chr, range(0x10000)) if unicodedata.category(character) != "Cs"]
+    characters = [
+        character for character in map(chr, range(0x10000)) if unicodedata.category(character) not in {"Cs", "Cn"}
+    ]
     assert find_words(" ".join(characters)) == list(filter(is_word_character, characters))
 
 

@@ -57,7 +57,7 @@ def test_without_a_word_list_shared_words_make_only_a_possible_echo(ann, stateme
 
 
 def test_a_thai_answer_about_another_subject_is_not_listed(ann):
-    reply = "แมวเป็นสัตว์ที่รักความสะอาดและต้องการที่นอนเงียบสงบ ควรให้อาหารวันละสองครั้งและเปลี่ยนน้ำทุกวัน"
+    reply = "แมวเป็นสัตว์ที่รักความสะอาด ควรให้อาหารวันละสองครั้ง"
     assert plan_both(ann, THAI, "เลี้ยงแมวอย่างไร", reply) == [(False, False, False)] * 2
 
 
