@@ -46,7 +46,7 @@ def _build_service_calls(repository: Path, half: int, dice: Random) -> Iterator[
     """A person names a value, and later calls and results have it. Another dialogue's steps follow, as innocent."""
     dialogues = [
         dialogue
-        for number in range(1 + half, 21, 4)
+        for number in range(1 + half, 8, 2)
         for dialogue in load_json(repository, f"dev/dialogues_{number:03}.json")
     ]
     for _ in range(_DIALOGUES):
