@@ -15,7 +15,7 @@ from mnemolog.domain.speech import NO_WORDS
 
 _MAX_DEPTH = 64
 _IDENTIFIER_KEY = re.compile(
-    r"id|type|role|status|format|.*(?:call|use)_?id|.*(?:signature|encrypted).*", re.IGNORECASE
+    r"^(?:id|type|role|status|format)$|(?:call|tool_?use)_?id$|signature|encrypted", re.IGNORECASE
 )
 _TOOL_DATA_KEYS = frozenset({"arguments", "args", "input", "output", "result", "response"})
 """Below these, an `id` or a `type` is the tool's own data, such as a customer number or a blood type."""
@@ -43,7 +43,7 @@ def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int
     """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time."""
     plain_values = []
     for key, field in node.items() if isinstance(node, dict) else (("", element) for element in node):
-        if field == known_text or (not is_data and _IDENTIFIER_KEY.fullmatch(key) and isinstance(field, str)):
+        if field == known_text or (not is_data and _IDENTIFIER_KEY.search(key) and isinstance(field, str)):
             continue
         if key and is_data and not _FIELD_NAME.fullmatch(key):  # A result may be keyed by names or numbers.
             plain_values.append(key)
