@@ -23,6 +23,7 @@ NEAR_TURNS = 5
 _PIECE_CHARACTERS = 20_000
 _QUESTION_CHARACTERS = 100_000
 _WORDS_PER_STEP = 200
+_CHARACTERS_PER_STEP = 2_000
 _VALUES_PER_STEP = 500
 _HABIT_MESSAGES = 300
 _HABIT_CHARACTERS = 5_000
@@ -101,6 +102,7 @@ class MessageText:
 
 async def read_statements(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Statement]:
     """Return the statements of a text of any length, as `iterate_statements` finds them."""
+    await asyncio.sleep(0)
     pieces = cut_text(text, _PIECE_CHARACTERS)
     return [
         statement._replace(size=statement.size * len(pieces)) if by_assistant else statement
@@ -135,17 +137,17 @@ async def read_habits(
 async def _read_pieces(text: str, question: str, name: str) -> list[Reply]:
     pieces = []
     for piece in cut_text(text, _PIECE_CHARACTERS):
-        await asyncio.sleep(0)
         pieces.append(Reply(piece, question, name))
+        if len(piece) + len(question) > _CHARACTERS_PER_STEP:
+            await asyncio.sleep(0)
     return pieces
 
 
 async def _take_turns(statements: Iterable[Statement]) -> AsyncIterator[Statement]:
-    """Yield statements, and let other tasks run after every few and at the end."""
+    """Yield statements, and let other tasks run after every few."""
     words = 0
     for statement in statements:
         yield statement
         if (words := words + len(statement.words)) >= _WORDS_PER_STEP:
             words = 0
             await asyncio.sleep(0)
-    await asyncio.sleep(0)

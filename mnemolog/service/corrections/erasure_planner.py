@@ -153,7 +153,7 @@ class ErasurePlanner:
         learned = await self._find_learned(cast("MessageRow", row) for row in rows if "role" in row)
         for row in learned.values():
             offers.setdefault(row["id"], (row, "learned"))
-        for memory in (cast("MemoryRow", row) for row in rows if "role" not in row):
+        for memory in (row for row in rows if "role" not in row):
             for row in await self._find_predecessors(memory):
                 offers.setdefault(row["id"], (row, "replaced"))
         return [await self._describe_item(*offer) for key, offer in offers.items() if key not in self._reasons]

@@ -198,11 +198,16 @@ class Readers:
             starts_by_id[start.row["id"]].append(start)
         history, compared_since = _History(), self._compared_since[conversation]
         after = PageEnd(min(start.row["created"] for start in starts), "")
+        question: MessageRow | None = None
         async for row in iterate_rows(self._ports.queries.messages, self._tenant, conversation, after):
             await asyncio.sleep(0)
             history.advance(row)
             if not starts_by_id and history.is_spent():
                 return
+            if row["role"] == "USER":
+                question = row
+            elif question and row.get("question", question["id"]) == question["id"]:
+                self._questions[row["id"]] = question  # This saves a query for each answer.
             yield Reading(row, history.list_seen(row))
             for _, statements, has_said in (
                 *starts_by_id.pop(row["id"], ()),
