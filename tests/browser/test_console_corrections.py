@@ -86,6 +86,19 @@ def test_a_false_hit_of_a_text_is_left_out(tab, memory):
     assert [message.text for message in talk.messages()] == ["Order 148215 is late."]
 
 
+def test_another_spelling_of_a_text_is_erased_if_it_is_ticked(tab, memory):
+    memory.add("My card is 4111 1111 1111 1111.", user="ida")
+    visit(tab, "person/ida")
+    tab.click("Forget one thing…")
+    tab.write("4111111111111111")
+    tab.click("Preview")
+    tab.see("Other spellings")
+    tab.click("My card is", "label")
+    tab.click("Erase 1 memory")
+    tab.see("1 memory can no longer be read")
+    assert memory.list(user="ida") == []
+
+
 def test_a_message_and_a_conversation_are_erased(tab, memory):
     talk = plant_account(memory, "max")
     visit(tab, "talk/max/assistant/monday")
