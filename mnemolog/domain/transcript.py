@@ -3,6 +3,7 @@
 1. A turn begins with a message of the person: its question.
 2. A reply belongs to the question that it names. Any other message belongs to the last question before it.
 3. A pending message is hidden until a step or an answer names it. Messages with the same mark are accepted together.
+4. Any later message can accept a mark, too. That is for a question which has reached its model, but got no reply.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from mnemolog.domain.steps import is_step
 
 PENDING = "mnemolog.pending"
 """The metadata key of a message that a guard may still stop: true, or a text that several messages share."""
+ACCEPTS = "mnemolog.accepts"
+"""The metadata key of a message that accepts the pending messages with this text as their mark."""
 _TIMESTAMP_CHARACTERS = len("00000000-0000")
 _Item = TypeVar("_Item")
 _Row = TypeVar("_Row", bound=Mapping[str, Any])
@@ -58,19 +61,24 @@ def _split(items: Sequence[_Item], describe: Callable[[_Item], tuple[str, str, s
 
 def get_pending_mark(row: Mapping[str, Any]) -> str | None:
     """Return the mark of a message that was stored as pending, or None. A message that stands alone has its id."""
-    metadata = row.get("metadata") or ""
-    mark = json.loads(metadata).get(PENDING) if PENDING in metadata else None
+    mark = _read_metadata(row, PENDING)
     return row["id"] if mark is True else mark if isinstance(mark, str) else None
 
 
+def _read_metadata(row: Mapping[str, Any], key: str) -> object:
+    metadata = row.get("metadata") or ""
+    return json.loads(metadata).get(key) if key in metadata else None
+
+
 def find_pending(rows: Sequence[Mapping[str, Any]]) -> set[str]:
-    """Return the ids of the pending messages that no reply among `rows` accepts. An empty reply accepts nothing."""
+    """Return the ids of the pending messages that none of the `rows` accepts. An empty reply accepts nothing."""
     marks = {row["id"]: mark for row in rows if (mark := get_pending_mark(row))}
     accepted = {
         marks[row["question"]]
         for row in rows
         if row.get("question") in marks and row["id"] not in marks and (row["content"] != NO_WORDS or is_step(row))
     }
+    accepted |= {value for row in rows if isinstance(value := _read_metadata(row, ACCEPTS), str)}
     return {identifier for identifier, mark in marks.items() if mark not in accepted}
 
 

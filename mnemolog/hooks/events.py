@@ -7,14 +7,17 @@ import json
 import os
 import re
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from mnemolog.domain.coding_agents import RuleOrder, extract_typed, parse_rule_order, prepare_text
-from mnemolog.domain.speech import ABOUT_RULES, NEEDS_REPLY
+from mnemolog.domain.speech import ABOUT_RULES
+from mnemolog.domain.transcript import ACCEPTS, PENDING
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.history import History
-from mnemolog.hooks.notes import Notes, TurnNote
+from mnemolog.hooks.notes import Notes, TurnNote, make_pending_mark
+from mnemolog.hooks.old_servers import downgrade_request
 from mnemolog.hooks.places import name_project
 from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
 from mnemolog.hooks.transcript import Transcript
@@ -85,7 +88,7 @@ class Conversation:
             if not notes.turns and not notes.has_begun:  # Earlier versions of Claude Code call a fork a resumption.
                 notes.may_be_fork = not notes.given
                 notes.has_begun = True
-                self._history.withdraw_unanswered()
+                self._history.withdraw_legacy_prompt()
             self._history.catch_up()
             self._pin_rule()
         return self._record_context(self._recall_pinned(notes.list_known()))
@@ -99,28 +102,22 @@ class Conversation:
         is_typed = self._event.get("source") in _PERSONS_SOURCES
         prompt = prepare_text(extract_typed(self._event.get("prompt") or "")) if is_typed else ""
         key = self._make_key(prompt)
-        is_repeat = bool(notes.turns) and notes.turns[-1]["key"] == key
-        if not is_repeat:
+        repeated_turn = notes.turns[-1] if notes.turns and notes.turns[-1]["key"].startswith(key) else None
+        if repeated_turn is None:
             self._history.catch_up()
             self._pin_rule()
         # The answer to a notification may finish the person's task. A conversation without one is the agent's chore.
         notes.skips_answer = not prompt and not notes.turns and not notes.has_begun
         order = parse_rule_order(prompt)
-        # The mark is set before any call can fail, and holds for further prompts within the turn.
-        is_in_rule_turn = bool(self._turn_id) and notes.rule_turn == self._turn_id
-        notes.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
+        if instruction := self._handle_rule_order(order):
+            return instruction
         if not prompt:
             return ""
-        if order and order.verb != "remember" and (instruction := self._change_rules(order)):
-            notes.skips_answer = True
-            return instruction
-        if not order and "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and notes.mark_warned("rule"):
-            self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
+        if order is None:
+            self._warn_of_unpinned_rule(prompt)
         missed_context = self._give_missed()
-        turn = notes.turns[-1] if is_repeat else notes.add_turn(key, self._turn_id, self._transcript.path)
+        turn = repeated_turn or notes.add_turn(key, self._turn_id, self._transcript.path)
         is_rule = turn["has_unpinned_rule"] = order is not None and order.verb == "remember"
-        if not is_rule and not is_in_rule_turn:  # A "forget:" that names no rule is an ordinary prompt.
-            notes.rule_turn = None
         context = self._begin_turn(prompt, turn)
         if is_rule and not turn["is_pending"]:
             self._store_rule(turn)
@@ -130,13 +127,16 @@ class Conversation:
         notes = self._notes
         notes.question = None
         notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
-        mark = _make_mark({NEEDS_REPLY: bool(turn["transcript"]), ABOUT_RULES: turn["has_unpinned_rule"]})
-        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": notes.in_view, **mark}
+        pending_mark = make_pending_mark(turn) if turn["transcript"] else None
+        marks = {PENDING: pending_mark, ACCEPTS: notes.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
+        metadata = _make_metadata(marks)
+        request = {"name": self._name, "question": prompt, "recent": 0, "skip_last": notes.in_view, **metadata}
+        request |= {"pending": True} if pending_mark else {}  # A server that would ignore the mark refuses this field.
         notes.add_message()
         try:
             begun = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
         except Refused:  # The search may have failed, and storing needs none.
-            self._note_question(turn, self._append({"role": "user", "text": prompt, **mark}, turn["key"]))
+            self._note_question(turn, self._append({"role": "user", "text": prompt, **metadata}, turn["key"]))
             raise
         self._note_question(turn, begun["question"])
         return self._record_context(begun["context"])
@@ -176,6 +176,25 @@ class Conversation:
         return ""
 
     # ---- rules -------------------------------------------------------------------------------------------------------
+
+    def _handle_rule_order(self, order: RuleOrder | None) -> str:
+        """Note whether the turn is about rules. If the order lists or drops some, return the agent's instruction."""
+        notes = self._notes
+        # The mark is set before any call can fail, and holds for further prompts within the turn.
+        is_in_rule_turn = bool(self._turn_id) and notes.rule_turn == self._turn_id
+        notes.rule_turn = (self._turn_id or "") if order or is_in_rule_turn else None
+        if order is None or order.verb == "remember":
+            return ""
+        if instruction := self._change_rules(order):
+            notes.skips_answer = True
+        elif not is_in_rule_turn:  # A "forget:" that names no rule is an ordinary prompt.
+            notes.rule_turn = None
+        return instruction
+
+    def _warn_of_unpinned_rule(self, prompt: str) -> None:
+        """Tell the person once that a prompt which only resembles a rule has pinned nothing."""
+        if "remember" in prompt.lower() and re.search(_ALMOST_RULE, prompt) and self._notes.mark_warned("rule"):
+            self.notices.append('nothing was pinned. To pin a rule, begin the prompt with "remember:".')
 
     def _pin_rule(self) -> None:
         """Pin the rule of the last prompt, which has been accepted by now, and tell the person."""
@@ -224,13 +243,14 @@ class Conversation:
         given = self._notes.list_known()[-_GIVEN_LIMIT:]
         # The notes have no texts, so the first answer after an erasure of what was given is withdrawn in any case.
         texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
-        mark = _make_mark({ABOUT_RULES: self._notes.rule_turn is not None})
+        marks = {ABOUT_RULES: self._notes.rule_turn is not None}
         self._notes.add_message()
         if self._notes.question is None:
-            return self._append({"role": "assistant", "text": answer, "given": given, **mark}, key, texts=texts)
+            metadata = _make_metadata({**marks, ACCEPTS: self._notes.accepted_mark})
+            return self._append({"role": "assistant", "text": answer, "given": given, **metadata}, key, texts=texts)
         request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
         try:
-            return dict(self._caller.call_patiently("turns.finish", request | mark | self._owner, key))
+            return dict(self._caller.call_patiently("turns.finish", request | _make_metadata(marks) | self._owner, key))
         except Refused as error:
             if error.reason != "not-found":  # The answer to an erased prompt may repeat it.
                 raise
@@ -253,14 +273,15 @@ class Conversation:
             "budget": self._budget,
             "prefer_user": False,
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
+            "sparing": "first" if is_first else "later",
         }
         call = self._caller.call if key else self._caller.call_patiently
-        try:
-            return call(operation, request | {"sparing": "first" if is_first else "later"}, key)
-        except Refused as error:
-            if error.reason != "invalid" or "sparing" not in str(error):  # Servers up to 0.2.0 do not know it.
-                raise
-        return call(operation, request | {"where": {ABOUT_RULES: {"$ne": True}}}, key)  # Nor do they know this mark.
+        while True:
+            try:
+                return call(operation, request, key)
+            except Refused as error:
+                if not downgrade_request(request, error):
+                    raise
 
     def _record_context(self, context: dict[str, Any]) -> str:
         text = self._rules.set_apart(context)
@@ -282,7 +303,7 @@ class Conversation:
         return hashlib.sha256(json.dumps(identity).encode()).hexdigest()
 
 
-def _make_mark(marks: dict[str, bool]) -> dict[str, Any]:
-    """Return the field with which a message gets those marks that are true."""
-    metadata = {name: True for name, is_set in marks.items() if is_set}
+def _make_metadata(marks: Mapping[str, object]) -> dict[str, Any]:
+    """Return the field with which a message gets those marks that are set."""
+    metadata = {name: value for name, value in marks.items() if value}
     return {"metadata": metadata} if metadata else {}

@@ -1,8 +1,8 @@
 """Keep the memory and the notes in step with what the agent has in its history.
 
-1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as one that needs
-   a reply, which nothing recalls while it is the last of its conversation. Before anything is stored after it, it is
-   withdrawn, unless the end of its turn or the transcript shows that it has reached the model.
+1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as pending. If
+   the end of its turn or the transcript shows that it has reached the model, its answer or the next prompt accepts it.
+   Otherwise it is withdrawn.
 2. A rewound turn is withdrawn, with its rule. What it was given counts as not given.
 3. A fork takes over its parent's notes, up to where it branches off.
 """
@@ -12,8 +12,9 @@ from __future__ import annotations
 from typing import Any
 
 from mnemolog.domain.speech import NEEDS_REPLY
+from mnemolog.domain.transcript import PENDING
 from mnemolog.hooks.caller import Caller
-from mnemolog.hooks.notes import Notes, TurnNote
+from mnemolog.hooks.notes import Notes, TurnNote, make_pending_mark
 from mnemolog.hooks.transcript import PromptStep, Transcript
 
 
@@ -36,6 +37,8 @@ class History:
             step = Transcript(last["transcript"]).find_prompt(last["offset"], last["id"])
         if notes.may_be_fork:
             self._inherit(step.position if step else self._transcript.measure())
+        if has_answered and notes.is_new and (prompt := self._read_last_prompt(PENDING)):
+            notes.question = prompt["id"]  # The notes are lost, and the answer must still accept its prompt.
         if last is not None and last["is_pending"]:
             if last["question"] is None:
                 self._recover_prompt(last)
@@ -43,6 +46,7 @@ class History:
             is_own_end = last["opens_turn"] and (None in {turn_id, last["id"]} or turn_id == last["id"])
             if (has_answered and is_own_end) or (step is not None and (has_answered or step.has_reached_model)):
                 last["is_pending"] = False
+                notes.accepted_mark = make_pending_mark(last) if last["question"] else notes.accepted_mark
             else:
                 self._withdraw(len(notes.turns) - 1, len(notes.turns))
                 step = None
@@ -53,20 +57,21 @@ class History:
             self._follow_cut()
         notes.transcript_bytes = self._transcript.measure()
 
-    def withdraw_unanswered(self) -> None:
-        """Withdraw a last prompt that needs a reply. Without notes, nothing can show that it has reached the model."""
-        if prompt := self._read_unanswered():
+    def withdraw_legacy_prompt(self) -> None:
+        """Withdraw a last prompt that has the mark of 0.3.0 and no note. Any further message would reveal it."""
+        if prompt := self._read_last_prompt(NEEDS_REPLY):
             self._undo(prompt["created"], prompt["created"])
 
     def _recover_prompt(self, turn: TurnNote) -> None:
         """Note the prompt of a hook that has run out of time, if it was stored."""
-        prompt = self._read_unanswered()
+        prompt = self._read_last_prompt(PENDING, NEEDS_REPLY)
         if prompt and all(other["question"] != prompt["id"] for other in self._notes.turns):
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
 
-    def _read_unanswered(self) -> dict[str, Any] | None:
+    def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
+        """Return the conversation's last message, if it stands and has one of these marks."""
         messages = self._caller.call_patiently("conversations.messages", self._conversation | {"last": 1})["items"]
-        return next((row for row in messages if row["metadata"].get(NEEDS_REPLY) and not row["withdrawn"]), None)
+        return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
     def _follow_branch(self, turn: TurnNote, step: PromptStep) -> None:
         """Withdraw the turns that Claude Code has rewound. It writes that down only with the next prompt."""

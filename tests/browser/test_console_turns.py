@@ -83,6 +83,14 @@ def test_an_answer_stands_under_its_question_and_a_question_is_pending_until_a_r
     assert read_texts(tab, ".earlier a") == ["First?"]  # The new answer came later, and no model saw the stopped one.
 
 
+def test_a_later_message_accepts_a_pending_question(tab, memory):
+    talk = memory.conversation("interrupted", user="bea")
+    talk.add("user", "Interrupted?", metadata={"mnemolog.pending": "a"})
+    talk.add("user", "Stopped?", metadata={"mnemolog.pending": "b", "mnemolog.accepts": "a"})
+    visit(tab, "talk/bea/assistant/interrupted")
+    assert read_texts(tab, ".pending .bubble") == ["Stopped?"]
+
+
 def test_why_shows_the_opening_and_the_end_of_a_long_chat(tab, memory):
     talk = memory.conversation("trip", user="cem")
     texts = [f"Message {number} {MARKUP}" for number in range(20)]

@@ -39,6 +39,7 @@ from mnemolog.domain.export_format import PersonExport
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.masking import MASK, mask_secrets
 from mnemolog.domain.speech import ABOUT_RULES
+from mnemolog.domain.transcript import ACCEPTS, PENDING
 from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
 from mnemolog.domain.values.schema import NAME_LIMIT
 
@@ -265,10 +266,20 @@ class _Writer:
         self._unpinned_rules += sum(chat.transcript and _sets_rule(chat.messages[index]) for index in new_indexes)
         if new_indexes and chat.title:
             rows[new_indexes[0]]["title"] = chat.title[:NAME_LIMIT]
+        if new_indexes and project and (mark := self._find_unanswered_mark(chat, name, agent)):
+            rows[new_indexes[0]]["metadata"] = {**rows[new_indexes[0]].get("metadata", {}), ACCEPTS: mark}
         self.report.new_messages += self._send(
             [(f"{place}, message {index + 1}", rows[index]) for index in new_indexes],
             lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
         )
+
+    def _find_unanswered_mark(self, chat: Chat, name: str, agent: str) -> object:
+        """Return the pending mark of the hooks' last message, if the transcript shows that it was not blocked."""
+        stored = self._memory.conversation(name, user=chat.user, agent=agent).messages(1) if self._memory else []
+        if not stored or PENDING not in stored[0].metadata:
+            return None
+        prompts = {_normalize_text(message.text) for message in chat.messages if message.role == "user"}
+        return stored[0].metadata[PENDING] if _normalize_text(stored[0].text) in prompts else None
 
     def _find_project(self, chat: Chat, agent: str) -> Project | None:
         """Return a transcript's project: where hooks have stored it, or else where they would."""

@@ -16,6 +16,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.domain.speech import NEEDS_REPLY
+from mnemolog.domain.transcript import ACCEPTS, PENDING
 from mnemolog.folder.sharing.protocol import Reply
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.events import Conversation
@@ -156,6 +157,24 @@ def hold(root):
         caller.call("people.hold", {"user": "local", "reason": "a case"})
 
 
+def lose_notes(root):
+    for path in (root / "state/mnemolog/hooks").iterdir():
+        path.unlink()
+
+
+def refuse_fields(monkeypatch, *fields):
+    """Refuse requests with these fields, like a server of an earlier release."""
+    call = Caller.call
+
+    def refuse(caller, operation, arguments, key=None):
+        for field in arguments.keys() & fields:
+            problem = {"reason": "invalid", "detail": f"{field}: there is no such field"}
+            raise Refused(Reply(400, json.dumps(problem).encode()))
+        return call(caller, operation, arguments, key)
+
+    monkeypatch.setattr(Caller, "call", refuse)
+
+
 def list_standing(memory, agent):
     return [message.text for message in memory.conversation(agent.name, **OWNER).messages(withdrawn=False)]
 
@@ -192,14 +211,85 @@ def test_the_answer_of_a_running_turn_does_not_accept_a_blocked_prompt(memory, b
     assert list_standing(memory, agent) == [FACT, "Done."]
 
 
-def test_a_blocked_prompt_stays_out_when_the_notes_are_lost(memory, begin, tmp_path):
+@pytest.mark.parametrize("sequel", ["blocked", "interrupted", "same turn", "compacted", "rules"])
+def test_an_unanswered_prompt_is_recalled_once_another_follows(memory, tmp_path, sequel):
+    agent = ClaudeCode(tmp_path)
+    agent.interrupt(FACT)
+    assert not is_recalled(memory, "quokka", QUESTION)
+    if sequel == "compacted":
+        agent.stop("")
+        agent.start("compact")
+    elif sequel == "rules":
+        agent.say("remember:")
+    if sequel == "interrupted":
+        agent.interrupt(CARD)
+    else:
+        agent.block(CARD, during_turn=sequel == "same turn")
+    assert is_recalled(memory, "quokka", QUESTION)
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+
+
+def test_all_prompts_of_a_turn_are_recalled(memory, begin):
+    agent = begin()
+    agent.interrupt("Hurry up.")
+    for prompt in (FACT, "Hurry up.", CARD):
+        agent.block(prompt, during_turn=True)
+        agent.write_prompt(prompt)
+    agent.stop()
+    assert list_standing(memory, agent) == ["Hurry up.", FACT, "Hurry up.", CARD, "Done."]
+    assert is_recalled(memory, "quokka", QUESTION)
+    assert is_recalled(memory, "4111", CARD_QUESTION)
+
+
+def test_a_blocked_prompt_that_is_sent_again_is_recalled(memory, tmp_path):
+    agent = ClaudeCode(tmp_path)
+    agent.block(FACT)
+    agent.say(FACT)
+    assert ClaudeCode(tmp_path).say(QUESTION).count(FACT) == 1
+
+
+def test_without_notes_a_blocked_prompt_stays_out_and_an_answered_one_is_recalled(memory, begin, tmp_path):
     agent = begin()
     agent.block(CARD)
-    for path in (tmp_path / "state/mnemolog/hooks").iterdir():
-        path.unlink()
+    lose_notes(tmp_path)
+    agent.interrupt(FACT)
+    lose_notes(tmp_path)
+    agent.stop()
+    assert is_recalled(memory, "quokka", QUESTION)
+    assert not is_recalled(memory, "4111", CARD_QUESTION)
+
+
+def test_a_prompt_whose_hook_has_timed_out_is_accepted_by_its_answer(memory, tmp_path, monkeypatch):
+    call = Caller.call
+
+    def time_out(*arguments):
+        call(*arguments)
+        raise TimeoutError
+
+    agent = ClaudeCode(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(Caller, "call", time_out)
+        with pytest.raises(TimeoutError):
+            agent.block(FACT)
+    agent.stop()
+    assert is_recalled(memory, "quokka", QUESTION)
+
+
+@pytest.mark.parametrize("has_notes", [True, False])
+def test_prompts_with_the_mark_of_0_3_0_count_as_they_did(memory, tmp_path, monkeypatch, has_notes):
+    agent = ClaudeCode(tmp_path)
+    with monkeypatch.context() as patch:
+        refuse_fields(patch, "pending")
+        agent.interrupt(FACT)
+        agent.block(CARD)
+    messages = memory.conversation(agent.name, **OWNER).messages()
+    assert [(message.metadata[NEEDS_REPLY], PENDING in message.metadata) for message in messages] == [(True, False)] * 2
+    if not has_notes:
+        lose_notes(tmp_path)
     agent.start("resume")
     agent.say("Go on.")
-    assert list_standing(memory, agent) == ["Go on.", "Done."]
+    assert list_standing(memory, agent) == [FACT, "Go on.", "Done."]
+    assert is_recalled(memory, "quokka", QUESTION)
 
 
 def test_what_a_blocked_prompt_was_given_is_given_again(memory, begin):
@@ -422,14 +512,7 @@ def test_a_chore_of_the_agent_is_not_stored_but_the_end_of_a_background_task_is(
 
 
 def test_a_server_that_does_not_know_sparing_still_serves(memory, tmp_path, monkeypatch):
-    call = Caller.call
-
-    def refuse_sparing(caller, operation, arguments, key=None):
-        if "sparing" in arguments:
-            raise Refused(Reply(400, b'{"reason": "invalid", "detail": "sparing: there is no such field"}'))
-        return call(caller, operation, arguments, key)
-
-    monkeypatch.setattr(Caller, "call", refuse_sparing)
+    refuse_fields(monkeypatch, "sparing", "pending")
     ClaudeCode(tmp_path).say(FACT)
     assert FACT in ClaudeCode(tmp_path).say(QUESTION)
 
@@ -451,7 +534,10 @@ def test_a_fact_that_was_repeated_in_many_conversations_answers_a_question(memor
     assert ClaudeCode(tmp_path).say("Which script do we use to deploy the shop?").count(fact) == 1
 
 
-def test_a_blocked_prompt_is_not_offered_for_learning():
+@pytest.mark.parametrize(
+    "marks", [[{NEEDS_REPLY: True}] * 2, [{PENDING: "a"}, {PENDING: "b", ACCEPTS: "a"}]], ids=["0.3.0", "pending"]
+)
+def test_a_blocked_prompt_is_not_offered_for_learning(marks):
     def row(number, text, **fields):
         return {"id": str(number), "role": "USER", "created": number, "content": text, **fields}
 
@@ -463,5 +549,5 @@ def test_a_blocked_prompt_is_not_offered_for_learning():
         pieces = list_pieces_to_read(SimpleNamespace(messages=messages), "t", chat, lambda _: True, 1_000, None)
         return [row["content"] async for piece in pieces for row in piece.rows]
 
-    mark = json.dumps({NEEDS_REPLY: True})
-    assert asyncio.run(list_texts([row(1, FACT, metadata=mark), row(2, CARD, metadata=mark)])) == [FACT]
+    first, second = map(json.dumps, marks)
+    assert asyncio.run(list_texts([row(1, FACT, metadata=first), row(2, CARD, metadata=second)])) == [FACT]

@@ -73,6 +73,16 @@ def test_all_that_claude_code_keeps_for_a_project_stays_in_it(memory, shop, kept
     assert import_path(memory, kept.parent).retired == 1
 
 
+@pytest.mark.parametrize("was_blocked", [False, True])
+def test_an_answer_that_the_hooks_have_missed_accepts_its_prompt(memory, shop, kept, was_blocked):
+    owner = {"user": "local", "agent": name_project(shop)}
+    memory.conversation("monday", **owner).add("user", "Tidy the cart.", metadata={"mnemolog.pending": "a"})
+    write_transcript(kept, shop, ("user", "Go on." if was_blocked else "Tidy the cart."), ("assistant", "Done."))
+    import_path(memory, kept / "monday.jsonl")
+    found = [hit.text for hit in memory.search_messages("tidy cart", **owner)]
+    assert ("Tidy the cart." in found) is not was_blocked
+
+
 @pytest.mark.parametrize("part", ["..", "memory", "memory/git.md", "../../../copy.zip"])
 def test_notes_find_their_project_without_a_transcript(memory, shop, kept, part, tmp_path):
     shutil.make_archive(str(tmp_path / "copy"), "zip", kept.parent)

@@ -3,6 +3,7 @@
 import { parseJson } from "../frame/api.js";
 
 const PENDING = "mnemolog.pending";
+const ACCEPTS = "mnemolog.accepts";
 
 /** Return the turns. A reply belongs to the question that it names, and any other message to the last one before it. */
 export function splitTurns(messages) {
@@ -35,7 +36,7 @@ export function attachResults(turn) {
   });
 }
 
-/** Return the ids of the pending questions that no step or answer has accepted. Equal marks are accepted together. */
+/** Return the ids of the pending questions that no other message has accepted. Equal marks are accepted together. */
 export function findPending(messages) {
   const marks = new Map();
   for (const { id, metadata } of messages) {
@@ -44,5 +45,6 @@ export function findPending(messages) {
   }
   const replies = messages.filter(({ id, role, text, calls }) => !marks.has(id) && (text || calls.length || role === "tool"));
   const accepted = new Set(replies.map(({ question }) => marks.get(question)));
+  for (const { metadata } of messages) accepted.add(metadata[ACCEPTS]);
   return new Set([...marks.keys()].filter((id) => !accepted.has(marks.get(id))));
 }

@@ -1,0 +1,23 @@
+"""Rewrite a request for a server of an earlier release, which refuses the fields that it does not know."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mnemolog.domain.speech import ABOUT_RULES, NEEDS_REPLY
+from mnemolog.domain.transcript import PENDING
+from mnemolog.hooks.caller import Refused
+
+
+def downgrade_request(request: dict[str, Any], error: Refused) -> bool:
+    """Replace a field that the server has refused, in place. Return whether there was one."""
+    refused = {name for name in request if error.reason == "invalid" and name in str(error)}
+    if "pending" in refused:  # Up to 0.3.0
+        del request["pending"], request["metadata"][PENDING]
+        request["metadata"][NEEDS_REPLY] = True
+    elif "sparing" in refused:  # Up to 0.2.0, which does not hide the turns about rules either
+        del request["sparing"]
+        request["where"] = {ABOUT_RULES: {"$ne": True}}
+    else:
+        return False
+    return True
