@@ -1,1 +1,1 @@
-"""The vocabulary: ids, times, positions, records, facts and outcomes."""
+"""Basic value types: ids, timestamps, positions, records, facts and outcomes."""

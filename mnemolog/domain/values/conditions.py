@@ -9,8 +9,9 @@
 2. If the metadata contains a list, one matching item is enough; for `$ne` and `$nin`, no item may be equal.
 3. Numbers are compared with numbers, ISO-8601 times as times (UTC if they have no zone), and other texts character by
    character. `True` is not 1.
-4. An operator may lack its dollar sign. Where the metadata has an object in that place, the word is a key of it.
-5. The size of a condition is limited, and counted while it is read.
+4. An operator may lack its dollar sign. Where the metadata has an object in that place, the word is read as a key of
+   that object.
+5. The size of a condition is limited, and checked during parsing.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ MOST_CONDITIONS = 50
 MOST_VALUES = 1_000
 DEEPEST = 16
 MAX_TEXT_CHARACTERS = 4_096
-"""The most characters of a key, or of a text to compare with."""
+"""The maximum length of a key or of a string operand."""
 
 Value = str | int | float | bool | None
 
@@ -47,7 +48,7 @@ _DATE = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d|$)")
 
 
 def parse_time(value: object) -> int | None:
-    """Return the time that a value of metadata spells, in µs, or None."""
+    """Parse a metadata value as an ISO-8601 timestamp, in µs; return None for any other value."""
     if not isinstance(value, str) or not _DATE.match(value):
         return None
     try:
@@ -62,9 +63,9 @@ def _is_number(value: object) -> bool:
 
 def _make_equality_key(value: object) -> Hashable:
     if isinstance(value, list | dict):
-        return ()  # equal to no value of a condition
+        return ()  # never equal to an operand
     if isinstance(value, bool):
-        # Python holds True equal to 1, and a condition must not.
+        # In Python `True == 1`, but conditions must tell the two apart.
         return ("bool", value)
     time = parse_time(value)
     return value if time is None else ("time", time)
@@ -83,11 +84,11 @@ class Comparison:
     spelling: str | None = None
 
     def holds(self, metadata: Mapping[str, Any]) -> bool:
-        """Tell whether the metadata meets it."""
+        """Return whether the metadata matches this comparison."""
         return self.is_met_by(value_at(metadata, self.key))
 
     def is_met_by(self, field_value: object) -> bool:
-        """Tell whether a value of the key meets it."""
+        """Return whether the value found under the key matches this comparison."""
         operator_name = self.how
         if self.spelling is not None and isinstance(field_value, Mapping):
             field_value = field_value.get(self.spelling)
@@ -119,12 +120,12 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class AnyOf:
-    """Conditions of which one must be met."""
+    """A disjunction: at least one of the conditions must match."""
 
     options: tuple[Condition, ...]
 
     def holds(self, metadata: Mapping[str, Any]) -> bool:
-        """Tell whether the metadata meets one of them."""
+        """Return whether the metadata matches any option."""
         return any(option.holds(metadata) for option in self.options)
 
 
@@ -135,12 +136,12 @@ class Condition:
     tests: tuple[Comparison | AnyOf, ...]
 
     def holds(self, metadata: Mapping[str, Any] | None) -> bool:
-        """Tell whether the metadata meets all of it; missing metadata counts as empty."""
+        """Return whether the metadata passes all tests; missing metadata counts as empty."""
         return all(test.holds(metadata or {}) for test in self.tests)
 
 
 def parse(where: Mapping[str, Any]) -> Condition:
-    """Read a condition; an empty one is always met. Raises ValueError with the key in its text."""
+    """Parse a `where` clause; an empty clause matches everything. Raises ValueError, naming the offending key."""
     return Condition(tuple(_Parser().parse_tests("", where, 1)))
 
 
@@ -226,7 +227,7 @@ def _refuse(key: str, problem: str) -> NoReturn:
 
 
 def value_at(metadata: Mapping[str, Any], key: str) -> object:
-    """Return the value of a key, None if it is missing. The key is tried as it is written, then split at its dots."""
+    """Return a key's value, or None if it is missing. The key is tried literally first, then as a dotted path."""
     node: object = metadata
     while isinstance(node, Mapping):
         if key in node:

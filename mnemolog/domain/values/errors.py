@@ -1,11 +1,12 @@
-"""Exceptions of mnemolog. For a refused command, the core returns `Rejected` instead.
+"""Exceptions of mnemolog. For a rejected command, the core returns `Rejected` instead.
 
 MnemologError
 ├── Malformed            a record or a text cannot be read
 ├── Fenced               another sequencer has taken this partition
 ├── Corrupt              the log contradicts itself: the process must stop
-└── Unavailable          something cannot be reached or is late; the text has the command id and what to do
+└── Unavailable          a dependency is unreachable or timed out; the message has the command id and advice
     ├── FolderInUse      another process has the data folder, and cannot share it
+    ├── MemoryClosed     the program closed the memory, or its folder was removed
     ├── WriteRefused     the write was refused, and nothing was stored
     ├── Unready          something is still being prepared
     ├── Damaged          a read has met a damaged page of a data folder
@@ -32,7 +33,7 @@ class Corrupt(MnemologError):
 
 
 class Unavailable(MnemologError):
-    """Something needed cannot be reached, is locked or is late."""
+    """A dependency is unreachable or locked, or has timed out."""
 
 
 class FolderInUse(Unavailable):
@@ -40,19 +41,19 @@ class FolderInUse(Unavailable):
 
 
 class MemoryClosed(Unavailable):
-    """The program closed the memory, or its folder was removed. Trying again does not help."""
+    """The program closed the memory, or its folder was removed. Retrying does not help."""
 
 
 class WriteRefused(Unavailable):
-    """A write was refused, and nothing was stored. The text may be shown to the sender."""
+    """A write was refused, and nothing was stored. The message may be shown to the sender."""
 
 
 class Unready(Unavailable):
-    """Something is still being prepared. The text may be shown to the caller."""
+    """Something is still being prepared. The message may be shown to the caller."""
 
 
 class Damaged(Unavailable):
-    """A read has met a damaged page of a data folder. The text may be shown to the caller."""
+    """A read hit a corrupt page in a data folder. The message may be shown to the caller."""
 
 
 class Edited(Unavailable):

@@ -26,11 +26,11 @@ SEALED = (
     "actor",
     "rules",
 )
-"""The sealed headers, in the order in which `link` hashes them. It must never change."""
+"""The sealed headers, in the order in which `link` hashes them. The order must never change."""
 
 
 class Fact(NamedTuple):
-    """One fact. It is number `nth` of the `of` facts of its command; `time` is in µs.
+    """A decoded fact: number `nth` among the `of` facts that its command produced. `time` is in µs.
 
     `digest` is empty if the fact does not come from a part of the command.
     """
@@ -56,5 +56,5 @@ class Fact(NamedTuple):
     offset: int = 0
 
     def at(self, offset: int) -> Self:
-        """Return the fact with its offset in the log; `_replace` would take twice as long."""
+        """Return a copy with this log offset; `_replace` would take twice as long."""
         return type(self)(*self[:-1], offset)

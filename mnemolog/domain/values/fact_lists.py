@@ -1,9 +1,9 @@
-"""Lists of offsets that say where the facts of a stream, a slot, a writer or a tenant are in their partition.
+"""Secondary indexes on a partition: the offsets of the facts of each stream, slot, writer and tenant.
 
-1. Projectors keep them beside the views, so that a question about the past need not read a whole partition.
-2. They are named by ids, actors and tenants, never by a caller's text, so erasure need not reach them. Erased facts
-   stay listed: a receipt must be able to look whether the log still has them.
-3. A list may therefore have more offsets than one made from the compacted log, but never fewer.
+1. Projectors store the lists next to the views, so that an audit query need not scan a whole partition.
+2. List names consist of ids, actors and tenants, never of a caller's text, so erasure can leave them alone. Erased
+   facts stay listed, because a receipt must be able to check whether the log still contains them.
+3. A list may therefore have more offsets than a list rebuilt from the compacted log, but never fewer.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from mnemolog.domain.values.view_ops import Append
 
 
 def of_stream(tenant: str, identifier: str) -> str:
-    """Return the name of the list of a stream's facts and null records. `identifier` is the end of its name."""
+    """Return the name of the list of a stream's facts and tombstones. `identifier` ends the stream's name."""
     return f"stream/{tenant}/{identifier}"
 
 
 def of_slot(slot: int) -> str:
-    """Return the name of the list of a slot's facts and null records, of all tenants."""
+    """Return the name of the list of a slot's facts and tombstones, of all tenants."""
     return f"slot/{slot}"
 
 
 def of_tenant(tenant: str) -> str:
-    """Return the name of the list of a tenant's facts and null records."""
+    """Return the name of the list of a tenant's facts and tombstones."""
     return f"tenant/{tenant}"
 
 
@@ -43,7 +43,7 @@ def of_parents(tenant: str, slot: int) -> str:
 
 
 def locate(records: Iterable[FactRecord]) -> list[Append]:
-    """Return what these records add to the lists."""
+    """Return the `Append` operations that add these records' offsets to their lists."""
     offsets: dict[str, list[int]] = defaultdict(list)
     for record in records:
         if record.key != CONTROL_KEY:
@@ -53,7 +53,7 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _name_lists(record: FactRecord) -> Iterator[str]:
-    stream = record.key.rpartition("@")[0]  # a null record has no headers
+    stream = record.key.rpartition("@")[0]  # a tombstone has no headers
     tenant = tenant_of(stream)
     identifier = own_id(stream)
     yield of_stream(tenant, identifier)

@@ -1,7 +1,7 @@
-"""Compress the list of what an answer was given, within the JSON of a command, a fact or a row, for a folder's file.
+"""Compress an answer's `given` list inside the JSON of a command, a fact or a row, for storage in a folder.
 
-Twenty ids take as many bytes as a usual answer, and a folder stores them three times. Nothing else is touched, so
-anybody can still search the file for an erased text. The packed form is part of the file's format: it must not change.
+Twenty ids take as many bytes as a typical answer, and a folder stores them three times. No other field is compressed,
+so anybody can still grep the file for an erased text. The packed form is part of the file format and must not change.
 """
 
 from __future__ import annotations
@@ -14,31 +14,31 @@ _FIELD = b'"given":'
 _MARK = b"\x01"
 """JSON never has this byte, so no caller's text can look like a packed list."""
 _ENTRY = rb'\{"id":"[0-9a-f-]{36}","version":[0-9]+\}'
-# Bytes that are no JSON may have the mark. It is then packed, too, so that they come back as they were.
+# Input that is not JSON may contain the marker byte. That byte is packed too, so that any input round-trips.
 _PLAIN = re.compile(rb"%s(\[%s(?:,%s)++\]|%s)" % (_FIELD, _ENTRY, _ENTRY, _MARK))
 _PACKED = re.compile(rb"%s%s([A-Za-z0-9+/=]*+);" % (_FIELD, _MARK))
 _DICTIONARY = b'","version":2},{"id":"","version":1}][{"id":"01","version":1},{"id":"01'
 _WINDOW = -11
-"""Deflate without a header, looking back 2 KiB."""
+"""Raw deflate (no header) with a 2 KiB window."""
 
 
 def pack_given(value: bytes) -> bytes:
-    """Return bytes as they are stored. If they were UTF-8, they still are."""
+    """Compress the `given` lists in a value. Valid UTF-8 stays valid UTF-8."""
     return _PLAIN.sub(_pack_list, value)
 
 
 def unpack_given(stored: bytes) -> bytes:
-    """Return the bytes that were stored. A damaged list stays as it is, so that they are no JSON."""
+    """Reverse `pack_given`. A corrupt list is left packed, so that the result fails to parse as JSON."""
     return _PACKED.sub(_unpack_list, stored) if _MARK in stored else stored
 
 
 def pack_row(text: str) -> str:
-    """Return the JSON of a row as it is stored."""
+    """Compress the `given` lists in a row's JSON."""
     return pack_given(text.encode()).decode() if '"given":' in text else text
 
 
 def unpack_row(stored: str) -> str:
-    """Return the JSON of a stored row. After an edit by hand, a row may be no text at all, and is returned as it is."""
+    """Reverse `pack_row`. A row that was edited by hand may not be a string, and is then returned unchanged."""
     return unpack_given(stored.encode()).decode() if "\x01" in str(stored) else stored
 
 

@@ -1,10 +1,10 @@
 """Ids that contain their slot: UUIDv8 of 48 bits of milliseconds, a 12-bit slot and 62 bits made from a secret.
 
-The id alone tells the partition, because some requests contain nothing else.
+The id alone determines the partition, because some requests contain nothing else to route by.
 
 1. `slot_of` hashes length-prefixed parts, so ("a", "bc") and ("ab", "c") differ.
 2. `partition_of` is slot modulo N, where N is a power of two up to 4096.
-3. `make_id` makes its random bits from the command's secret, so the same command log gives the same ids.
+3. `make_id` derives its random bits from the command's secret, so the same command log gives the same ids.
 4. `parse_id` accepts any notation of a UUID, and returns None if the text cannot be an id of mnemolog.
 """
 
@@ -55,7 +55,7 @@ def hmac_sha256(key: bytes, message: bytes) -> bytes:
 
 
 def keyed_sha256(key: bytes) -> Callable[[bytes], bytes]:
-    """Return `hmac_sha256` for one key. The part that depends only on the key is hashed once."""
+    """Return a function that computes `hmac_sha256` with this key. The padded key is hashed only once."""
     inner, outer = map(hashlib.sha256, _pad_key(key))
 
     def compute_mac(message: bytes) -> bytes:
@@ -87,7 +87,7 @@ def partition_of(slot: int, partitions: int) -> int:
 
 
 def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
-    """Return the n-th id that a command makes: `at` in µs, `secret` the command's 32 bytes (RFC 9562 §5.8)."""
+    """Return a command's n-th id (RFC 9562 §5.8). `at` is in µs, and `secret` is the command's 32 random bytes."""
     mac = hmac_sha256(secret, b"id" + n.to_bytes(4, "big"))
     # The variant takes two of these 64 bits.
     random = int.from_bytes(mac[:8], "big") >> 2
@@ -96,7 +96,7 @@ def make_id(at: int, slot: int, secret: bytes, n: int) -> str:
 
 
 def is_made_by(identifier: str, secret: bytes, n: int = 0) -> bool:
-    """Tell whether an id is the n-th one that the command with this secret made, at any time."""
+    """Return whether this is the n-th id of the command with this secret, ignoring the id's timestamp."""
     return identifier[_TIME_CHARACTERS:] == make_id(0, slot_in(identifier), secret, n)[_TIME_CHARACTERS:]
 
 
@@ -119,7 +119,7 @@ def slot_in(identifier: str) -> int:
 
 
 def time_in(identifier: str) -> int:
-    """Return when an id in canonical form was made, in µs, rounded down to the millisecond."""
+    """Return the timestamp of a canonical id, in µs, rounded down to the millisecond."""
     return int(identifier[:_TIME_CHARACTERS].replace("-", ""), 16) * 1_000
 
 
@@ -130,5 +130,5 @@ def command_id(tenant: str, principal: str, idempotency_key: str) -> str:
 
 
 def proposal_id(*parts: str) -> str:
-    """Return the command id of a worker's proposal. Equal proposals have the same id, so they count as one command."""
+    """Return the command id of a worker's proposal. Equal proposals get the same id, so they count as one command."""
     return str(uuid.uuid5(_COMMAND_NAMESPACE, "proposal" + length_prefixed(parts).hex()))

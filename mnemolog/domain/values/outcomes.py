@@ -13,7 +13,7 @@ from mnemolog.domain.values.records import Position
 
 
 class Reason(StrEnum):
-    """Why a command was refused. The HTTP API and other callers depend on these names."""
+    """Why a command was rejected. The HTTP API and other callers depend on these names."""
 
     NOT_FOUND = "not-found"
     KEY_TAKEN = "key-taken"
@@ -34,7 +34,7 @@ class Reason(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """A refusal. `detail` says what is wrong and what to do; `existing` is the id that already uses the key."""
+    """A rejection. `detail` says what is wrong and what to do; `existing` is the id that already uses the key."""
 
     reason: Reason
     detail: str
@@ -52,7 +52,7 @@ class Landed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """An acceptance. `repeated`: an earlier command with this id was accepted, so nothing was changed now."""
+    """An acceptance. `repeated` marks a retry: a command with this id was already accepted, so nothing changed."""
 
     facts: tuple[Landed, ...]
     repeated: bool = False
@@ -63,7 +63,7 @@ class Outcome:
     """The answer to a command. Reads that include `position` show its result.
 
     `source` is the position of the command in its log. Two commands with different contents may have the same id, and
-    each sender needs its own answer.
+    each sender needs its own outcome.
     """
 
     command: str

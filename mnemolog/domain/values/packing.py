@@ -1,4 +1,4 @@
-"""Divide items into lists of a limited size, without changing their order."""
+"""Split items into batches of a limited size, preserving their order."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator[list[T]]:
-    """Yield the items in order, in lists of at most this size; a larger item by itself."""
+    """Yield batches whose total `measure` is at most `size`, in order. An oversized item is a batch of its own."""
     piece: list[T] = []
     used = 0
     for item in items:
@@ -25,5 +25,5 @@ def pack(items: Iterable[T], size: int, measure: Callable[[T], int]) -> Iterator
 
 
 def take_within(items: Iterable[T], size: int, measure: Callable[[T], int]) -> list[T]:
-    """Return the first items that fit into this size, but at least one if there are any."""
+    """Return the first batch of `pack`: the leading items that fit into `size`, but at least one if there are any."""
     return next(pack(items, size, measure), [])

@@ -11,14 +11,14 @@ from typing import NamedTuple, Protocol, Self, TypeVar
 
 CONTROL_KEY = "position"
 INBOX_HEADER = "inbox-positions"
-"""The header of the control record that says how far the inbox has reached the partition."""
+"""The control record's header that says up to which inbox offsets the partition has received commands."""
 UNREADABLE_HEADER = "\udcff"
-"""Stands for the name of a header that is not UTF-8. No valid name decodes to it."""
+"""The placeholder for a header name that is not UTF-8. No valid name decodes to this value."""
 CLOCK_HEADER = "clock"
 _CLOCK_DIGITS = 17
 _SLOT_DIGITS = 4
 READ_BYTES = 16 << 20
-"""The most bytes that one read of a log returns, whatever its limit: several times the size of a command."""
+"""The byte count at which a log read stops, whatever its record limit: several times the size of a command."""
 
 
 class Position(NamedTuple):
@@ -36,7 +36,7 @@ class Position(NamedTuple):
 
     @property
     def packed(self) -> int:
-        """The position as one number, in the same order."""
+        """The position as a single integer that sorts in the same order."""
         return self.epoch << 40 | self.offset
 
     @classmethod
@@ -46,7 +46,7 @@ class Position(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read `epoch:offset`. Raises ValueError."""
+        """Parse `epoch:offset`. Raises ValueError."""
         epoch, offset = text.split(":")
         return cls(int(epoch), int(offset))
 
@@ -66,13 +66,13 @@ class CommandRecord:
 
     @property
     def clock(self) -> int | None:
-        """What the machine's clock showed (µs), if the log has noted that it was behind `time`."""
+        """The machine's wall clock (µs), if the log recorded that it was behind `time`; otherwise None."""
         text = self.headers.get(CLOCK_HEADER, "")
         return int(text) if text.isdecimal() and len(text) <= _CLOCK_DIGITS else None
 
 
 def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]:
-    """Return slot and id of the records that have both; other programs may write records without them."""
+    """Return (slot, command id) for each record that has both; other producers may write records without them."""
     return [
         (int(record.key), record.headers["ce_id"])
         for record in records
@@ -82,10 +82,10 @@ def identify_commands(records: Sequence[CommandRecord]) -> list[tuple[int, str]]
 
 @dataclass(frozen=True, slots=True)
 class FactRecord:
-    """A record of `memory.facts`: a fact, a null record (`value` None), or the control record (`CONTROL_KEY`).
+    """A record of `memory.facts`: a fact, a tombstone (`value` is None), or the control record (`CONTROL_KEY`).
 
-    `meant` is the fact from which the record was made, if that happened in this process. It saves readers the decoding,
-    and is not part of the record.
+    `meant` caches the decoded fact if this process created the record, so that readers can skip decoding. The field is
+    not stored.
     """
 
     key: str
@@ -96,7 +96,7 @@ class FactRecord:
 
     @property
     def completed(self) -> Position:
-        """The position up to which all commands are decided, according to this record; `START` for a null record."""
+        """The position up to which all commands are decided, according to this record; `START` for a tombstone."""
         if self.value is None:
             return START
         if self.key == CONTROL_KEY:
@@ -106,14 +106,14 @@ class FactRecord:
 
     @property
     def inbox_positions(self) -> str:
-        """The inbox's positions, if this is a control record that has some."""
+        """The header with the inbox positions if this is a control record that has it; otherwise empty."""
         return self.headers.get(INBOX_HEADER, "") if self.key == CONTROL_KEY else ""
 
 
 def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
-    """Tell whether a record of the fact topic was sent there by mistake. All readers pass over such a record.
+    """Return whether a record was sent to the fact topic by mistake. All readers skip such records.
 
-    Whatever has the key or the headers of a fact is no stray, however damaged the rest of it is.
+    A record with the key or the headers of a fact is never a stray, however corrupt the rest of it is.
     """
     stream, _, version = (key or b"").rpartition(b"@")
     if version.isdigit() and b"/" in stream:
@@ -124,7 +124,7 @@ def is_stray(key: bytes | None, headers: Iterable[tuple[str, object]]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class OutcomeRecord:
-    """A record of `memory.outcomes`. The key is the command id; `meant` is the outcome, as in `FactRecord`."""
+    """A record of `memory.outcomes`, keyed by command id. `meant` caches the decoded outcome, as in `FactRecord`."""
 
     key: str
     value: bytes
@@ -140,12 +140,12 @@ _Record = TypeVar("_Record", bound=_HasValue)
 
 
 def is_full_page(records: Sequence[_HasValue], limit: int) -> bool:
-    """Tell whether a read of a log ended at its limit or at `READ_BYTES`, so that there may be more."""
+    """Return whether a log read stopped at its limit or at `READ_BYTES`, so that more records may follow."""
     return len(records) >= limit or sum(len(record.value or b"") for record in records) >= READ_BYTES
 
 
 def page_of(records: Iterable[_Record], limit: int) -> list[_Record]:
-    """Return as many of the first records as one read returns, and consume no more of them."""
+    """Take records until `limit` or `READ_BYTES` is reached, without consuming the iterable any further."""
     page: list[_Record] = []
     size = 0
     for record in records:
@@ -166,13 +166,13 @@ class DeadLetter:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """Everything that one batch of commands writes. A log commits all of it or nothing.
+    """Everything that one batch of commands writes. A log commits it atomically.
 
-    `position` is the first command that is not decided yet, and `last` the id of the command before it. Both are in the
-    control record, which is written only if there are no `facts` to show the position, or if the sequencer asks for it
-    (`control`). `tombstones` are the keys of erased facts. `forget` names the commands that contained the erased data:
-    the embedded log overwrites them at once, and Kafka deletes them after the topic's retention time. The same goes
-    for the commands at the offsets `discard`: they have texts or names, but no fact leads an erasure to them.
+    `position` is the first undecided command, and `last` is the id of the command before it. Both go into the control
+    record, which is written only if no `facts` show the position, or if the sequencer sets `control`. `tombstones` are
+    the keys of erased facts. `forget` names the commands that contained the erased data: the embedded log overwrites
+    them at once, and Kafka deletes them after the topic's retention time. The commands at the offsets in `discard` are
+    removed in the same way: they contain texts or names, but have no fact through which an erasure could find them.
     `inbox_positions` go into the control record of a log that has an inbox.
     """
 

@@ -24,14 +24,16 @@ _LATER_FIELDS = frozenset({"signers", "authorities", "unique_ids", "learning", "
 
 @dataclass(frozen=True)
 class Rules:
-    """`window_time` is in µs, `default_ttl` and `grace` in seconds; `tokens` names the rule that counts tokens.
+    """The settings that decisions depend on. `window_time` is in µs; `default_ttl` and `grace` are in seconds.
 
-    `grace`: how long soft-deleted data is kept before it may be erased. `signers`: the tenants, with their subscribers,
-    whose commands must be signed, or `*` for all. `authorities`: the public keys (hex) whose grants are valid.
-    `unique_ids`: a command is refused if its new id already exists; older logs contain such facts.
-    `learning`: new messages are marked for the worker that learns from idle conversations.
-    `relearning`: messages become unread when their memories go with another message, and learned memories follow one
-    another by the time of their messages; older logs were decided without it.
+    - `tokens`: the name of the rule that counts tokens.
+    - `grace`: how long soft-deleted data is kept before it may be erased.
+    - `signers`: the tenants (and their subscribers) whose commands must be signed, or `*` for all.
+    - `authorities`: the public keys (hex) whose grants are valid.
+    - `unique_ids`: reject a command whose new id already exists. Older logs contain such duplicates.
+    - `learning`: flag new messages for the worker that learns from idle conversations.
+    - `relearning`: mark messages unread when their memories are removed with another message, and order learned
+      memories by the timestamps of their messages. Older logs were decided without this rule.
     """
 
     never_allowed: bool = False
@@ -58,13 +60,13 @@ class Rules:
     def must_sign(self, tenant: str) -> bool:
         """Tell whether a tenant's commands must be signed.
 
-        A subscriber (`provider/label`) must if its provider must.
+        A subscriber (`provider/label`) inherits the requirement from its provider.
         """
         return not {EVERY_TENANT, tenant, tenant.partition("/")[0]}.isdisjoint(self.signers)
 
 
 def count_tokens(content: str, rule: str) -> int:
-    """Return the number of tokens of a text by a named rule.
+    """Count a text's tokens by a named rule. Raises ValueError for an unknown rule.
 
     `utf8-quarter.v1`: a quarter of its UTF-8 bytes, rounded up.
 

@@ -2,7 +2,7 @@
 
 1. A command has a `target` (what it is about, and who asks) and `parts` (the items that the caller sent). The digest of
    a fact covers exactly one part, so a part contains only what the caller sent.
-2. Commands refuse unknown fields, so that a misspelt one is noticed. Facts ignore them, so that old code can read facts
+2. Commands reject unknown fields, so that a typo is noticed. Facts ignore them, so that old code can read facts
    with new fields.
 3. A missing field is not the same as null: `dump_given` returns exactly the fields that were given.
 """
@@ -19,7 +19,7 @@ NAME_LIMIT = 4_096
 ID_LIMIT = 128
 TENANT_LIMIT = 256
 _Model = TypeVar("_Model", bound=BaseModel)
-_LAST_EXPIRY = from_text("2200-01-01T00:00:00Z")  # its microseconds are exact as a double
+_LAST_EXPIRY = from_text("2200-01-01T00:00:00Z")  # still exact as a double, in µs
 
 
 def _refuse_blank(text: str) -> str:
@@ -33,23 +33,23 @@ Name = Annotated[str, Field(min_length=1, max_length=NAME_LIMIT), AfterValidator
 """A name that the caller chooses: agent, invoker, message group, participant, user."""
 
 Id = Annotated[str, Field(min_length=1, max_length=ID_LIMIT)]
-"""An id made by mnemolog. One in a wrong format is not an error: nothing has this id."""
+"""An id made by mnemolog. A malformed id passes validation, and is then not found."""
 
 
 def _check_instant(text: str) -> str:
     try:
         from_text(text)
-    except ValueError:  # Its message quotes the text, and a dead letter would keep that beyond an erasure.
+    except ValueError:  # The original message quotes the input, which a dead letter would keep after an erasure.
         message = "must be a time in ISO 8601, like 2026-11-18T12:26:40Z"
         raise ValueError(message) from None
     return text
 
 
 Instant = Annotated[str, Field(max_length=40), AfterValidator(_check_instant)]
-"""An ISO-8601 time, stored as it was given; without a time zone it is UTC."""
+"""An ISO-8601 timestamp, stored as given; without a time zone it is UTC."""
 
 FROM_LOG = "from the log"
-"""The context in which a stored command is validated. It is accepted as the release that stored it did."""
+"""The validation context for stored commands. It skips checks that the release which stored a command lacked."""
 
 
 def _check_writable(text: str, info: ValidationInfo) -> str:
@@ -60,7 +60,7 @@ def _check_writable(text: str, info: ValidationInfo) -> str:
 
 
 StoredInstant = Annotated[Instant, AfterValidator(_check_writable)]
-"""A time that is stored and shown again, for which it must exist in UTC."""
+"""A timestamp that is stored and displayed again, so it must be representable in UTC."""
 
 
 def _check_expiry(text: str) -> str:
@@ -92,9 +92,9 @@ Sender = Literal["agent", "admin", "server"]
 
 
 class Command(BaseModel):
-    """A request to change something; it is accepted or refused as a whole.
+    """A request to change something, accepted or rejected as a whole.
 
-    `SENDER` says who may publish it besides the server: any agent, or only a tenant's admin, or nobody.
+    `SENDER` says who may publish the command besides the server: any agent, only a tenant's admin, or nobody.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
@@ -112,19 +112,19 @@ class Payload(BaseModel):
 
 
 def validate(kind: type[_Model], fields: object, context: str | None = None) -> _Model:
-    """Return a model from JSON values. Raises ValidationError."""
+    """Validate JSON values into a model. Raises ValidationError."""
     # The same as `model_validate`, but without its many default arguments: it is called for each command and fact.
     model: _Model = kind.__pydantic_validator__.validate_python(fields, context=context)
     return model
 
 
 def dump_given(model: BaseModel) -> dict[str, Any]:
-    """Return the fields that were given, in the order of their declaration."""
+    """Dump only the fields that were explicitly set, in declaration order."""
     # The same as `model_dump`, but without its many default arguments: it is called several times for each fact.
     fields: dict[str, Any] = model.__pydantic_serializer__.to_python(model, exclude_unset=True)
     return fields
 
 
 def nonempty(**fields: Any) -> dict[str, Any]:
-    """Return the fields that have a true value, so that the others are not written."""
+    """Return only the truthy fields, so that empty ones are not written."""
     return {name: value for name, value in fields.items() if value}

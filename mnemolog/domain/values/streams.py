@@ -1,6 +1,6 @@
-"""Streams and their names: `{tenant}/{kind}/{id}`. As the tenant is part of it, an id of another tenant is not found.
+"""Stream names: `{tenant}/{kind}/{id}`. The name includes the tenant, so another tenant's id is never found.
 
-A tenant may be `provider/subscriber`. Kinds and ids contain no slash, so a name is read from its end.
+A tenant may be `provider/subscriber`. Kinds and ids contain no slash, so a name is parsed from the right.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Literal, get_args
 StreamKind = Literal["space", "session", "memory", "group", "owner", "person"]
 Single = Literal["policy", "access", "budget"]
 SINGLETONS = frozenset(get_args(Single))
-"""The kinds of which a tenant has one stream. They name no person, and are never erased."""
+"""The stream kinds of which each tenant has exactly one. These streams name no person, and are never erased."""
 
 
 def stream(tenant: str, kind: StreamKind, identifier: str) -> str:
@@ -43,5 +43,5 @@ def own_id(name: str) -> str:
 
 
 def fact_key(name: str, version: int) -> str:
-    """Return the key of a fact. It is unique, so compaction never removes a fact because of another one."""
+    """Return a fact's record key. The key is unique, so compaction never drops one fact in favour of another."""
     return f"{name}@{version}"

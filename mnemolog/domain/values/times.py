@@ -1,4 +1,4 @@
-"""Times: microseconds since 1970 UTC inside, ISO-8601 text with exactly six decimals and `Z` outside.
+"""Timestamps: microseconds since 1970 UTC internally; externally, ISO-8601 with exactly six decimals and `Z`.
 
 Both SDKs can represent microseconds without loss, but nothing finer.
 """
@@ -18,13 +18,13 @@ LAST_TIME = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MICROSECOND
 
 
 def clamp_time(at: int) -> int:
-    """Return the nearest time that `to_text` can write: one in the years 1 to 9999 of UTC."""
+    """Clamp a timestamp to the range that `to_text` can format: the years 1 to 9999 in UTC."""
     return min(max(at, FIRST_TIME), LAST_TIME)
 
 
-@lru_cache(16)  # a fact's time is written again in its outcome
+@lru_cache(16)  # a fact's timestamp is formatted again for its outcome
 def to_text(at: int) -> str:
-    """Return a time as `2026-11-18T12:26:40.123000Z`."""
+    """Format a timestamp as `2026-11-18T12:26:40.123000Z`."""
     seconds, micros = divmod(at, SECOND)
     return f"{_format_second(seconds)}.{micros:06d}Z"
 
@@ -35,11 +35,11 @@ def _format_second(seconds: int) -> str:
 
 
 def from_datetime(moment: datetime) -> int:
-    """Return the time of a datetime; one without a time zone is UTC."""
+    """Convert a datetime to a timestamp in µs; a naive datetime is taken as UTC."""
     aware = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
     return (aware - _EPOCH) // _MICROSECOND
 
 
 def from_text(text: str) -> int:
-    """Return the time of an ISO-8601 text. Raises ValueError if it is not valid."""
+    """Parse ISO-8601 into a timestamp in µs. Raises ValueError."""
     return from_datetime(datetime.fromisoformat(text))

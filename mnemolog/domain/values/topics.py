@@ -1,6 +1,6 @@
 """The topics and their settings. Topics are created from this list, and the documentation is generated from it.
 
-Settings have Kafka's names and values. They replace a broker's defaults, which could lose data:
+Settings have Kafka's names and values. They override a broker's defaults, which could lose data:
 
 1. `kept_by`: with other values, records are lost or misread. Workers refuse to use a topic that differs here.
 2. The other `settings` ensure that erased data is physically deleted in time.
@@ -24,19 +24,19 @@ _HOUR_MS = 3_600_000
 _DAY_MS = 24 * _HOUR_MS
 _MAX_MESSAGE_BYTES = 8 << 20
 LARGEST_REQUEST = _MAX_MESSAGE_BYTES - 4_096
-"""The most bytes that a producer may send at once; the rest of a topic's limit is for the records' overhead."""
+"""The maximum size of a produce request; the rest of a topic's limit is left for record overhead."""
 
 
 _ESSENTIAL_SETTINGS = frozenset({"cleanup.policy", "message.timestamp.type"})
 _ADVISED: Mapping[str, str] = {
     "compression.type": "uncompressed",  # publishers may not have the library for a broker's codec
-    "message.timestamp.type": "LogAppendTime",  # Kafka refuses records whose writer's clock is an hour ahead
+    "message.timestamp.type": "LogAppendTime",  # Kafka rejects records if the producer's clock is an hour ahead
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """A topic: `settings` and `advised` are Kafka's, times in milliseconds."""
+    """A topic. `settings` and `advised` are Kafka topic configuration, with durations in milliseconds."""
 
     name: str
     key: str
@@ -46,11 +46,11 @@ class Topic:
     settings: Mapping[str, str]
     advised: Mapping[str, str] = field(default_factory=lambda: _ADVISED)
     optional: bool = False
-    """Whether a deployment works without it."""
+    """Whether a deployment works without this topic."""
 
     @property
     def kept_by(self) -> Mapping[str, str]:
-        """The settings without which records are lost or have wrong times."""
+        """The settings without which records are lost or have wrong timestamps."""
         return {name: value for name, value in self.settings.items() if name in _ESSENTIAL_SETTINGS}
 
 

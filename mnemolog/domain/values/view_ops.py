@@ -1,14 +1,13 @@
-"""The operations that a view sends to a store. They can be repeated safely.
+"""The idempotent operations that a view sends to a store.
 
-A view does not know the previous state, because neither updates nor `Erased` contain it. So:
-
-1. `Put` merges fields into the row with its key, and creates the row if it is missing.
-2. `Rank` puts the row into one index of a family, and removes it from its former one. `Rescore` moves the row within
-   its index, and does nothing if it is in none; updates need this because they name a memory, but not its owner.
-   For the same reason `Move` takes the row to other indexes by the beginning of their names.
-3. `Unrank` removes the row from a family; `Drop` deletes it, and removes it from all families.
+A view does not know a row's previous state, because neither updates nor `Erased` contain it. So:
+1. `Put` is an upsert: it merges fields into the row with its key, and creates the row if it is missing.
+2. `Rank` puts the row into one index of a family, and removes it from its former index. `Rescore` moves the row within
+   its index, and does nothing if the row is in none; updates need this because they name a memory, but not its owner.
+   For the same reason, `Move` selects the row's indexes by name prefix.
+3. `Unrank` removes the row from a family; `Drop` deletes the row, and removes it from all families.
 4. There is no increment: a count is the number of rows in an index.
-5. `Append` concerns no row: it extends a list of fact offsets (`fact_lists`).
+5. `Append` touches no row: it extends a list of fact offsets (`fact_lists`).
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ class Put(NamedTuple):
 
 
 class Rank(NamedTuple):
-    """Put the row `key` into the index `into` with `score`; it is in only one index of a `family`."""
+    """Put the row `key` into the index `into` with `score`. A row is in at most one index of a `family`."""
 
     key: str
     family: str
@@ -42,14 +41,14 @@ class Rescore(NamedTuple):
 
 
 class Move(NamedTuple):
-    """Move the row `key`, with its scores, from each index whose name begins with `old` to the one with `new`."""
+    """Move the row `key`, with its scores, from each index with the name prefix `old` to its counterpart in `new`."""
 
     key: str
     old: str
     new: str
 
     def rename(self, index: str) -> str:
-        """Return the index that a row of this one is in afterwards."""
+        """Return the index name with the prefix `old` replaced by `new`; other names are returned unchanged."""
         return self.new + index.removeprefix(self.old) if index.startswith(self.old) else index
 
 
@@ -67,7 +66,7 @@ class Drop(NamedTuple):
 
 
 class Append(NamedTuple):
-    """Add the rising `offsets` of facts in this batch to the list `key`."""
+    """Add the ascending `offsets` of facts in this batch to the list `key`."""
 
     key: str
     offsets: Sequence[int]
