@@ -1,1 +1,1 @@
-"""One module for each kind of thing that has a history, with its commands, facts and decisions."""
+"""The aggregates: one module for each kind of entity, with its commands, facts and decisions."""

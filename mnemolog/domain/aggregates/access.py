@@ -3,8 +3,8 @@
 As facts they reach every gateway, survive the loss of a view, and have a history that can be audited.
 
 1. Secrets are random, shown once, and stored as SHA-256; of a key only the public half is stored.
-2. These facts are never erased, so they should hold no person's name. A token made by `token_of` carries the name of
-   its user itself; its fact holds a hash, from which only somebody who knows the name can tell whose token it is.
+2. These facts are never erased, so they should hold no person's name. A token made by `token_of` embeds its user's
+   name; its fact holds only a hash, which identifies the user only to somebody who already knows the name.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 PublicKey = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Label = Annotated[str, Field(pattern=r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")]
 Microseconds = Annotated[int, Field(ge=0)]
-"""The time (µs) from which a credential is no longer valid."""
+"""The timestamp (µs) at which a credential expires."""
 Right = Literal["person", "program", "auditor", "admin", "eraser"]
-"""What a credential may do: a person's works on that person's memories, a program's on those of all people.
+"""A credential's permission: `person` covers one person's memories, and `program` the memories of all people.
 
 An auditor reads the past, an admin sets the retention policy, an eraser erases the whole tenant.
 """
@@ -41,7 +41,7 @@ RIGHTS: frozenset[Right] = frozenset(get_args(Right))
 
 
 class NewClientTarget(Target):
-    """The client's id and the hash of its secret. Both are made for the caller, or the caller chooses them."""
+    """The client's id and the hash of its secret. Both are either generated or chosen by the caller."""
 
     client: CredentialId
     secret_sha256: Sha256
@@ -80,7 +80,7 @@ class KeyTarget(Target):
 
 
 class NewClient(Part):
-    """What a client may do. With `identity_zone` the token request's host names a subscriber tenant."""
+    """A new client's permissions. With `identity_zone`, the token request's host names a subscriber tenant."""
 
     identity_zone: Label | None = None
     subscribers: list[Label] | None = None
@@ -219,13 +219,13 @@ SECRET_BYTES = 32
 
 
 def encode_secret(entropy: bytes) -> str:
-    """Return random bytes as a secret. It never begins with a dash, which a command line would take for an option."""
+    """Encode random bytes as a secret. It never begins with a dash, which a command line would take for an option."""
     secret = urlsafe_b64encode(entropy).decode().rstrip("=")
     return f"_{secret[1:]}" if secret.startswith("-") else secret
 
 
 def token_of(secret: str, user: str) -> str:
-    """Return a token that contains its user's name after a secret; the secret has no dot."""
+    """Build a token from a secret, a dot and the user's name in base64. The secret must not contain a dot."""
     return f"{secret}.{urlsafe_b64encode(user.encode()).decode().rstrip('=')}"
 
 
@@ -240,7 +240,7 @@ def user_in(token: str) -> str | None:
 
 
 def user_mark(token: str, user: str) -> str:
-    """Return the hash that a token's fact contains for its user; it is equal only for the same token and name."""
+    """Return the hash of a token id and a user's name, which the token's fact stores in place of the name."""
     return sha256(f"{token}\n{user}".encode()).hexdigest()
 
 
@@ -259,7 +259,7 @@ def client_rights(roles: Iterable[str], *, admin: bool) -> frozenset[Right]:
 
 
 def token_rights(user: str | None, roles: Iterable[str]) -> frozenset[Right]:
-    """Return the rights of an API token: a person's with a user, a program's without a user and roles."""
+    """Return an API token's rights: its roles, plus `person` if it has a user; `program` if it has neither."""
     right_names = {*roles} - {"person"} if user is None else {"person", *roles} - {"program"}
     return frozenset(right for right in RIGHTS if right in (right_names or {"program"}))
 
@@ -289,7 +289,7 @@ def evolve(reader: StateReader, state: AccessState | None, fact: Fact, delta: De
 
 
 def credential_mark(reader: StateReader, payload: Payload) -> bytes:
-    """Return the mark of the credential that a fact is about, empty for other facts."""
+    """Return the mark (keyed hash) of the credential that a fact is about; empty for other facts."""
     if not payload.TYPE.startswith("access."):  # called for every fact, and very few are about a credential
         return b""
     match payload:
@@ -310,7 +310,7 @@ _CredentialCommand = CreateClient | RevokeClient | CreateToken | RevokeToken | C
 
 
 def target_mark(reader: StateReader, command: _CredentialCommand) -> bytes:
-    """Return the mark of the credential that a command is about; a repeated command must be about the same one."""
+    """Return the mark of the credential that a command targets. A retry must target the same credential."""
     match command:
         case CreateClient(target=target) | RevokeClient(target=target):
             return reader.mark("client", target.client)
@@ -321,7 +321,7 @@ def target_mark(reader: StateReader, command: _CredentialCommand) -> bytes:
 
 
 def create_client(reader: StateReader, context: DecisionContext, command: CreateClient) -> Decision:
-    """A client id is unique among the tenant's live clients."""
+    """Create a client; reject an id that a live client of the tenant already has."""
     target = command.target
     if target.client in _get_state(reader, context).clients:
         return Rejected(Reason.KEY_TAKEN, "a client with this id exists; revoke it first or choose another id")
@@ -330,14 +330,14 @@ def create_client(reader: StateReader, context: DecisionContext, command: Create
 
 
 def revoke_client(reader: StateReader, context: DecisionContext, command: RevokeClient) -> Decision:
-    """Only what is valid can be revoked."""
+    """Revoke a client; reject an unknown or already revoked id as not found."""
     if command.target.client not in _get_state(reader, context).clients:
         return Rejected(Reason.NOT_FOUND, "there is no client with this id")
     return [_make_draft(context, ClientRevoked(client=command.target.client))]
 
 
 def create_token(reader: StateReader, context: DecisionContext, command: CreateToken) -> Decision:
-    """A token id is unique among the tenant's live tokens."""
+    """Create a token; reject an id that a live token of the tenant already has."""
     target = command.target
     if target.token in _get_state(reader, context).tokens:
         return Rejected(Reason.KEY_TAKEN, "a token with this id exists")
@@ -346,14 +346,14 @@ def create_token(reader: StateReader, context: DecisionContext, command: CreateT
 
 
 def revoke_token(reader: StateReader, context: DecisionContext, command: RevokeToken) -> Decision:
-    """Only what is valid can be revoked."""
+    """Revoke a token; reject an unknown or already revoked id as not found."""
     if command.target.token not in _get_state(reader, context).tokens:
         return Rejected(Reason.NOT_FOUND, "there is no token with this id")
     return [_make_draft(context, TokenRevoked(token=command.target.token))]
 
 
 def create_key(reader: StateReader, context: DecisionContext, command: CreateKey) -> Decision:
-    """A key id is unique among the tenant's live keys; no key is an operator's, a worker's or a gateway's actor."""
+    """Register a key; reject the id of a live key, and an actor reserved for operators, workers or gateways."""
     target, (part,) = command.target, command.parts
     if target.key in _get_state(reader, context).keys:
         return Rejected(Reason.KEY_TAKEN, "a key with this id exists")
@@ -363,7 +363,7 @@ def create_key(reader: StateReader, context: DecisionContext, command: CreateKey
 
 
 def revoke_key(reader: StateReader, context: DecisionContext, command: RevokeKey) -> Decision:
-    """Only what is valid can be revoked."""
+    """Revoke a key; reject an unknown or already revoked id as not found."""
     if command.target.key not in _get_state(reader, context).keys:
         return Rejected(Reason.NOT_FOUND, "there is no key with this id")
     return [_make_draft(context, KeyRevoked(key=command.target.key))]

@@ -21,13 +21,13 @@ _MOST_TOKENS = 2**53 - 1
 
 
 class Cost(Part):
-    """What a language model has charged."""
+    """The tokens that a language model has charged."""
 
     tokens: Annotated[int, Field(ge=1, le=_MOST_TOKENS)]
 
 
 class SpendTokens(Command):
-    """Add to the tokens that learning has cost today. Proposed by whoever has asked the model."""
+    """Add to the tokens that learning has cost today. Proposed by the process that called the model."""
 
     TYPE: ClassVar[str] = "budget.spend-tokens.v1"
     target: Tenant
@@ -35,7 +35,7 @@ class SpendTokens(Command):
 
 
 class TokensSpent(Payload):
-    """Learning has cost `tokens`, and with them `total` on this `day`, which is counted from 1970."""
+    """Learning has spent `tokens`, which brings the sum for `day` (in days since 1970) to `total`."""
 
     TYPE: ClassVar[str] = "budget.tokens-spent.v1"
     tokens: int
@@ -51,7 +51,7 @@ def evolve(reader: StateReader, state: BudgetState | None, fact: Fact, delta: De
 
 
 def spend(reader: StateReader, context: DecisionContext, command: SpendTokens) -> Decision:
-    """Add the tokens to today's. It is never refused, because they are spent already."""
+    """Add the tokens to today's total. This is never rejected, because the tokens are already spent."""
     name = name_singleton(context.tenant, "budget")
     stream_state = reader.stream(name)
     day = context.at // DAY

@@ -1,7 +1,7 @@
-"""Store what a person's export has, with the facts that the original had.
+"""Import the memories and messages of a person's export, recreating their original facts.
 
-No other command can store a message as withdrawn, or a memory as learned or undone, in the step that adds it. Each part
-becomes one fact. The sender chooses the ids, because a replaced memory names a successor that is stored after it.
+No other command can store a message as withdrawn, or a memory as learned or undone, in the same step that adds it. Each
+part becomes one fact. The sender chooses the ids, because a replaced memory names a successor that is stored later.
 """
 
 from __future__ import annotations
@@ -127,8 +127,8 @@ CHANGE_FACTS: dict[str, type[Payload]] = {
 class ImportStep(Part):
     """One fact about the memory or message `id`.
 
-    `expected`: the version of a memory that is stored already. `sources`: messages that must be neither erased nor
-    withdrawn, because the memory would have gone with them.
+    `expected`: the version that an already stored memory must have. `sources`: messages that must be neither erased nor
+    withdrawn, because the memory would have been removed with them.
     """
 
     id: Id
@@ -146,7 +146,7 @@ class ImportRecords(Command):
 
 
 def import_records(reader: StateReader, context: DecisionContext, command: ImportRecords) -> Decision:
-    """Write one fact for each step."""
+    """Draft one fact for each step; reject the whole command if a step fails or a key would be taken twice."""
     importer = _RecordImporter(reader, context, command.target)
     drafts = []
     for nth, step in enumerate(command.parts):
@@ -167,17 +167,17 @@ def is_in_slot(context: DecisionContext, identifier: str) -> bool:
 
 
 def reject_used_id(identifier: str) -> Rejected:
-    """Return the rejection for an id that cannot name a new thing."""
+    """Return the rejection for an id that cannot be used for a new entity."""
     return Rejected(Reason.VERSION_MISMATCH, "this id is in use, was erased, or is of another slot", identifier)
 
 
 def dump_fields(change: Part) -> dict[str, Any]:
-    """Return the fields of a change that its fact has, too."""
+    """Return the fields of a change that also belong in its fact."""
     return {name: value for name, value in dump_given(change).items() if name not in {"change", "learner", "sequence"}}
 
 
 class _RecordImporter:
-    """Keeps what the steps so far have changed."""
+    """Drafts the facts of an import, tracking the changes of earlier steps that the state does not have yet."""
 
     def __init__(self, reader: StateReader, context: DecisionContext, target: memory.Owner) -> None:
         self._reader = reader
@@ -241,7 +241,10 @@ class _RecordImporter:
         return Draft(name, identifier, memory.MemoryAdded(agent=agent, invoker=invoker, **fields))
 
     def _make_room(self, origin: Origin) -> bool:
-        """Count a memory in its piece and lineage, each of which one command must be able to erase."""
+        """Count a memory towards its piece and its lineage; return False if either is full or in another slot.
+
+        The limits ensure that one command can erase a whole piece or lineage.
+        """
         if not all(is_in_slot(self._context, name.partition(".")[0]) for name in (origin.piece, origin.lineage)):
             return False
         limits = {
@@ -277,7 +280,7 @@ class _RecordImporter:
         return Draft(name, message.entry(identifier), payload)
 
     def _find_end(self, conversation: message.Conversation, first: str) -> tuple[str, int]:
-        """Return a conversation's stream and its next number. A new one is named after its `first` message."""
+        """Return a conversation's stream and next message number. A new stream is named after the `first` message."""
         name = message.group_of(self._reader, self._context, conversation) or stream(
             self._context.tenant, "group", first
         )

@@ -1,7 +1,7 @@
-"""Store what a language model has learned from a piece of a conversation: all of it, or nothing.
+"""Store, atomically, the memories that a language model has learned from a piece of a conversation.
 
-The command carries the model's result, so a replay never asks a model. It is refused if anything that the model saw has
-changed meanwhile. A piece is named after its first message.
+The command carries the model's result, so a replay never calls a model. The command is rejected if anything that the
+model saw has changed in the meantime. A piece is named after its first message.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from mnemolog.domain.values.streams import own_id, stream
 from mnemolog.domain.values.times import from_text
 
 SENTENCE_LIMIT = 100
-"""The most memories of a piece, so that one command can erase them all."""
+"""The maximum number of memories from one piece, so that one command can erase them all."""
 
 
 class Piece(message.Conversation):
     """The messages that a model has read, and the tokens that this cost.
 
-    `context`: earlier messages that it was shown with them. `failed`: it gave no valid answer. `partly`: a part of the
-    text was not learned, so the messages may be read again.
+    `context`: earlier messages shown to the model as context. `failed`: the model gave no valid answer. `partly`: a
+    part of the text was not learned, so the messages may be read again.
     """
 
     messages: Annotated[list[Id], Field(min_length=1, max_length=PIECE_LIMIT)]
@@ -39,7 +39,7 @@ class Piece(message.Conversation):
 
 
 class EarlierSentence(Part):
-    """The position of an earlier part of the same command, and whether a sentence `repeats` it."""
+    """A reference to an earlier part of the same command, by index. `repeats`: both sentences say the same."""
 
     part: Annotated[int, Field(ge=0)]
     repeats: bool = False
@@ -48,8 +48,8 @@ class EarlierSentence(Part):
 class Sentence(Part):
     """A new memory, the messages that support it, and when they were said.
 
-    It joins the lineage of the current memory that it `replaces`; `repeats` is a member that says the same. Or it joins
-    that of the sentence which it `follows`.
+    The memory joins the lineage of the current memory that it `replaces`, or of the sentence that it `follows`.
+    `repeats` is a member of the lineage that says the same.
     """
 
     content: Annotated[str, Field(min_length=1)]
@@ -61,7 +61,7 @@ class Sentence(Part):
 
 
 class Learn(Command):
-    """Add the memories that were learned from some messages, retire what they outdate, and mark the messages read."""
+    """Add the memories learned from some messages, retire the memories they outdate, and mark the messages read."""
 
     TYPE: ClassVar[str] = "message.learn.v1"
     target: Piece
@@ -84,7 +84,10 @@ class Learn(Command):
 
 
 def learn(reader: StateReader, context: DecisionContext, command: Learn) -> Decision:
-    """Decide on a piece. Of two commands about the same message, the second is refused."""
+    """Add a piece's memories and mark its messages read; reject it if a message or a replaced memory has changed.
+
+    So of two commands about the same message, the second is rejected.
+    """
     piece = command.target
     group = message.group_of(reader, context, piece)
     if group is None or not readings.can_read(reader, context, group, piece.messages, piece.context):
@@ -102,7 +105,7 @@ def learn(reader: StateReader, context: DecisionContext, command: Learn) -> Deci
 
 
 def _add_memories(reader: StateReader, context: DecisionContext, command: Learn, piece_name: str) -> list[Draft]:
-    """Return the new memories, and the facts that put each into its place in a lineage."""
+    """Draft the new memories, followed by the facts that link them into their lineages."""
     piece = command.target
     additions: list[Draft] = []
     states: list[MemoryState] = []
@@ -137,7 +140,7 @@ def _add_memories(reader: StateReader, context: DecisionContext, command: Learn,
 
 
 def _make_member(reader: StateReader, context: DecisionContext, sentence: Sentence, nth: int) -> MemoryState:
-    """Return what a lineage needs to know of a new memory, which begins one of its own."""
+    """Return the lineage fields of a new memory's state. The memory starts as the root of its own lineage."""
     known_since = from_text(sentence.created) if sentence.created else max(context.at, reader.slot(context.slot).last)
     return MemoryState(lineage=context.new_id(nth), known=known_since)
 
@@ -145,7 +148,7 @@ def _make_member(reader: StateReader, context: DecisionContext, sentence: Senten
 def _join(
     context: DecisionContext, members: dict[str, MemoryState], root: str, new: MemoryState, repeats: str | None
 ) -> MemoryState:
-    """Return a new memory as a member of the lineage `root`. If that is full, the memory keeps its own."""
+    """Return a new memory's state as a member of the lineage `root`. If that lineage is full, it keeps its own."""
     original = members.get(stream(context.tenant, "memory", repeats)) if repeats else None
     return new._replace(
         lineage=root if len(members) < lineage.LINEAGE_LIMIT else new.lineage,
@@ -155,7 +158,11 @@ def _join(
 
 
 def _retire_earlier(root: str, members: dict[str, MemoryState]) -> list[Draft]:
-    """Settle a lineage. No replacement leads into or out of a full one: that memory is erased after the grace."""
+    """Draft the facts that retire the superseded members of a lineage.
+
+    A replacement never links a full lineage to a memory outside it. The superseded memory is instead retired as
+    `removed`, and so erased after the grace period.
+    """
     drafts = []
     for draft in lineage.settle(lineage.sort_members(members)):
         successor = draft.payload.by if isinstance(draft.payload, MemoryRetired) else None

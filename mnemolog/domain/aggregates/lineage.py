@@ -3,10 +3,11 @@
 Each member that is neither undone nor erased is replaced by the next such member. Every decision that changes a member
 ends with `settle_lineages`, so members can be undone, brought back and erased in any order.
 
-Members follow one another by the time of their messages, not of their learning. One whose successor says the same has
-the reason `repeated`. So each conversation has its own copy of a fact, which stays when another conversation goes.
+Members are ordered by the timestamps of their messages, not by when they were learned. A member whose successor says
+the same is retired as `repeated`. So each conversation has its own copy of a fact, which stays when another
+conversation is erased.
 
-A pin passes to the member that becomes current: to a new successor, and back when that is undone or erased.
+A pin passes to the member that becomes current: to a new successor, and back when the successor is undone or erased.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from mnemolog.domain.aggregates.state import Draft, MemoryState, StateReader
 from mnemolog.domain.values.streams import own_id
 
 LINEAGE_LIMIT = 200
-"""The most members, so that one command can erase them all."""
+"""The maximum number of members, so that one command can erase them all."""
 
 Changed = Mapping[str, MemoryState | None]
-"""By stream, the states of memories after a decision's drafts; None for those that it erases."""
+"""The states of memories after a decision's drafts, by stream; None for a memory that the decision erases."""
 
 
 def read_members(reader: StateReader, lineage: str) -> dict[str, MemoryState]:
@@ -32,20 +33,20 @@ def read_members(reader: StateReader, lineage: str) -> dict[str, MemoryState]:
 
 
 def sort_members(members: Mapping[str, MemoryState]) -> dict[str, MemoryState]:
-    """Return members, which come in the order of their learning, in that of their messages."""
-    if not any(state.late for state in members.values()):  # also where older rules have ignored the times
+    """Sort members by the timestamps of their messages. The input must be in the order in which they were learned."""
+    if not any(state.late for state in members.values()):  # also for logs whose rules ignored the timestamps
         return dict(members)
     return dict(sorted(members.items(), key=lambda member: member[1].known))
 
 
 def has_successor(members: Mapping[str, MemoryState], name: str) -> bool:
-    """Tell whether a later member is not undone."""
+    """Tell whether the member `name` is followed by a member that is not undone."""
     later_states = list(members.values())[list(members).index(name) + 1 :] if name in members else ()
     return any(state.retired != "undone" for state in later_states)
 
 
 def find_predecessors(members: Mapping[str, MemoryState], name: str) -> list[str]:
-    """Return the members that one has replaced, directly or not, newest first."""
+    """Return the members that `name` has replaced, directly or transitively, newest first."""
     chain = [name]
     for member, state in reversed(list(members.items())):
         if state.retired in memory.SUPERSEDED and state.successor == own_id(chain[-1]):
@@ -54,9 +55,9 @@ def find_predecessors(members: Mapping[str, MemoryState], name: str) -> list[str
 
 
 def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
-    """Yield the facts that bring one lineage in order. What a caller has edited or restored is never retired.
+    """Yield the facts that retire each member of a lineage in favour of the next, and restore the last member.
 
-    A member that comes back is `pinned`, or not.
+    A memory that a caller has edited or restored is never retired. A restored member gets the pin state `pinned`.
     """
     standing = [(name, state) for name, state in members.items() if state and state.retired != "undone"]
     successors = [own_id(name) for name, _ in standing[1:]]
@@ -74,7 +75,7 @@ def settle(members: Changed, *, pinned: bool = False) -> Iterator[Draft]:
 
 
 def settle_lineages(reader: StateReader, changed: Changed) -> Sequence[Draft]:
-    """Return the facts that bring the lineages of changed memories in order."""
+    """Run `settle` on the lineage of each changed memory, and return the resulting facts."""
     lineages = dict.fromkeys(state.lineage for name in changed if (state := memory.live(reader, name)))
     drafts: list[Draft] = []
     for lineage in lineages:

@@ -1,15 +1,15 @@
-"""Commands by which workers and agents carry out a lifecycle: due strategies, expired records, restored deletions.
+"""Lifecycle commands from workers and agents: run due strategies, expire records, and reapply soft deletes.
 
-A worker only proposes; `decide` checks each proposal against the state, so a late or repeated one does no harm.
-
-1. `ExecuteStrategy` runs a strategy that is due, each type at most once. If it is not due yet, or has nothing left to
-   wait for, a fact puts its timer off or switches it off, so that it is not proposed again before.
-2. A due `extract_memories` is work for an agent. `CompleteExtraction` says that it is done and hides the session,
-   unless the strategy says `softDelete: false`. It is refused if events were written after those that were read.
-3. `ExpireRecord` erases a memory or message that is older than its tenant's policy allows. The policy lies in another
-   slot, so the proposal carries its version and the cutoff; `decide` compares the record's own time of creation.
-4. `Hide` repeats a soft deletion in data restored from a backup (docs/backup.md). It needs ids alone, as the list of
-   erasures holds no names of users.
+A worker only proposes; `decide` checks each proposal against the state, so a late or duplicate proposal is harmless.
+1. `ExecuteStrategy` runs a due strategy, each type at most once. If the strategy is not due yet, or has nothing left to
+   wait for, a fact postpones or disables its timer, so that it is not proposed again too early.
+2. A due `extract_memories` is work for an agent. `CompleteExtraction` records that the work is done and hides the
+   session, unless the strategy says `softDelete: false`. It is rejected if events were written after those that were
+   read.
+3. `ExpireRecord` erases a memory or message that is older than its tenant's policy allows. The policy is in another
+   slot, so the proposal carries its version and the cutoff; `decide` compares the record's own creation timestamp.
+4. `Hide` reapplies a soft delete to data restored from a backup (docs/backup.md). It takes only ids, because the list
+   of erasures holds no user names.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _CHECKED_EVENTS = 10_000
 
 
 class TimerTarget(Target):
-    """A session's timer of one type, as it was at a time (µs)."""
+    """A session's timer of one type, as seen at the timestamp `as_of` (µs)."""
 
     session: Id
     type: StrategyKind
@@ -60,13 +60,13 @@ class ExecuteStrategy(Command):
 
 
 class ExtractedTarget(SessionTarget):
-    """A session that was read. `through`: when the newest of the events that were read was written."""
+    """A session that was read. `through`: the write timestamp of the newest event that was read."""
 
     through: Instant | None = None
 
 
 class CompleteExtraction(Command):
-    """Say that the memories of a session have been extracted."""
+    """Record that the memories of a session have been extracted."""
 
     TYPE: ClassVar[str] = "session.complete-extraction.v1"
     SENDER = "agent"
@@ -75,7 +75,10 @@ class CompleteExtraction(Command):
 
 
 def execute(reader: StateReader, context: DecisionContext, command: ExecuteStrategy) -> Decision:
-    """Execute what is due, by the log's own time and not before the proposal's."""
+    """Run a strategy that is due by both the log's and the proposal's timestamp; otherwise rearm its timer.
+
+    The command is rejected if the session is missing or hidden, or if the timer is already set correctly.
+    """
     kind = command.target.type
     name = stream(context.tenant, "session", command.target.session)
     stream_state = reader.stream(name)
@@ -93,7 +96,7 @@ def execute(reader: StateReader, context: DecisionContext, command: ExecuteStrat
 
 
 def complete(reader: StateReader, context: DecisionContext, command: CompleteExtraction) -> Decision:
-    """Record that a due extraction of memories is done; a second time is rejected."""
+    """Record that a due extraction is done; reject the command if none is pending or newer events exist."""
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
@@ -131,7 +134,7 @@ class ExpireRecord(Command):
 
 
 def expire(reader: StateReader, context: DecisionContext, command: ExpireRecord) -> Decision:
-    """Erase the record if it was created before the cutoff, and the cutoff has come."""
+    """Erase the record if it was created before the cutoff and the cutoff has passed; otherwise reject as not due."""
     target = command.target
     if target.kind == "memory":
         name = stream(context.tenant, "memory", target.id)
@@ -143,7 +146,7 @@ def expire(reader: StateReader, context: DecisionContext, command: ExpireRecord)
     if located_message is None:
         return message.reject_missing()
     _, facts = located_message
-    # What was learned stays, or a short retention of messages would empty the memory.
+    # Learned memories are kept, or a short retention period for messages would erase them all.
     return _reject_unless_due(context, facts[0].time, target.cutoff) or message_erasure.purge(
         reader, context, target.id, alone=True
     )
@@ -165,7 +168,7 @@ class HideTarget(Target):
 
 
 class Hide(Command):
-    """Hide something from readers, for any owner. Its grace before erasure begins again."""
+    """Soft-delete a space, session or event, whoever owns it. Its grace period before erasure starts again."""
 
     TYPE: ClassVar[str] = "erasure.hide.v1"
     target: HideTarget
@@ -173,7 +176,7 @@ class Hide(Command):
 
 
 def hide(reader: StateReader, context: DecisionContext, command: Hide) -> Decision:
-    """Hide a space, session or event; one that readers cannot see is rejected as not found."""
+    """Soft-delete a space, session or event; reject it as not found if it is missing or already hidden."""
     kind = command.target.kind
     identifier = command.target.id
     entry = command.target.entry

@@ -1,10 +1,11 @@
 """A memory: a text that an agent keeps about a user (the `invoker`), in a stream of its own.
 
-1. A memory is live until it is deleted, and current while it is neither retired nor expired. Readers get the current.
+1. A memory is live until it is deleted, and current while it is neither retired nor expired. Reads return current
+   memories.
 2. A caller may give a memory a key. `PutMemory` replaces the memory with that key, or adds one. All memories of an
    owner have one writer, so a key never names two current memories.
 3. A memory's version is the number of its facts, beginning with 1. A write that expects another version (`expected`, 0
-   for no memory) is refused.
+   for no memory) is rejected.
 """
 
 from __future__ import annotations
@@ -45,15 +46,15 @@ from mnemolog.domain.values.times import from_text
 SeenVersion = Annotated[int, Field(ge=0)]
 Why = Literal["replaced", "repeated", "removed", "undone", "expired"]
 SUPERSEDED = frozenset({"replaced", "repeated"})
-"""The reasons of a memory that stays as long as its successor: that one has outdated it, or says the same."""
+"""The retirement reasons of a memory that is kept as long as its successor, which outdates or duplicates it."""
 _MAX_KEY_HOLDERS = 1_000
-"""The most memories with one key that are looked up; in practice there are far fewer."""
+"""The lookup limit for memories with the same key; in practice there are far fewer."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
 
 class Owner(Target):
-    """Whose memory it is."""
+    """The agent and the person (`invoker`) that a memory belongs to."""
 
     agent: Name
     invoker: Name
@@ -76,9 +77,9 @@ class MemoryTarget(Target):
 class NewMemory(Part):
     """A memory as the caller sent it.
 
-    `created`: when it was first known, if it comes from another system. `expires`: when it retires by itself.
-    `conversation`: the one in which it was written, so that an undo of that conversation finds it. `pinned`: it is part
-    of every context; a put that does not say leaves the pin as it is.
+    `created`: when the memory was first known, if it comes from another system. `expires`: when it retires
+    automatically. `conversation`: the conversation in which it was written, so that an undo of that conversation finds
+    it. `pinned`: include it in every context; a put without this field leaves the pin unchanged.
     """
 
     content: Annotated[str, Field(min_length=1)]
@@ -90,7 +91,7 @@ class NewMemory(Part):
 
 
 class MemoryChange(Part):
-    """What to replace; a missing field stays as it is."""
+    """The fields to replace; a missing field is left unchanged."""
 
     content: Annotated[str, Field(min_length=1)] = ""
     metadata: Json | None = None
@@ -146,7 +147,8 @@ class DeleteMemory(Command):
 class Learned(BaseModel):
     """Where a memory was learned: the ids of its piece, of the messages that it cites, and of its lineage.
 
-    `repeats`: the first member of the lineage that said the same. `late`: a member is from later messages.
+    `repeats`: the first member of the lineage that said the same. `late`: the lineage already had a member from later
+    messages.
     """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
@@ -175,7 +177,7 @@ class MemoryAdded(Payload):
 
 
 class MemoryUpdated(Payload):
-    """Fields of a memory were replaced. `original`: an undo has made it what was learned again."""
+    """Fields of a memory were replaced. `original`: an undo has reset it to the version that was learned."""
 
     TYPE: ClassVar[str] = "memory.memory-updated.v1"
     content: str = ""
@@ -187,7 +189,7 @@ class MemoryUpdated(Payload):
     pinned: bool = False
 
     def is_only_pin(self) -> bool:
-        """Tell whether nothing but the pin is set. That is no edit: learning still replaces the memory."""
+        """Tell whether only the pin is set. Pinning is not an edit, so learning may still replace the memory."""
         return self.model_fields_set == {"pinned"}
 
 
@@ -203,8 +205,8 @@ class MemoryRetired(Payload):
 class MemoryRestored(Payload):
     """A memory is current again, until `expires` if that is given.
 
-    `instead_of`: the successor that was undone or erased. `pinned`, if given: the pin that it takes over from that one.
-    `kept`: a caller wants it beside its successor.
+    `instead_of`: the successor that was undone or erased. `pinned`, if given: the pin inherited from that successor.
+    `kept`: a caller wants the memory to stay current alongside its successor.
     """
 
     TYPE: ClassVar[str] = "memory.memory-restored.v1"
@@ -223,7 +225,7 @@ class MemoryDeleted(Payload):
 
 
 class MemoryErased(ranges.Erased):
-    """Facts of a memory were erased. `with_piece`: because a message of this, its piece, is erased."""
+    """Facts of a memory were erased. `with_piece`: the memory's piece, if erasing a message caused this erasure."""
 
     TYPE: ClassVar[str] = "memory.erased.v1"
     with_piece: str | None = None
@@ -234,7 +236,7 @@ class MemoryErased(ranges.Erased):
 
 def evolve(reader: StateReader, state: MemoryState | None, fact: Fact, delta: Delta) -> MemoryState | Ended:
     """Return the memory after one more fact. Earlier facts may be missing; the state is empty at first."""
-    # A second `MemoryAdded` is of an id made twice: its command was repeated behind the window, by a clock set back.
+    # A second `MemoryAdded` means a duplicate id: a retry after the idempotency window, with the clock set back.
     if state and state.owner and isinstance(fact.payload, MemoryAdded | MemoryDeleted | MemoryErased):
         for mark in filter(None, (state.owner, state.key, *state.sources)):
             delta.owned[mark, state.ordinal] = None
@@ -320,17 +322,17 @@ def key_mark(reader: StateReader, tenant: str, agent: str, invoker: str, key: st
 
 
 def lineage_mark(reader: StateReader, lineage: str) -> bytes:
-    """Return the mark of the memories that replaced one another."""
+    """Return the mark that indexes the members of a lineage."""
     return reader.mark("lineage", lineage)
 
 
 def piece_mark(reader: StateReader, piece: str) -> bytes:
-    """Return the mark of the memories that were learned from a piece."""
+    """Return the mark that indexes the memories learned from a piece."""
     return reader.mark("piece", piece)
 
 
 def conversation_mark(reader: StateReader, tenant: str, agent: str, invoker: str, group: str) -> bytes:
-    """Return the mark of the memories that were learned from a conversation; they may outlive its messages."""
+    """Return the mark that indexes the memories learned from a conversation, which may outlive its messages."""
     return reader.mark("learned", tenant, agent, invoker, group)
 
 
@@ -368,13 +370,13 @@ def put(reader: StateReader, context: DecisionContext, command: PutMemory) -> De
 
 
 def expiry_change(state: MemoryState, expires: str | None) -> dict[str, Any]:
-    """Return the field of an update that sets an expiry, or nothing if the memory neither has nor gets one."""
+    """Return the `expires` field for an update, or an empty dict if the memory neither has nor gets an expiry."""
     return {"expires": expires} if expires or state.expires else {}
 
 
 def find_by_key(reader: StateReader, key: bytes, at: int) -> str | None:
-    """Return the stream of the current memory with this mark of a key."""
-    # There can be several while an erasure of the owner is not finished, or expired ones are not yet retired.
+    """Return the stream of the memory with this key mark that is current at `at` (µs), or None."""
+    # A key can have several rows while the owner's erasure is unfinished, or expired memories are not yet retired.
     rows = reader.list_owned(key, _MAX_KEY_HOLDERS) if key else ()
     return next((row.stream for row in reversed(rows) if current(reader, row.stream, at)), None)
 
@@ -401,7 +403,7 @@ def update(reader: StateReader, context: DecisionContext, command: UpdateMemory)
 
 
 def current(reader: StateReader, name: str, at: int) -> MemoryState | None:
-    """Return the state of a memory that readers get at a time (µs), else None."""
+    """Return a memory's state if it is live, and neither retired nor expired at `at` (µs); otherwise None."""
     state = live(reader, name)
     return state if state and state.is_current(at) else None
 

@@ -5,7 +5,7 @@
 2. When its last message is erased, the group has ended. The next message of the same conversation opens a new group,
    numbered from 0.
 3. A message's number is in its fact, so erasing an earlier message renumbers none (guarantee 1).
-4. A message may carry the conversation's title; the newest one counts. So a title is erased with the messages.
+4. A message may carry the conversation's title; the newest title wins. So a title is erased with the messages.
    A conversation is renamed by a message that has nothing but a title (`domain/renaming.py`).
 5. That a message was read by a model, or withdrawn, is a fact about this message, and is erased with it.
 """
@@ -54,7 +54,7 @@ MessageRole = Literal["USER", "ASSISTANT", "SYSTEM", "TOOL"]
 SPOKEN_ROLES = frozenset({"USER", "ASSISTANT"})
 GIVEN_LIMIT = 100
 FACT_LIMIT = 50
-"""The most facts about one message; they are erased together."""
+"""The maximum number of facts about one message, because they are erased together."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -74,7 +74,7 @@ class MessageTarget(Target):
 
 
 class Given(Part):
-    """A memory in one of its versions, or a message (version 1), that the writer of an answer was given."""
+    """A memory version, or a message (version 1), that was in the prompt for an answer."""
 
     id: Annotated[str, Field(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")]
     version: Annotated[int, Field(ge=1, lt=2**53)]
@@ -90,10 +90,11 @@ class OwnLearner(Part):
 class NewMessage(Part):
     """A message as the caller sent it.
 
-    `created`: when it was said, if it comes from another system. `name`: its speaker. `title`: the conversation's title
-    from now on. `given`: what its writer was given to answer with; an empty list records that there was nothing.
-    `learner`: the writer's own language model, which is the only one that may learn from it unasked.
-    `question`: the message that it answers. `regenerated`: it takes the place of other answers to that.
+    `created`: when the message was said, if it comes from another system. `name`: the speaker. `title`: the
+    conversation's title from now on. `given`: the memories and messages in the answer's prompt; an empty list records
+    that there were none. `learner`: the writer's own language model, the only model that may learn from the message
+    automatically. `question`: the message that this message answers. `regenerated`: this answer replaces the other
+    answers to that question.
     """
 
     role: MessageRole
@@ -127,7 +128,7 @@ class AddMessages(Command):
 
 
 class DeleteConversation(Command):
-    """Erase the first messages of a group, as many as one command may take; repeated until none is left."""
+    """Erase the first messages of a group, as many as one command allows. Send it again until none is left."""
 
     TYPE: ClassVar[str] = "message.delete-conversation.v1"
     SENDER = "agent"
@@ -169,10 +170,10 @@ class MessageAdded(Payload):
 
 
 class MessageRead(Payload):
-    """A model has read a message as part of `piece`; without one, it gave no valid answer, or the message is `unread`.
+    """A model has read a message as part of `piece`. Without a piece, the model failed or the message is `unread`.
 
-    The first message of a piece has the `tokens` that it cost. `partly`: a sentence was dropped that may be true.
-    `seen_by`: all pieces that have seen the message, if there is another than `piece`.
+    `tokens` is the cost of the piece, recorded on its first message. `partly`: a sentence that may be true was dropped.
+    `seen_by`: all pieces that have seen the message, if there are any besides `piece`.
     """
 
     TYPE: ClassVar[str] = "message.message-read.v1"
@@ -184,7 +185,7 @@ class MessageRead(Payload):
 
 
 class MessageWithdrawn(Payload):
-    """A message stays in its transcript, but is no longer searched, given or learned."""
+    """A message stays in its transcript, but is excluded from searches, prompts and learning."""
 
     TYPE: ClassVar[str] = "message.message-withdrawn.v1"
     undo: str
@@ -198,7 +199,7 @@ class MessageReinstated(Payload):
 
 
 class MessageErased(ranges.Erased):
-    """A message is gone; `next` numbers the next one, `live` counts those left."""
+    """Messages were erased. `next` is the number of the next message; `live` counts the remaining messages."""
 
     TYPE: ClassVar[str] = "message.erased.v1"
     next: int
@@ -209,7 +210,7 @@ class MessageErased(ranges.Erased):
 
 
 class Status(NamedTuple):
-    """What later facts say about a message. The state has it only for messages that have such facts.
+    """A message's read and withdrawal status. The state stores it only for messages with more than one fact.
 
     `seen_by` has the pieces that have seen the message, each with the version of the fact that said so.
     """
@@ -220,13 +221,13 @@ class Status(NamedTuple):
     seen_by: Mapping[str, int] = MappingProxyType({})
 
     def pack(self) -> str:
-        """Return the status as the state keeps it."""
+        """Serialise the status into the string that the state stores."""
         pieces = (f"{piece}@{version}" for piece, version in self.seen_by.items())
         return " ".join([f"{self.withdrawn:d}{self.partly:d}{self.piece}", *pieces])
 
     @classmethod
     def unpack(cls, packed: str) -> Status:
-        """Return the status that `pack` has made a text of."""
+        """Parse a string made by `pack`."""
         head, *pieces = packed.split(" ")
         seen_by = {piece: int(version) for piece, _, version in (entry.rpartition("@") for entry in pieces)}
         return cls(head[0] == "1", head[2:], head[1] == "1", seen_by)
@@ -300,7 +301,7 @@ def message_of(subject: str) -> str:
 
 
 def add(reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages) -> Decision:
-    """Number the messages after the last one that their group ever had."""
+    """Append messages to their group, opening it if needed. Numbering continues after erased messages."""
     target = command.target
     name = group_of(reader, context, target)
     stream_state = reader.stream(name) if name else None
@@ -319,14 +320,14 @@ def add(reader: StateReader, context: DecisionContext, command: AddMessage | Add
 
 
 def group_of(reader: StateReader, context: DecisionContext, conversation: Conversation) -> str | None:
-    """Return the stream of a conversation, None where it has no message."""
+    """Return a conversation's stream, or None if the conversation has no messages."""
     return reader.key(name_mark(reader, context.tenant, conversation.agent, conversation.invoker, conversation.group))
 
 
 def find_visible_message(
     reader: StateReader, context: DecisionContext, message: str
 ) -> tuple[str, Sequence[Written]] | None:
-    """Return a visible message's stream and its facts, as erasing it needs them; else None."""
+    """Return a message's stream and facts; None if the message is missing, hidden or another tenant's."""
     name = reader.group_of(message)
     stream_state = reader.stream(name) if name and tenant_of(name) == context.tenant else None
     if not name or stream_state is None or not isinstance(stream_state.body, GroupState):
@@ -336,7 +337,7 @@ def find_visible_message(
 
 
 def changeable(reader: StateReader, context: DecisionContext, message: str) -> str | None:
-    """Return the stream of a visible message that may get another fact, else None."""
+    """Return the stream of a visible message that has fewer than `FACT_LIMIT` facts; otherwise None."""
     located_message = find_visible_message(reader, context, message)
     return located_message[0] if located_message and len(located_message[1]) < FACT_LIMIT else None
 

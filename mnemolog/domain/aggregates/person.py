@@ -1,6 +1,6 @@
 """A legal hold on a person's data, or an unfinished erasure of it.
 
-1. Both are facts that name the person, in a stream of their own. The fact that ends one erases the fact that names the
+1. Each is a fact that names the person, in a stream of its own. The closing fact erases the fact that names the
    person, so no name stays.
 2. A person's data lies in many slots, and each slot decides by its own facts. So a hold is written to every slot that
    has data of the person, with the agents that keep it there. For all data that comes later, it is also written to one
@@ -34,7 +34,7 @@ from mnemolog.domain.values.schema import Command, Id, Name, Part, Payload, Targ
 from mnemolog.domain.values.streams import own_id, stream
 
 THINGS = 10_000
-"""The most things that a receipt lists; further ones are erased, too, but not listed."""
+"""The maximum number of ids that a receipt lists. Further entities are erased too, but not listed."""
 
 # ---- commands --------------------------------------------------------------------------------------------------------
 
@@ -66,11 +66,11 @@ class HoldOf(Part):
 
 
 class Extent(Part):
-    """How far an erasure reaches, and what it has found. Nothing in it is a name.
+    """The scope of an erasure, and counts of the data that it found. No field contains a name.
 
-    `edge`: for each partition, the packed position of the first command whose data stays. `slots`: where the data is;
-    absent if that was not known in time. `request`: the command id by which a repeated call finds the erasure.
-    `tenant`: this only remembers the edge or the backlog of another erasure than a person's.
+    `edge`: for each partition, the packed position of the first command whose data is kept. `slots`: the slots that
+    have the data; absent if they were not known in time. `request`: the command id by which a retry finds the erasure.
+    `tenant`: the record only stores the edge or the backlog of an erasure that is not a person's.
     """
 
     edge: Annotated[list[int], Field(min_length=1, max_length=SLOTS)]
@@ -80,14 +80,14 @@ class Extent(Part):
     tenant: bool = False
 
     def covers(self, slot: int, source: int) -> bool:
-        """Tell whether a fact came from a command before the edge; also after the log was repartitioned."""
+        """Tell whether a fact's command precedes the edge. This also works after the log was repartitioned."""
         return source < self.edge[slot % len(self.edge)]
 
 
 class Backlog(Part):
-    """What waited in the inbox when an erasure began: `ends` has an offset for each of the inbox's partitions.
+    """The inbox backlog when an erasure began: `ends` has an offset for each inbox partition.
 
-    The names say whose records the erasure takes from it; without any, it takes those of the whole tenant.
+    The names select the records to erase from the backlog; without names, all of the tenant's records are erased.
     """
 
     ends: Annotated[list[int], Field(min_length=1)]
@@ -168,13 +168,13 @@ class PersonErased(ranges.Erased):
 
 
 def list_hold_slots(tenant: str, partitions: int) -> range:
-    """Return the slots that have all holds of a tenant, by partition. The tenant's own slot is one of them."""
+    """Return one slot per partition, each of which gets all of a tenant's holds. They include the tenant's own slot."""
     first = slot_of(tenant) // partitions * partitions
     return range(first, first + partitions)
 
 
 def make_hold_mark(reader: StateReader, slot: int, mark: bytes = b"") -> bytes:
-    """Return the mark by which the state finds a slot's holds: those on one person's mark, or all if none is given."""
+    """Return the mark that indexes a slot's holds on the person with `mark`, or all its holds if `mark` is empty."""
     return reader.mark("held", str(slot), mark.hex())
 
 
@@ -222,7 +222,7 @@ def erase(reader: StateReader, context: DecisionContext, command: ErasePerson) -
 
 
 def hold(reader: StateReader, context: DecisionContext, command: HoldPerson) -> Decision:
-    """Record a hold, also if there is one already, as agents may have stored more data since then."""
+    """Record a hold, even if one exists already, because agents may have stored more data since then."""
     del reader
     (part,) = command.parts
     payload = PersonHeld(user=command.target.user, reason=part.reason, agents=part.agents)

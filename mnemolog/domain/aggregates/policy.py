@@ -22,7 +22,7 @@ class Tenant(Target):
 
 
 class RetentionChange(Part):
-    """What to set: null switches off, absent stays."""
+    """The fields to set: null disables a limit, and a missing field is left unchanged."""
 
     message_days: Days | None = None
     memory_days: Days | None = None
@@ -62,7 +62,7 @@ def evolve(reader: StateReader, state: PolicyState | None, fact: Fact, delta: De
 
 
 def set_retention(reader: StateReader, context: DecisionContext, command: SetRetention) -> Decision:
-    """Set what was given; any value may follow any other."""
+    """Set the given fields of the policy. This is never rejected."""
     del reader
     return [
         Draft(name_singleton(context.tenant, "policy"), "policy", RetentionSet(**dump_given(command.parts[0])), part=0)

@@ -1,9 +1,8 @@
-"""Which messages a model has read, and which pieces have seen them.
+"""Track which messages a model has read, and which pieces have seen them.
 
-1. A message is read in one piece at a time. It is seen by that piece, by those that had it as context, and by those in
-   which it was read before. The memories of all these pieces go when the message is erased or withdrawn.
-2. When memories go with a message, the other messages of their piece become unread, so that what they say can be
-   learned again.
+1. A message is read in one piece at a time. It is seen by that piece, by pieces that had it as context, and by pieces
+   in which it was read before. Erasing or withdrawing the message cascades to the memories of all these pieces.
+2. After such a cascade, the other messages of those pieces become unread, so that they can be learned again.
 """
 
 from __future__ import annotations
@@ -17,23 +16,23 @@ from mnemolog.domain.aggregates.state import DecisionContext, Draft, StateReader
 from mnemolog.domain.values.schema import nonempty
 
 PIECE_LIMIT = 100
-"""The most messages of a piece."""
+"""The maximum number of messages in a piece."""
 CONTEXT_LIMIT = 2
-"""The most earlier messages that are shown with a piece."""
+"""The maximum number of earlier messages that are shown with a piece as context."""
 IMPORTED = ".i"
-"""Follows the first message's id in the name of an imported piece."""
+"""The suffix after the first message's id in the name of an imported piece."""
 _IMPORTED_REACH_VERSIONS = 1_000
-"""An import writes each reading beside its message, so those of a piece lie among other facts."""
+"""An import writes each reading next to its message, so a piece's readings are spread over more versions."""
 _MAX_PIECE_MEMORIES = 1_000
-"""A bound for reading the memories of a piece, well above what one can have."""
+"""The lookup limit for a piece's memories, well above the number that a piece can have."""
 _SPARE_FACTS = 10
-"""A message stays read if it has room for no more facts than these, which are kept for undos."""
+"""The facts per message that are reserved for undos. A message with only these left is not marked unread."""
 
 
 def can_read(
     reader: StateReader, context: DecisionContext, group: str, messages: Sequence[str], earlier: Sequence[str]
 ) -> bool:
-    """Tell whether the messages wait for a model, the `earlier` ones are read, and none is withdrawn or erased."""
+    """Tell whether `messages` are unread or partly read, `earlier` are read, and none is withdrawn or erased."""
     statuses = {identifier: _get_status(reader, identifier) for identifier in (*messages, *earlier)}
     return (
         all(message.changeable(reader, context, identifier) == group for identifier in statuses)
@@ -44,7 +43,7 @@ def can_read(
 
 
 def name_piece(reader: StateReader, group: str, first: str) -> str:
-    """Return the id of a piece's first message; with the version of its group if that message was read before."""
+    """Return a piece's name: its first message's id, plus the group's version if that message was read before."""
     stream_state = reader.stream(group)
     return f"{first}.{stream_state.head.version}" if stream_state and _get_status(reader, first).seen_by else first
 
@@ -55,14 +54,14 @@ def get_first_message(piece: str) -> str:
 
 
 def mark_read(reader: StateReader, group: str, identifier: str, **outcome: Any) -> Draft:
-    """Return the fact with a message's new reading. It names again the pieces that have seen the message."""
+    """Draft a message's new `MessageRead` fact, carrying over the pieces that have already seen the message."""
     earlier = [*_get_status(reader, identifier).seen_by]
     seen_by = earlier and [*earlier, *filter(None, [outcome.get("piece")])]
     return Draft(group, message.entry(identifier), MessageRead(**outcome, **nonempty(seen_by=seen_by)))
 
 
 def mark_seen(reader: StateReader, group: str, identifier: str, piece: str) -> Draft:
-    """Return the fact that a message, which stays read as it was, was the context of a piece."""
+    """Draft the fact that a message was shown as context for a piece. The message's own reading is unchanged."""
     status = _get_status(reader, identifier)
     payload = MessageRead(piece=status.piece, seen_by=[*status.seen_by, piece], **nonempty(partly=status.partly))
     return Draft(group, message.entry(identifier), payload)
@@ -78,14 +77,14 @@ def find_learned(reader: StateReader, pieces: Iterable[str]) -> list[str]:
 
 
 def unread_after_erasure(reader: StateReader, context: DecisionContext, group: str, erased: str) -> list[Draft]:
-    """Return the facts that make the messages unread whose memories are erased with this one."""
+    """Draft the facts that mark messages unread whose memories are erased together with the message `erased`."""
     return _unread_others(reader, context, group, {erased}, {"removed"}, lambda _: True)
 
 
 def unread_after_withdrawal(
     reader: StateReader, context: DecisionContext, group: str, withdrawn: Collection[str]
 ) -> list[Draft]:
-    """Return the facts that make the messages unread whose memories are undone with these."""
+    """Draft the facts that mark messages unread whose memories are undone together with the `withdrawn` messages."""
     return _unread_others(reader, context, group, withdrawn, {"removed", "undone"}, lambda status: not status.withdrawn)
 
 
@@ -97,7 +96,11 @@ def _unread_others(
     final_reasons: Collection[str],
     is_eligible: Callable[[Status], bool],
 ) -> list[Draft]:
-    """A memory that was retired for a reason in `final_reasons` is not to be learned again."""
+    """Draft the facts that mark the other messages unread in each piece that has seen one of `lost_messages`.
+
+    A piece is skipped unless it has a live memory that is not retired for one of `final_reasons`, because such retired
+    memories must not be learned again.
+    """
     if not context.rules.relearning:
         return []
     pieces = {
@@ -120,7 +123,7 @@ def _unread_others(
 
 
 def _find_messages(reader: StateReader, group: str, piece: str, version: int) -> list[str]:
-    """Return the messages that are read in a piece. One command has written its facts, so they lie around `version`."""
+    """Return the messages currently read in a piece. One command wrote its facts, so they are near `version`."""
     reach = _IMPORTED_REACH_VERSIONS if IMPORTED in piece else PIECE_LIMIT + CONTEXT_LIMIT
     nearby_facts = reader.written_versions(group, range(max(0, version - reach), version + reach))
     ids = dict.fromkeys(message.message_of(fact.subject) for fact in sorted(nearby_facts))

@@ -1,7 +1,7 @@
-"""Retire a memory, so that readers no longer get it, and restore it. Neither erases anything.
+"""Retire a memory, so that reads no longer return it, and restore it. Neither operation erases anything.
 
-A memory whose expiry has passed counts as retired at once. The retention worker only writes that down, and the grace
-before its erasure begins then.
+An expired memory counts as retired at once. The retention worker only records the retirement, which starts the grace
+period before erasure.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class RetireExpired(Command):
 
 
 def retire(reader: StateReader, context: DecisionContext, command: RetireMemory) -> Decision:
-    """Retire a current memory. What it had replaced stays replaced."""
+    """Retire a current memory; reject any other as not found. The memories that it replaced stay retired."""
     name = stream(context.tenant, "memory", command.target.memory)
     if memory.current(reader, name, context.now) is None:
         return memory.reject_missing()
@@ -72,7 +72,10 @@ def retire_expired(reader: StateReader, context: DecisionContext, command: Retir
 
 
 def restore(reader: StateReader, context: DecisionContext, command: RestoreMemory) -> Decision:
-    """Restore a memory. An expiry that has passed is dropped; a successor stays current beside it."""
+    """Restore a retired or expired memory; reject the command if another memory now has its key.
+
+    An expiry that has passed is dropped. A successor stays current alongside the restored memory.
+    """
     name = stream(context.tenant, "memory", command.target.memory)
     state = memory.live(reader, name)
     if state is None or state.is_current(context.now):

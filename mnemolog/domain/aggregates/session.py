@@ -3,7 +3,8 @@
 Read this aggregate first, as all others are built alike: commands (`session_commands`), facts, `evolve`, `decide`.
 
 1. Events are numbered 0, 1, 2 … by `ce_subject` (`event/3`), and a number is never used again (guarantee 1).
-2. An event's token is the time of the fact that last wrote it; an update with another token is refused (guarantee 4).
+2. An event's concurrency token is the timestamp of the fact that last wrote it; an update with a stale token is
+   rejected (guarantee 4).
 3. The session's `version` counts updates of the session, not its events.
 4. Facts may be missing, as erasure removes them: the rest folds to a state that gives the same decisions.
 """
@@ -85,7 +86,7 @@ class SessionDeleted(Payload):
 
 
 class EventAppended(Payload):
-    """An event was appended. Its sequence id is in the subject; its tokens are counted only now."""
+    """An event was appended. Its sequence id is in the subject; `tokens` is counted once, at write time."""
 
     TYPE: ClassVar[str] = "session.event-appended.v1"
     body: Json
@@ -220,7 +221,7 @@ def _evolve_erased(
         if erased_fact.subject.startswith("event/"):
             delta.tokens[fact.stream, sequence_of(erased_fact.subject)] = None
     if fact.subject == own_id(fact.stream):
-        # A range of the whole session: its creation was erased, too, and every replay must give the same state.
+        # This range erased the session's creation too, so reset the state: every replay must give the same result.
         free(reader, state.key, fact, delta)
         if state.space:
             delta.owned[make_space_mark(reader, state.space), state.ordinal] = None
@@ -265,7 +266,7 @@ def create(reader: StateReader, context: DecisionContext, command: CreateSession
 
 
 def update(reader: StateReader, context: DecisionContext, command: UpdateSession) -> Decision:
-    """Change a session if its version is the expected one; each accepted change makes the version one higher."""
+    """Update a session and increment its version; reject the command if the expected version does not match."""
     (change,) = command.parts
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
@@ -287,7 +288,7 @@ def update(reader: StateReader, context: DecisionContext, command: UpdateSession
 
 
 def delete(reader: StateReader, context: DecisionContext, command: DeleteSession) -> Decision:
-    """Hide a session by one fact, even if it has many events."""
+    """Soft-delete a session with a single fact, however many events it has."""
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
@@ -310,7 +311,7 @@ def append(reader: StateReader, context: DecisionContext, command: AppendEvents)
 
 
 def change_events(reader: StateReader, context: DecisionContext, command: UpdateEvents) -> Decision:
-    """Change all events or none of them; each must still have the token that the caller saw."""
+    """Update events atomically; reject the command if an event is missing or its concurrency token is stale."""
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
@@ -331,7 +332,7 @@ def change_events(reader: StateReader, context: DecisionContext, command: Update
 
 
 def delete_event(reader: StateReader, context: DecisionContext, command: DeleteEvent) -> Decision:
-    """Hide one event; its sequence id stays used."""
+    """Soft-delete one event. Its sequence id is never reused."""
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state
@@ -370,7 +371,7 @@ def find_visible_session(
 
 
 def refuse_foreign_emitter(reader: StateReader, state: SessionState, emitters: Iterable[Emitter]) -> Rejected | None:
-    """Return a rejection if an emitter is a user, but no participant."""
+    """Return a rejection if an emitter of type `user` is not a participant of the session."""
     users = {emitter.id for emitter in emitters if emitter.type == "user"}
     if all(user is not None and reader.mark("participant", user) in state.participants for user in users):
         return None

@@ -76,7 +76,7 @@ class NewEvent(Part):
 
 
 class EventChange(Part):
-    """What to replace in an event; body and emitter are replaced as a whole."""
+    """The fields to replace in an event; body and emitter are replaced as a whole."""
 
     sequence_id: SequenceId
     body: EventBody = {}
@@ -111,7 +111,7 @@ class NewSession(Part):
 
 
 class SessionChange(Part):
-    """What to replace in a session: null deletes a value, a missing field stays as it is."""
+    """The fields to replace in a session: null deletes a value, and a missing field is left unchanged."""
 
     description: Description | None = None
     metadata: Json | None = None

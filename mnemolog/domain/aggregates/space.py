@@ -53,7 +53,7 @@ class NewSpace(Part):
 
 
 class SpaceChange(Part):
-    """What to replace in a space: null deletes a value, a missing field stays as it is."""
+    """The fields to replace in a space: null deletes a value, and a missing field is left unchanged."""
 
     description: Description | None = None
     llm_model_name: ModelName | None = None
@@ -155,7 +155,7 @@ def evolve(reader: StateReader, state: SpaceState | None, fact: Fact, delta: Del
 
 
 def free(reader: StateReader, key: bytes, fact: Fact, delta: Delta) -> None:
-    """Free a deduplication key, unless another space has it now: the fact that freed it may have been erased."""
+    """Release a deduplication key, unless another stream has it now: an earlier release may have been erased."""
     if key and reader.key(key) == own_id(fact.stream):
         delta.keys[key] = None
 
@@ -194,7 +194,7 @@ def update(reader: StateReader, context: DecisionContext, command: UpdateSpace) 
 
 
 def delete(reader: StateReader, context: DecisionContext, command: DeleteSpace) -> Decision:
-    """Hide a space by one fact, even if it has many sessions."""
+    """Soft-delete a space with a single fact, however many sessions it has."""
     if not readable_space(reader, context, command.target):
         return no_space()
     return [Draft(stream(context.tenant, "space", command.target.space), command.target.space, SpaceDeleted())]

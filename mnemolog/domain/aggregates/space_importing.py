@@ -1,4 +1,4 @@
-"""Store the memory spaces and sessions of a person's export, in the way of `importing`.
+"""Import the memory spaces and sessions of a person's export, as `importing` does for memories and messages.
 
 Unlike appended events, imported ones keep their sequence ids, and an extraction that is done does not become due again.
 """
@@ -22,7 +22,7 @@ from mnemolog.domain.values.streams import stream
 
 
 class SpaceVersion(space.NewSpace):
-    """The first values of a space, or those that a change has replaced."""
+    """A space's initial values, or the values that a change set."""
 
     change: Literal["space"]
 
@@ -34,7 +34,7 @@ class SessionOpened(commands.NewSession):
 
 
 class SessionChanged(Part):
-    """The values that a change has replaced, and the session's new version."""
+    """The values that a change set, and the session's new version."""
 
     change: Literal["changed"]
     version: Annotated[int, Field(ge=2, lt=2**53)]
@@ -75,7 +75,7 @@ class ImportSpace(Command):
 
 
 def import_space(reader: StateReader, context: DecisionContext, command: ImportSpace) -> Decision:
-    """Write one fact for each step. Only what the command adds can be changed by it."""
+    """Draft one fact for each step. A step may update only the spaces, sessions and events that this command adds."""
     importer = _SpaceImporter(reader, context, command.target)
     drafts = []
     for nth, step in enumerate(command.parts):
@@ -87,7 +87,7 @@ def import_space(reader: StateReader, context: DecisionContext, command: ImportS
 
 
 class _SpaceImporter:
-    """Keeps what the steps so far have changed."""
+    """Drafts the facts of an import, tracking the changes of earlier steps that the state does not have yet."""
 
     def __init__(self, reader: StateReader, context: DecisionContext, target: commands.InSpace) -> None:
         self._reader = reader

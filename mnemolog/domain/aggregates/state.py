@@ -1,6 +1,7 @@
 """The types for `decide` and `evolve` of all aggregates: the state, a command's context, and the results.
 
-Both are pure functions. They read the state through `StateReader`, which may be in memory or in a snapshot.
+Both are pure functions. They read the state through `StateReader`, which may be in memory or in a snapshot. The state
+holds no caller's text: in its place it stores a *mark*, a keyed hash of the text.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from mnemolog.domain.values.schema import Command, Payload
 
 
 class StreamHead(NamedTuple):
-    """The end of a stream: its next version, its chain, and the time of its last fact (µs)."""
+    """The head of a stream: its next version, its chain hash, and the timestamp of its last fact (µs)."""
 
     version: int
     chain: bytes
@@ -46,10 +47,10 @@ class SpaceState(NamedTuple):
 
 
 class SessionState(NamedTuple):
-    """A session. `next`: the next sequence id; `events` and `tokens`: the counts of what is not hidden.
+    """A session. `next`: the next sequence id; `events` and `tokens`: totals over the visible events.
 
-    `timers`: deadlines (µs) that were moved, by type of strategy. `hidden`: when it was hidden. `ordinal`: that of its
-    creation. `extracted`: a due extraction of memories is complete.
+    `timers`: deadlines (µs) that were moved, by type of strategy. `hidden`: when the session was hidden. `ordinal`: the
+    ordinal of the fact that created it. `extracted`: a due extraction of memories is complete.
     """
 
     space: str = ""
@@ -71,13 +72,16 @@ class SessionState(NamedTuple):
 
 
 class MemoryState(NamedTuple):
-    """A memory: the mark of its owner, whether it is hidden, the ordinal of its creation, the mark of its key.
+    """A memory: the mark of its owner, whether it is hidden, the ordinal of its creation, and the mark of its key.
 
-    `retired`: why, if it is; `successor`: the id of what replaced it; `expires`: when (µs), or 0. A learned memory has
-    a `piece`, a `lineage`, and `sources`: the marks of both and of its conversation. Learning does not replace one that
-    a caller has `edited`, or `kept` beside its successor. It is `known` since its messages were said (µs), and `late`
-    if a member of its lineage is from later ones. `repeats` is the id of the first member that said the same.
-    Only of a learned memory does the state know whether it is `pinned`. `user` is the mark of the invoker alone.
+    `retired`: the reason, if the memory is retired. `successor`: the id of its replacement. `expires`: a timestamp
+    (µs), or 0. `user`: the mark of the invoker alone.
+
+    The other fields are tracked only for learned memories:
+    - `piece`, `lineage`: where the memory comes from; `sources` has the marks of both and of the conversation.
+    - `edited`, `kept`: a caller edited it, or restored it alongside its successor; learning then never replaces it.
+    - `known`: when its messages were said (µs). `late`: its lineage already had a member from later messages.
+    - `repeats`: the id of the first member that said the same. `pinned`: whether it is pinned.
     """
 
     owner: bytes = b""
@@ -132,7 +136,7 @@ class PolicyState(NamedTuple):
 
 
 class BudgetState(NamedTuple):
-    """The tokens that a tenant's learning has cost on the latest day on which it cost any."""
+    """The tokens that a tenant's learning has spent on the last day with any spending."""
 
     day: int = 0
     total: int = 0
@@ -181,7 +185,7 @@ class Stream(NamedTuple):
 
 
 class EventToken(NamedTuple):
-    """An event's concurrency token (the time in µs when it was last written), its token count, and its visibility."""
+    """An event's concurrency token (the timestamp of its last write, in µs), its token count, and its visibility."""
 
     at: int
     tokens: int
@@ -201,7 +205,7 @@ class Written(NamedTuple):
 
 
 class Owned(NamedTuple):
-    """Something that belongs to an owner: a memory, a message (`subject` is its entry), or a session of a space.
+    """An entry in an index by mark: a memory, a message (identified by `subject`), or a session of a space.
 
     `ordinal` is that of the fact that created it.
     """
@@ -212,10 +216,11 @@ class Owned(NamedTuple):
 
 
 class Answered(NamedTuple):
-    """One fact of a remembered command: number `nth` of `of`. If it is erased, so are `salt`, `digest` and `of`.
+    """One fact of a command in the idempotency window: number `nth` of `of`.
 
-    `about`: the mark of the credential that the fact is about, because the stream does not show it. `kind`: the type of
-    a fact that comes from no part of the command, because nothing else shows what was asked.
+    Erasing the fact clears `salt`, `digest` and `of`. `about`: the mark of the fact's credential, which the stream does
+    not identify. `kind`: the fact's type if it comes from no part of the command, because nothing else shows what was
+    requested.
     """
 
     nth: int
@@ -231,9 +236,9 @@ class Answered(NamedTuple):
 
 
 class Acceptance(NamedTuple):
-    """An accepted command that is still remembered. The `ordinal` of its first fact gives the order of the window.
+    """An accepted command in the idempotency window, which is ordered by `ordinal`, that of the first fact.
 
-    `facts` are ordered by their numbers; `time` is that of the latest one.
+    `facts` are sorted by `nth`; `time` is the timestamp of the latest fact.
     """
 
     ordinal: int
@@ -242,7 +247,7 @@ class Acceptance(NamedTuple):
 
 
 class Slot(NamedTuple):
-    """A slot's next ordinal, and the time (µs) of its latest fact."""
+    """A slot's next ordinal, and the timestamp (µs) of its latest fact."""
 
     ordinal: int
     last: int
@@ -288,17 +293,17 @@ class StateReader(Protocol):
         ...
 
     def written_versions(self, stream: str, versions: Sequence[int]) -> Sequence[Written]:
-        """Return those of a stream's facts with these versions that are not erased."""
+        """Return the stream's facts with these versions, leaving out erased facts."""
         ...
 
     def list_owned(self, owner: bytes, limit: int) -> Sequence[Owned]:
-        """Return the first things, by ordinal, with a mark: an owner's, a space's, or that of a memory's key."""
+        """Return the first `limit` entries, by ordinal, under a mark, such as that of an owner, a space or a key."""
         ...
 
 
 @dataclass(slots=True)
 class Delta:
-    """The changes of the state by a fact; None removes. `erasing`: whether a stream waits for the eraser."""
+    """A fact's changes to the state; None deletes an entry. `erasing`: whether a stream waits for the eraser."""
 
     slots: dict[int, Slot]
     streams: dict[str, Stream]
@@ -312,7 +317,7 @@ class Delta:
 
 
 class DecisionContext(NamedTuple):
-    """The context of a decision: the command, who sent it, the time (`at`, µs) and the rules."""
+    """The context of a decision: the command, who sent it, the timestamp (`at`, µs) and the rules."""
 
     id: str
     tenant: str
@@ -326,7 +331,7 @@ class DecisionContext(NamedTuple):
 
     @property
     def now(self) -> int:
-        """The time by which memories expire. Readers go by the clock, and after it was set back `at` is ahead of it."""
+        """The timestamp for expiry checks. Reads use the wall clock, which is behind `at` after being set back."""
         return self.at if self.clock is None else min(self.at, self.clock)
 
     def new_id(self, n: int) -> str:

@@ -23,7 +23,7 @@ _STRICT = ConfigDict(frozen=True, extra="forbid", strict=True)
 StrategyKind = Literal["soft_delete", "extract_memories"]
 """What a strategy does; each fires at most once."""
 KINDS: tuple[StrategyKind, ...] = ("extract_memories", "soft_delete")
-"""In the order in which timers are checked: memories must be extracted before the session is hidden."""
+"""The order in which timers are checked: memories must be extracted before the session is hidden."""
 Seconds = Annotated[int, Field(ge=1, le=_MAX_SECONDS)]
 
 
@@ -71,7 +71,7 @@ class LifecycleStrategy(BaseModel):
 
 
 class StrategyRearmed(Payload):
-    """A timer of this type was checked. It was moved to `due` (ISO-8601), or switched off if `due` is null."""
+    """A timer of this type was checked, and rescheduled to `due` (ISO-8601), or disabled if `due` is null."""
 
     TYPE: ClassVar[str] = "session.strategy-rearmed.v1"
     type: str
@@ -96,7 +96,7 @@ def default(rules: Rules) -> dict[str, Any]:
 
 
 def fold_strategies(reader: StateReader, strategies: Sequence[dict[str, Any]]) -> tuple[Strategy, ...]:
-    """Return what the state stores of these strategies."""
+    """Convert strategies from the caller's JSON to the `Strategy` values that the state stores."""
     folded_strategies = []
     for strategy in strategies:
         ((trigger, limit),) = ((name, setting) for name, setting in strategy["trigger"].items() if setting is not None)
@@ -117,14 +117,14 @@ def find_due_by_count(state: SessionState, events: int, tokens: int) -> tuple[st
         for strategy in state.strategies
         if strategy.trigger in counts and counts[strategy.trigger] >= strategy.limit
     }
-    # The alphabet puts `extract_memories` before `soft_delete`.
+    # Alphabetical order puts `extract_memories` before `soft_delete`.
     return tuple(sorted(due_types - set(state.fired)))
 
 
 def deadline(state: SessionState, kind: str) -> tuple[int, bool] | None:
-    """Return when (µs) the next timer of a type is due, and whether another event moves it; None without timers.
+    """Return when (µs) the next timer of a type is due, and whether a new event postpones it; None without timers.
 
-    The time is computed from the present trigger: `ttl` after the creation, `idle` after the last event.
+    The deadline comes from the current trigger: `ttl` after the creation, or `idle` after the last event.
     """
     anchors = {"ttl": state.created, "idle": max(state.last_event, state.created)}
     timers = [
@@ -143,7 +143,7 @@ def is_hiding(state: SessionState, kind: str) -> bool:
 def refusal(
     reader: StateReader, state: SessionState | None, new: Sequence[dict[str, Any]], rules: Rules
 ) -> Rejected | None:
-    """Return a rejection if these strategies cannot replace the session's: `never` is off, or one was executed."""
+    """Return a rejection if the new strategies add a disabled `never` trigger or change an executed strategy."""
     new_strategies = fold_strategies(reader, new)
     old_strategies = state.strategies if state else ()
     unending_types = {strategy.type for strategy in old_strategies if strategy.trigger == "never"}

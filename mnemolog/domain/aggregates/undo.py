@@ -1,7 +1,7 @@
-"""Take back changes to an owner's memories and messages, with new facts that carry the undo's id.
+"""Revert changes to an owner's memories and messages, with new facts that carry the undo's id.
 
-The state has no texts, so the caller makes the steps from history. Each names the version that it was made for. A
-memory may have two steps, its text first.
+The state has no texts, so the caller computes the steps from the history. Each step for a memory names the version that
+it expects. A memory may have two steps, with the text step first.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mnemolog.domain.values.streams import stream
 from mnemolog.domain.values.times import to_text
 
 Standing = Literal["current", "kept", "removed", "undone"]
-"""What a memory is apart from its lineage and its expiry. `kept`: current although it has a successor."""
+"""A memory's status, ignoring its lineage and its expiry. `kept`: current although it has a successor."""
 _ABANDONMENT_END = "0" * 12
 
 
@@ -40,7 +40,7 @@ class SetWithdrawn(Part):
 
 
 class SetText(Part):
-    """Give a memory an earlier text, metadata, expiry and, if given, pin. `original`: it is as it was learned again."""
+    """Reset a memory's text, metadata, expiry and, if given, pin. `original`: this is the version that was learned."""
 
     memory: Id
     expected: SeenVersion
@@ -73,7 +73,7 @@ Step = Annotated[
 
 
 class Undo(Command):
-    """Take back changes of one owner: all of them or none."""
+    """Revert changes of one owner: all of them or none."""
 
     TYPE: ClassVar[str] = "owner.undo.v1"
     target: UndoTarget
@@ -81,22 +81,25 @@ class Undo(Command):
 
 
 def name_reversal(tenant: str, undo_id: str) -> str:
-    """Return the id of the undo that reverses another. No other undo reinstates the messages of that one."""
+    """Return the id of the undo that reverses `undo_id`. No other undo reinstates the messages that it withdrew."""
     return proposal_id("undo", tenant, undo_id)
 
 
 def mark_abandonment(undo_id: str) -> str:
-    """Return the id for an undo that only leaves a branch of a conversation. The mark needs no field in the facts."""
+    """Mark an undo id as only abandoning a branch of a conversation. A suffix spares the facts an extra field."""
     return undo_id[: -len(_ABANDONMENT_END)] + _ABANDONMENT_END
 
 
 def is_abandonment(undo_id: str) -> bool:
-    """Tell whether an undo has only left a branch of a conversation."""
+    """Tell whether an undo only abandoned a branch of a conversation."""
     return undo_id.endswith(_ABANDONMENT_END)
 
 
 def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decision:
-    """Write one fact for each step, then those that bring lineages in order."""
+    """Draft one fact for each step, then the facts that settle lineages and mark messages unread.
+
+    The whole command is rejected if a target is missing or has changed, or if a key would be taken twice.
+    """
     owner = memory.owner_mark(reader, context.tenant, command.target.agent, command.target.invoker)
     changed: dict[str, MemoryState] = {}
     drafts: list[Draft] = []
@@ -126,7 +129,7 @@ def undo(reader: StateReader, context: DecisionContext, command: Undo) -> Decisi
 
 
 def _unread_others(reader: StateReader, context: DecisionContext, drafts: list[Draft]) -> list[Draft]:
-    """Return the facts that make messages unread which were read together with a withdrawn one."""
+    """Draft the facts that mark messages unread if they were read together with a withdrawn message."""
     withdrawn: dict[str, list[str]] = {}
     for draft in drafts:
         if isinstance(draft.payload, message.MessageWithdrawn):
@@ -162,7 +165,7 @@ def _find_group(reader: StateReader, context: DecisionContext, owner: bytes, ste
 
 
 def find_rival(reader: StateReader, context: DecisionContext, changed: dict[str, MemoryState], name: str) -> str | None:
-    """Return another memory that would be current under the same key."""
+    """Return the stream of another memory that would be current under the same key as `name`, or None."""
     key = changed[name].key
     if not key or not changed[name].is_current(context.now):
         return None
