@@ -1,1 +1,1 @@
-"""Erasure: the facts that say what was removed, and hold nothing that a caller wrote."""
+"""Erasure: its facts record which data was removed, and contain nothing that a caller wrote."""

@@ -1,8 +1,8 @@
-"""Legal holds: a command that would delete data of a person under a legal hold is refused, for every caller.
+"""Legal holds: a command that would delete data of a person under a legal hold is rejected, whoever sends it.
 
-1. `refusal` is a part of `decide`. It knows only the holds in the command's slot, so an audit can repeat it.
-2. `deletes_held_data` is the sequencer's check of every decision. It goes by the facts that are about to be written and
-   by the person, so it also covers agents, spaces and sessions that are newer than the hold (ADR 0034).
+1. `refusal` is a part of `decide`. It knows only the holds in the command's slot, so an audit can replay the decision.
+2. `deletes_held_data` is the sequencer's check of every decision. It matches the facts that are about to be written
+   against the person, so it also covers agents, spaces and sessions that are newer than the hold (ADR 0034).
 3. An erasure that began before the hold continues, because hidden data cannot be shown again.
 """
 
@@ -43,7 +43,7 @@ from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import own_id, stream, tenant_of
 
 _MAX_SEARCHED_SESSIONS = 10_000
-"""The most sessions of a space that `refusal` searches for participants. Stored decisions depend on this number."""
+"""How many sessions of a space `refusal` searches for participants. Stored decisions depend on this number."""
 _ALL_ROWS = 1 << 62
 
 
@@ -53,7 +53,7 @@ class Deletes(Enum):
     NEVER = auto()
     ITS_TARGET = auto()
     BY_STRATEGY = auto()
-    """It is a write, but a lifecycle strategy may hide the session because of it."""
+    """The command is a write, but may trigger a lifecycle strategy that hides the session."""
 
 
 DELETES: dict[type[Command], Deletes] = {
@@ -118,15 +118,15 @@ DELETING_FACTS = frozenset(
 
 
 def refusal(reader: StateReader, context: DecisionContext, command: Command) -> Rejected | None:
-    """Return a rejection if a hold in the command's slot keeps its target, otherwise None."""
+    """Return a rejection if a hold in the command's slot protects its target, otherwise None."""
     holding_tenants = list_holding_tenants(reader, context.slot, context.tenant, command)
     return person.is_held() if context.tenant in holding_tenants else None
 
 
 def list_holding_tenants(reader: StateReader, slot: int, tenant: str, command: Command) -> Iterator[str]:
-    """Yield the tenant of each hold in a slot that matches what a command of `tenant` would delete.
+    """Yield the tenant of each hold in a slot that matches the data that a command of `tenant` would delete.
 
-    It may be another tenant: tenants share slots, and the mark of a participant has only the name.
+    A hold may be another tenant's: tenants share slots, and a participant's mark is derived from the name alone.
     """
     if DELETES[type(command)] is not Deletes.ITS_TARGET or _continues_erasure(command):
         return
@@ -182,7 +182,7 @@ def _list_target_marks(reader: StateReader, tenant: str, command: Command) -> It
 
 
 def _find_deletion_target(command: Command) -> tuple[str, str] | None:
-    """Return kind and id of what a deleting command is about; None for a strategy that deletes nothing."""
+    """Return the kind and id of a deleting command's target; None for a strategy that deletes nothing."""
     match command:
         case memory.DeleteMemory():
             return "memory", command.target.memory
@@ -204,7 +204,7 @@ def _find_deletion_target(command: Command) -> tuple[str, str] | None:
 
 
 def _list_stream_marks(reader: StateReader, name: str, session_limit: int) -> Iterator[bytes]:
-    """Yield the marks of those whose data a stream is: the owner, the user of a space, or participants."""
+    """Yield the marks of the people whose data a stream holds: the owner, the user of a space, or participants."""
     state = reader.stream(name)
     match state.body if state else None:
         case MemoryState(owner=mark) | GroupState(owner=mark):

@@ -1,7 +1,8 @@
 """Erase memories.
 
-A memory takes along those that it has replaced, unless it is erased because of its source: then they come back. If
-there are more facts than one command may erase, `MemoryDeleted` hides the memory, and the eraser takes it in ranges.
+Erasing a memory cascades to the memories that it replaced. If it is erased because its source message is, those
+memories are restored instead. If there are more facts than one command may erase, `MemoryDeleted` hides the memory, and
+the eraser removes the facts in ranges.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ def purge(reader: StateReader, context: DecisionContext, name: str, *, alone: bo
 def purge_many(
     reader: StateReader, context: DecisionContext, names: Sequence[str], room: int, *, with_source: bool = False
 ) -> list[Draft]:
-    """Erase live memories as long as their facts fit into `room`, and hide the others."""
+    """Erase live memories whose facts fit into the budget `room`, hide the others, and settle their lineages."""
     drafts = []
     for name in names:
         cause = nonempty(with_piece=with_source and _get_piece(reader, name))
-        # One fact more than fits is read, to learn whether the memory fits as a whole.
+        # Read one extra fact to find out whether the whole memory fits.
         facts = reader.list_facts(name, None, room + 1)
         if len(facts) > room:
             drafts.append(Draft(name, own_id(name), MemoryDeleted(**cause)))
@@ -57,7 +58,7 @@ def _get_piece(reader: StateReader, name: str) -> str:
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
-    """Erase the next range of a hidden memory, or a retired one whose grace has passed."""
+    """Erase the next range of a hidden memory, or erase a retired memory whose grace period has passed."""
     target = command.target
     name = stream(context.tenant, "memory", target.id)
     stream_state = reader.stream(name)
@@ -71,7 +72,7 @@ def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRa
 
 
 def erase_first(reader: StateReader, context: DecisionContext, name: str, room: int) -> tuple[Draft, int]:
-    """Return the draft that erases a memory's first facts, at most `room`, and their number."""
+    """Return the draft that erases up to `room` of a memory's first facts, and the number of facts erased."""
     facts, is_complete = ranges.reach(reader, name, None)
     batch = facts[:room]
     ended = is_complete and len(batch) == len(facts)

@@ -1,7 +1,7 @@
 """Erase messages, and in the same decision the memories that were learned from them.
 
-A model may have put anything that it saw into any sentence. So a message takes along the memories of all pieces that
-have seen it, not only those that cite it. The other messages of these pieces become unread.
+A model may have put anything that it saw into any sentence. So the erasure cascades to the memories of all pieces that
+have seen the message, not only to the memories that cite it. The other messages of these pieces become unread.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from mnemolog.domain.erasure.memory import purge_many
 from mnemolog.domain.values.streams import own_id
 
 LEARNED_AT_ONCE, _MEMORY_FACTS = 100, 200
-"""What one command erases beside messages, so that it stays within `WORK_LIMIT`."""
+"""How many learned memories, and facts of theirs, one command erases, so that it stays within `WORK_LIMIT`."""
 
 
 def delete(reader: StateReader, context: DecisionContext, command: DeleteMessage) -> Decision:
@@ -41,7 +41,7 @@ def purge(reader: StateReader, context: DecisionContext, identifier: str, *, alo
 
 
 def delete_conversation(reader: StateReader, context: DecisionContext, command: DeleteConversation) -> Decision:
-    """Erase as much of a conversation as one command may. No message goes before the last learned memory."""
+    """Erase the next batch of a conversation. Messages are erased only once no learned memory would remain."""
     conversation = command.target
     memory_streams = _find_learned(
         reader,
@@ -67,7 +67,7 @@ def erase_messages(
 
 
 def list_message_facts(reader: StateReader, name: str, added: Written) -> Sequence[Written]:
-    """Return all facts of the message that a fact has added."""
+    """Return all facts of a message, given the fact that added it."""
     if message.read_status(reader, added.subject) is None:
         return [added]
     return reader.list_facts(name, added.subject, message.FACT_LIMIT)
@@ -91,5 +91,5 @@ def _read_first_messages(reader: StateReader, name: str) -> list[Sequence[Writte
 
 
 def _find_learned(reader: StateReader, mark: bytes) -> list[str]:
-    """Return the streams of the first memories with a mark: one more than a command erases, if there are so many."""
+    """Return up to `LEARNED_AT_ONCE + 1` memory streams with a mark; the extra stream shows that more remain."""
     return [row.stream for row in reader.list_owned(mark, LEARNED_AT_ONCE + 1)]

@@ -1,9 +1,9 @@
 """Erase all memories and messages that an agent has stored about an invoker.
 
 1. `OwnerErased` hides at once everything of this owner that has a lower ordinal, however much it is.
-2. `EraseRange`s then erase it in the order of ordinals, with one `Erased` for each stream. What was written since
-   stays.
-3. When nothing is left, the closing fact erases the hiding one, which names the owner.
+2. `EraseRange`s then erase it in the order of ordinals, with one `Erased` for each stream. Data written since then is
+   kept.
+3. When nothing is left, the closing fact erases `OwnerErased`, which names the owner.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from mnemolog.domain.values.streams import kind_of, own_id, stream
 
 
 class Bound(Part):
-    """Only what was created by a fact with a lower ordinal than `below`."""
+    """Limits the erasure to data created by facts with an ordinal lower than `below`."""
 
     below: Annotated[int, Field(ge=1)]
 
@@ -50,7 +50,7 @@ class EraseOwner(Command):
 
 
 class OwnerErased(Payload):
-    """All data of this owner with a lower ordinal than `below`, or else than this fact, is hidden."""
+    """All data of this owner with an ordinal lower than `below` (by default, this fact's ordinal) is hidden."""
 
     TYPE: ClassVar[str] = "owner.owner-erased.v1"
     agent: str
@@ -58,7 +58,7 @@ class OwnerErased(Payload):
     below: int | None = None
 
     def bound(self, ordinal: int) -> int:
-        """Return the ordinal below which data is hidden, given that of this fact."""
+        """Return the ordinal below which data is hidden, given this fact's own ordinal."""
         return ordinal if self.below is None else self.below
 
 
@@ -122,7 +122,7 @@ def hide(reader: StateReader, context: DecisionContext, command: EraseOwner) -> 
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
-    """Erase the next range of what is hidden; if nothing is left, close the erasure."""
+    """Erase the next range of an owner's hidden data; if nothing is left, close the erasure."""
     name = stream(context.tenant, "owner", command.target.id)
     stream_state = reader.stream(name)
     if stream_state is None or not isinstance(stream_state.body, OwnerState):
@@ -140,7 +140,7 @@ def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRa
 def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[Owned], fact_budget: int) -> Decision:
     """Erase memories and messages in order until the budget is spent, with one fact for each stream.
 
-    A memory with many versions may take several commands. A message goes whole, even if that overdraws the budget.
+    A memory with many versions may take several commands. A message is erased whole, even if that exceeds the budget.
     """
     drafts: list[Draft] = []
     messages_by_stream: dict[str, list[Sequence[Written]]] = {}
@@ -158,7 +158,7 @@ def _erase_range(reader: StateReader, context: DecisionContext, rows: Sequence[O
         # facts of another message.
         added = next((fact for fact in entry_facts if fact.ordinal == row.ordinal), None)
         if added is None:
-            fact_budget -= 1  # Nothing is erased. The charge must stay, or old decisions would be derived differently.
+            fact_budget -= 1  # Nothing is erased, but the budget is charged, so that old decisions replay the same.
             continue
         message_facts = list_message_facts(reader, row.stream, added)
         stream_messages.append(message_facts)

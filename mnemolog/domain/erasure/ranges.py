@@ -2,10 +2,10 @@
 
 1. `Erased` removes every fact about an entry (append, updates, soft deletion), but never another `Erased`.
 2. Of each removed fact it keeps version, ordinal, link and subject, so that the hash chain can still be checked. While
-   the command is in the idempotency window it also keeps command id, index and time, to recognise a repetition.
-3. It keeps, as absolute values, what decisions still need of the stream.
+   the command is in the idempotency window it also keeps command id, index and time, to recognise a retry.
+3. It keeps, as absolute values, the stream state that decisions still need.
 4. More than `ERASE_LIMIT` facts are first hidden by one fact, then erased by `EraseRange`s, lowest versions first; the
-   closing one erases the hiding fact.
+   last range erases the hiding fact.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from mnemolog.domain.values.schema import Command, Id, Payload, Target
 from mnemolog.domain.values.times import SECOND, to_text
 
 _MAX_OPEN_ERASURES = 1_000
-"""The most unfinished erasures of one owner that are looked up; in practice there are far fewer."""
+"""The lookup limit for an owner's unfinished erasures; in practice there are far fewer."""
 
 
 class Took(BaseModel):
-    """What is left of an erased fact; `link` is hex, `time` ISO-8601."""
+    """The stub that remains of an erased fact; `link` is hex, and `time` is ISO-8601."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
     version: int
@@ -39,17 +39,17 @@ class Took(BaseModel):
 
 
 class Erased(Payload):
-    """The facts in `took` have been erased; `ended` if the stream has no others that could be."""
+    """The facts in `took` have been erased. `ended`: the stream has no erasable facts left."""
 
     took: tuple[Took, ...]
     ended: bool
 
 
 class EraseTarget(Target):
-    """What to erase: a stream of the tenant, or one entry of it. `contents` is a space with everything in it.
+    """The target of a range: a stream of the tenant, or one entry of it. `contents` is a space with its sessions.
 
-    With `cutoff` (µs), only if it was hidden before that time, so that the grace of soft deletion has passed. `limit`
-    is the most facts to erase, if that is fewer than the usual limit, so that users' writes need not wait.
+    With `cutoff` (µs), the target must have been hidden by then, and its grace period must have passed. `limit` lowers
+    the maximum number of facts to erase, so that users' writes are not delayed.
     """
 
     kind: Literal["memory", "session", "space", "contents", "owner"]
@@ -60,7 +60,7 @@ class EraseTarget(Target):
 
 
 class ThingTarget(Target):
-    """A thing of the tenant, by its id. `alone`: without the memories that it replaced or that were learned from it."""
+    """An entity by its id. With `alone`, the erasure does not cascade to replaced or learned memories."""
 
     kind: Literal["memory", "message", "session", "space"]
     id: Id
@@ -68,7 +68,7 @@ class ThingTarget(Target):
 
 
 class Erase(Command):
-    """Hide something at once, without a grace, and erase it: small things now, others later by the eraser in ranges."""
+    """Erase an entity with no grace period. A large entity is hidden at once, and erased later in ranges."""
 
     TYPE: ClassVar[str] = "erasure.erase.v1"
     target: ThingTarget
@@ -76,7 +76,7 @@ class Erase(Command):
 
 
 class EraseRange(Command):
-    """Erase at most `ERASE_LIMIT` facts of something hidden. The eraser repeats it until everything is erased."""
+    """Erase at most `ERASE_LIMIT` facts of a hidden entity. The eraser sends it until nothing is left."""
 
     TYPE: ClassVar[str] = "erasure.erase-range.v1"
     target: EraseTarget
@@ -84,9 +84,10 @@ class EraseRange(Command):
 
 
 def in_window(reader: StateReader, slot: int, acceptance: Acceptance, rules: Rules) -> bool:
-    """Tell whether an acceptance is still remembered: 24 h of fact time or the newest 10,000, whichever is smaller.
+    """Tell whether a command is in its slot's idempotency window: by default 24 h, and at most 10,000 commands.
 
-    Each acceptance has its own ordinal, so one that is fewer than `window_size` ordinals old needs no counting.
+    Age is measured by fact timestamps. Each acceptance has its own ordinal, so an acceptance that is fewer than
+    `window_size` ordinals old needs no counting.
     """
     counters = reader.slot(slot)
     if acceptance.time <= counters.last - rules.window_time:
@@ -97,7 +98,7 @@ def in_window(reader: StateReader, slot: int, acceptance: Acceptance, rules: Rul
 
 
 def summarize_erased(reader: StateReader, context: DecisionContext, written: Sequence[Written]) -> tuple[Took, ...]:
-    """Return what `Erased` keeps of each of these facts, so that the chain and repeated commands can be checked."""
+    """Return the stub that `Erased` keeps of each fact, so that the hash chain and retries can still be checked."""
     first_ordinals: dict[str, int | None] = {}
     summaries = []
     for fact in written:
@@ -107,7 +108,7 @@ def summarize_erased(reader: StateReader, context: DecisionContext, written: Seq
             first_ordinals[fact.command] = acceptance.ordinal if acceptance and is_remembered else None
         fields: dict[str, Any] = {"version": fact.version, "ordinal": fact.ordinal}
         fields |= {"link": fact.link.hex(), "subject": fact.subject}
-        # An id that left the window may have been accepted anew: only the newest acceptance is remembered.
+        # An id that left the window may have been accepted again; only the newest acceptance is stored.
         if first_ordinals[fact.command] == fact.ordinal - fact.nth:
             fields |= {"command": fact.command, "index": fact.nth, "time": to_text(fact.time)}
         summaries.append(Took(**fields))
@@ -115,9 +116,9 @@ def summarize_erased(reader: StateReader, context: DecisionContext, written: Seq
 
 
 def reject_within_grace(context: DecisionContext, target: EraseTarget, hidden: int) -> Rejected | None:
-    """Return a rejection if the grace since `hidden` (µs) has not passed.
+    """Return a rejection if the target has a cutoff and the grace period since `hidden` (µs) has not passed.
 
-    0 means that the erasure has already begun.
+    `hidden` is 0 if the erasure has already begun.
     """
     if target.cutoff is None or hidden <= min(target.cutoff, context.at - context.rules.grace * SECOND):
         return None
@@ -139,8 +140,8 @@ def is_erased(reader: StateReader, owner: bytes, ordinal: int) -> bool:
 def inventory(reader: StateReader, rules: Rules, owner: bytes, limit: int) -> Sequence[Owned]:
     """Return an owner's first memories and messages, by ordinal, that are still to be erased.
 
-    If an id was made twice, an erased entry may still be listed. It is left out, as the erasure would never end
-    otherwise.
+    If an id was made twice, an erased entry may still be listed. Such an entry is skipped, or the erasure would never
+    end.
     """
     if not rules.unique_ids:
         return reader.list_owned(owner, limit)
@@ -169,11 +170,11 @@ def get_erase_limit(target: EraseTarget | None = None) -> int:
 
 
 def reach(reader: StateReader, stream: str, entry: str | None) -> tuple[Sequence[Written], bool]:
-    """Return the first facts, as many as one command may erase, and whether these are all."""
+    """Return up to `ERASE_LIMIT` of the first facts of a stream or entry, and whether those are all its facts."""
     written = reader.list_facts(stream, entry, ERASE_LIMIT + 1)
     return written[:ERASE_LIMIT], len(written) <= ERASE_LIMIT
 
 
 def not_hidden() -> Rejected:
-    """Return the rejection for erasing in ranges what readers can still see."""
+    """Return the rejection for a range erasure of data that has not been soft-deleted."""
     return Rejected(Reason.NOT_HIDDEN, "only what has been deleted can be erased; delete it first")

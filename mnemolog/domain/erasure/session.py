@@ -1,4 +1,4 @@
-"""Erase a session: a hidden one in ranges, one of its hidden events, or all of it at once."""
+"""Erase sessions: a hidden session or event in ranges, or any session on request, without a grace period."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
 def draft_purge(
     reader: StateReader, context: DecisionContext, name: str, *, room: int | None = None, entry: str | None = None
 ) -> tuple[Draft, int]:
-    """Return the draft that erases the first facts of a session or of one of its entries, and their number."""
+    """Return the draft that erases the first facts of a session or of one entry, and the number of facts erased."""
     state = _get_state(reader, name) or SessionState()
     written, is_complete = ranges.reach(reader, name, entry)
     batch = written[:room]
@@ -113,7 +113,7 @@ def _find_session_hiding_time(reader: StateReader, name: str, state: SessionStat
 
 
 def _find_event_hiding_time(reader: StateReader, name: str, entry: str) -> int | None:
-    """Return when an event with remaining facts was hidden; 0 if a first range of it has already been erased."""
+    """Return when an event with remaining facts was hidden: None if it is visible, 0 if its erasure has begun."""
     if not entry.startswith("event/"):
         return None
     token = reader.token(name, sequence_of(entry))

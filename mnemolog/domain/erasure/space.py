@@ -18,7 +18,7 @@ from mnemolog.domain.erasure import session as session_erasure
 from mnemolog.domain.values.streams import own_id, stream
 
 _FIRST_RANGE_FACTS = 10
-"""The number of facts that are erased together with the hiding; the eraser continues from there."""
+"""How many facts the command that hides a space erases; the eraser continues from there."""
 
 
 def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRange) -> Decision:
@@ -40,7 +40,7 @@ def erase(reader: StateReader, context: DecisionContext, command: ranges.EraseRa
 
 
 def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
-    """Erase a space, hidden or not: in one fact if that is all of it, else hide it and erase its own first facts."""
+    """Erase a space, hidden or not: in one fact if it is small and empty, else hide it and erase its first facts."""
     stream_state = reader.stream(name)
     if stream_state is None or not isinstance(stream_state.body, SpaceState):
         return no_space()

@@ -2,9 +2,9 @@ r"""JSON in two forms: compact in the caller's order (to store and show), and ca
 
 Users' JSON keeps its key order, nulls and Unicode; it is written without spaces and `\uXXXX` escapes.
 
-`loads` refuses what is not valid JSON or cannot be stored: NaN, infinities, numbers out of range, lone surrogates, and
-nesting deeper than `NESTING_LIMIT`. (A parser's own limit depends on its version and its caller, but a decision must
-not.) Each raises `ValueError` with a text for the caller.
+`loads` rejects input that is not valid JSON or cannot be stored: NaN, infinities, numbers out of range, lone
+surrogates, and nesting deeper than `NESTING_LIMIT`. (A parser's own limit depends on its version and its caller, but a
+decision must not.) Each raises `ValueError` with a message for the caller.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _REREADER = json.JSONDecoder()
 
 
 def _make_encoder(*, sort_keys: bool) -> Callable[[Any], str]:
-    """Return a function that writes compact JSON.
+    """Return a function that encodes compact JSON.
 
     `JSONEncoder.encode` is slower, as it creates its C encoder each time.
     """
@@ -50,7 +50,7 @@ def _make_encoder(*, sort_keys: bool) -> Callable[[Any], str]:
     make_c_encoder: Any = getattr(json.encoder, "c_make_encoder", None)
     if make_c_encoder is None:
         return encoder.encode
-    # The values come from JSON, so they cannot contain themselves, and no markers are needed against that.
+    # The values come from JSON and so have no cycles, which makes the check for circular references unnecessary.
     encode = make_c_encoder(None, encoder.default, json.encoder.encode_basestring, None, ":", ",", sort_keys, *_STRICT)
     return lambda value: "".join(encode(value, 0))
 
@@ -60,20 +60,20 @@ _sorted = _make_encoder(sort_keys=True)
 _EXACT_SCALARS = frozenset({str, int, bool, type(None)})
 
 quote: Callable[[str], str] = json.encoder.encode_basestring
-"""Return the JSON of a text, as `text` does, in a tenth of the time."""
+"""Encode a string as JSON, like `text`, but ten times as fast."""
 
 
 def loads(raw: bytes | str) -> Any:
-    """Read JSON. Raises ValueError for anything that `dumps` could not write again."""
+    """Parse JSON. Raises ValueError for anything that `dumps` could not encode again."""
     return loads_with_depth(raw)[0]
 
 
 def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
-    """Read JSON like `loads`, and return how deep it is nested; if it has few brackets, this may be too high."""
+    """Parse JSON like `loads`, and also return its depth, which is only an upper bound if there are few brackets."""
     try:
         content = raw if isinstance(raw, str) else raw.decode()
         value = _DECODER.decode(content)
-        depth = content.count("{") + content.count("[")  # it cannot be deeper
+        depth = content.count("{") + content.count("[")  # an upper bound
         if depth > NESTING_LIMIT // 2:
             depth = _measure_depth(value)
         # Encoding finds lone surrogates. They can only come from an escape, or from a `str` that was passed in.
@@ -91,15 +91,15 @@ def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
 
 
 def reread(raw: bytes | str) -> Any:
-    """Read JSON that `dumps` has written, without checking it again. Raises ValueError.
+    """Parse JSON that `dumps` wrote, without validating it again. Raises ValueError.
 
-    pydantic's parser takes a third of the time. It caches no strings, and does not read very deep nesting.
+    pydantic's parser takes a third of the time. It caches no strings here, and `json` takes over for very deep nesting.
     """
     return _reread(raw, "none")
 
 
 def headers(raw: str) -> dict[str, str]:
-    """Read a record's headers that `dumps_without_fractions` has written. Raises ValueError.
+    """Parse a record's headers, as written by `dumps_without_fractions`. Raises ValueError.
 
     There are only a few names, so the parser caches them instead of creating new strings for each record.
     """
@@ -119,7 +119,7 @@ def _reread(raw: bytes | str, cache_strings: Literal["none", "keys"]) -> Any:
 
 
 def _measure_depth(value: Any) -> int:
-    """Return how deep a value that was read is nested, counting level by level."""
+    """Return the nesting depth of a parsed value, level by level, without recursion."""
     level: list[Any] = [[value]]
     depth = 0
     while level := [
@@ -133,12 +133,12 @@ def _measure_depth(value: Any) -> int:
 
 
 def text(value: Any) -> str:
-    """Return compact JSON text in the order of the keys."""
+    """Encode a value as a compact JSON string, preserving key order."""
     return _compact(value)
 
 
 def dumps(value: Any) -> bytes:
-    """Return compact JSON bytes in the order of the keys.
+    """Encode a value as compact JSON bytes, preserving key order.
 
     Raises ValueError if JSON or UTF-8 cannot represent a value.
     """
@@ -146,7 +146,7 @@ def dumps(value: Any) -> bytes:
 
 
 def dumps_without_fractions(value: Any) -> bytes:
-    """Return the same bytes as `dumps`, for JSON without fractions, which encoders write differently.
+    """Encode like `dumps`, but only for values without floats, which the two encoders format differently.
 
     pydantic's encoder takes less than half of the time.
     """
@@ -154,7 +154,7 @@ def dumps_without_fractions(value: Any) -> bytes:
 
 
 def is_plain(fields: Mapping[str, Any]) -> bool:
-    """Tell at a glance whether an object has no fractions. One that contains other objects or lists does not count."""
+    """Return True if all values are strings, integers, booleans or None: a cheap proof that there are no floats."""
     return _EXACT_SCALARS.issuperset(map(type, fields.values()))
 
 

@@ -20,7 +20,7 @@ def commitment(value: bytes) -> bytes:
 
 
 def link(sealed: Sequence[str], committed: bytes) -> bytes:
-    """Return a fact's link: its sealed header values, in their fixed order, and its commitment."""
+    """Return a fact's link: the hash of its sealed header values, in their fixed order, and of its commitment."""
     headers = hashlib.sha256(length_prefixed(sealed)).digest()
     return hashlib.sha256(b"mnemolog/link/1" + headers + committed).digest()
 
@@ -41,5 +41,5 @@ def salt(secret: bytes, key: str) -> bytes:
 
 
 def digest(salted: bytes, canonical_part: bytes) -> bytes:
-    """Return the hash with which a repeated command is compared."""
+    """Return the salted hash of a command's part, against which a retry is compared."""
     return hashlib.sha256(salted + canonical_part).digest()

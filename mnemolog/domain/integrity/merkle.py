@@ -1,9 +1,9 @@
-"""A Merkle tree over links in the order of their ordinals, built as they come: RFC 6962 §2.1's tree hash.
+"""An incremental Merkle tree over links in the order of their ordinals, with the tree hash of RFC 6962 §2.1.
 
 1. A leaf is `SHA-256(0x00 ‖ link)`, a node `SHA-256(0x01 ‖ left ‖ right)`; n leaves are split at the largest power of
-   two below n; the root of none is `SHA-256("")`.
-2. Only the roots of whole subtrees are kept: log2(n) hashes, and any tree that has grown gives the root of what it held
-   when it was asked.
+   two below n; the root of an empty tree is `SHA-256("")`.
+2. Only the roots of complete subtrees are kept, about log2(n) hashes. The root can be read at any size, and the tree
+   can then grow further.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from collections.abc import Iterable
 
 
 class Tree:
-    """A tree that only grows."""
+    """An append-only Merkle tree."""
 
     def __init__(self) -> None:
         """Start empty."""
         self.size = 0
-        self._subtree_roots: list[bytes] = []  # There is one for each set bit of `size`, the largest first.
+        self._subtree_roots: list[bytes] = []  # One root for each set bit of `size`, the largest subtree first.
 
     def append(self, link: bytes) -> None:
         """Add a leaf."""

@@ -1,14 +1,14 @@
-"""Signed commands: a grant says whose key it is, and a signature whose command it is (ADR 0016).
+"""Signed commands: a grant proves who owns a key, and a signature proves who sent a command (ADR 0016).
 
 Everything is checked from the command's record and the rules alone, so the result is the same whenever it is decided.
 
-1. A grant binds a public key to one tenant and actor until an instant. The deployment's authority signs
+1. A grant binds a public key to one tenant and actor until it expires. The deployment's authority signs
    `"mnemolog/grant/1" ‖ authority, tenant, actor, id, key, ends`.
 2. A command is signed by the granted key: `"mnemolog/command/1" ‖ id, type, tenant, actor, time, SHA-256(value)`.
 3. The holder of a key asks for the next grant with `"mnemolog/renewal/1" ‖ tenant, key id, time`.
 4. Signatures are Ed25519 (RFC 8032); keys and signatures are hex. Each signed field is preceded by its length (4 bytes,
    big-endian), and signed as it stands in headers and grant: no canonical form is needed.
-5. For a tenant that must sign, a command without a valid grant and signature is refused. A wrong signature is refused
+5. For a tenant that must sign, a command without a valid grant and signature is rejected. A wrong signature is rejected
    for every tenant, so that mistakes show before signing is required.
 6. Rules that name neither an authority nor a tenant that must sign check nothing, so old decisions stay the same.
 7. Where signing is required, a granted key cannot change credentials, or it could make its own successor before it is
@@ -32,18 +32,18 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 GRANT, SIGNATURE, TIME = "grant", "signature", "ce_time"
-"""The headers of a signed command; `ce_time` is the time of signing."""
+"""The headers of a signed command; `ce_time` is the signing timestamp."""
 ALGORITHM = "ed25519:"
-"""The beginning of a signature. It names the algorithm, so that another one can be added later."""
+"""The prefix of a signature. It names the algorithm, so that others can be added later."""
 GRANT_LIMIT = 8_192
-"""The most characters of a grant: it is sent with every command, and verified ones are cached."""
+"""The maximum length of a grant, because it is sent with every command and cached once verified."""
 _LENGTH_BYTES = 4
 _CACHED_GRANTS = 1_024
 _INSTANT = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?Z")
 
 
 class Grant(NamedTuple):
-    """An authority's statement about a public key: tenant, actor, `id`, and when (text) the grant ends."""
+    """An authority's statement that binds a public key to a tenant, an actor and a key `id` until `ends` (ISO-8601)."""
 
     authority: str
     tenant: str
@@ -63,22 +63,22 @@ class Proof(NamedTuple):
 
 
 class SigningKey:
-    """An Ed25519 key, which signs."""
+    """An Ed25519 private key."""
 
     def __init__(self, seed: bytes) -> None:
-        """Take 32 bytes. Raises ValueError for another number, ImportError where `cryptography` is not installed."""
+        """Load a key from a 32-byte seed. Raises ValueError for another length, ImportError without `cryptography`."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         self._key: Ed25519PrivateKey = Ed25519PrivateKey.from_private_bytes(seed)
         self.public: str = self._key.public_key().public_bytes_raw().hex()
 
     def sign(self, message: bytes) -> str:
-        """Return the signature, as hex: the same message always gives the same one."""
+        """Sign a message, and return the signature as hex. Signing is deterministic."""
         return self._key.sign(message).hex()
 
 
 def is_signed_by(key: str, message: bytes, signature: str) -> bool:
-    """Tell whether a signature (hex) of a message is this public key's (hex)."""
+    """Tell whether a message's signature is valid for a public key. Key and signature are hex."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
@@ -90,7 +90,7 @@ def is_signed_by(key: str, message: bytes, signature: str) -> bool:
 
 
 def instant(text: str) -> int | None:
-    """Return the instant (µs) of `2026-11-25T09:30:00Z`, up to nine decimals; None for any other form of time.
+    """Parse a timestamp like `2026-11-25T09:30:00Z`, with up to nine decimals, into µs; None for any other format.
 
     This is stricter than `fromisoformat`, which differs between versions of Python. Decisions must not differ.
     """
@@ -123,15 +123,15 @@ def renewal_message(tenant: str, identifier: str, time: str) -> bytes:
 
 
 def signed_headers(key: SigningKey, grant: str, headers: Mapping[str, str], value: bytes, time: str) -> dict[str, str]:
-    """Return the headers that sign a command's record at a time (text), by the key of a grant."""
+    """Sign a command's record at `time` (ISO-8601), and return the headers with timestamp, grant and signature."""
     message = command_message({**headers, TIME: time}, hashlib.sha256(value).digest())
     return {TIME: time, GRANT: grant, SIGNATURE: ALGORITHM + key.sign(message)}
 
 
 def grant_text(authority: SigningKey, tenant: str, actor: str, identifier: str, key: str, ends: str) -> str:
-    """Return a grant as it travels: JSON, with the authority's signature. Raises ValueError for one that is too long.
+    """Issue a grant: JSON with the authority's signature. Raises ValueError if it exceeds `GRANT_LIMIT`.
 
-    A tenant and an actor of a common length are far from that.
+    Tenants and actors of ordinary length stay far below that limit.
     """
     grant = Grant(authority.public, tenant, actor, identifier, key, ends)
     text = canonical_json.text({**grant._asdict(), "signature": authority.sign(grant_message(grant))})
@@ -154,7 +154,7 @@ def proof_of(headers: Mapping[str, str], value: bytes | None) -> Proof | None:
 
 @lru_cache(_CACHED_GRANTS)  # Thousands of commands carry the same grant, and the result depends only on it.
 def read_grant(text: str) -> Grant | None:
-    """Return a grant if the authority that it names has signed it; None for any other text."""
+    """Parse and verify a grant; return None unless it is well-formed and signed by the authority that it names."""
     if len(text) > GRANT_LIMIT:
         return None
     try:
@@ -175,18 +175,20 @@ def _require_text(value: object) -> str:
 AHEAD = 300 * SECOND
 """How far a signer's clock may be ahead of the log's (µs)."""
 MARGIN = 2 * AHEAD
-"""How much sooner than the idempotency window a signature ends (µs), so that no copy of it outlives the window, though
-signers' clocks are ahead of the log's, and brokers' differ."""
+"""How much earlier (µs) a signature expires than the idempotency window.
+
+The margin keeps a replayed command from outliving the window, despite clock skew between signers and brokers.
+"""
 RESERVED = ("operator/", "worker/", "client/", "token/", "oidc/")
-"""The beginnings of the actors of gateways, workers and operators. No key of a tenant may have such an actor."""
+"""The actor prefixes of gateways, workers and operators. No key of a tenant may have such an actor."""
 _CREDENTIALS = "access."
 _MAY_CHANGE_CREDENTIALS = ("operator/", "worker/")
 
 
 def find_signature_flaw(signed_fields: tuple[str, str, str, str], proof: Proof | None, at: int, rules: Rules) -> str:
-    """Return why a command is not proven to be its actor's, empty if it is, or need not be.
+    """Verify a command's grant and signature; return the problem, or "" if they are valid or not required.
 
-    `signed_fields` are its id, type, tenant and actor; `at` is the log's time (µs).
+    `signed_fields` are its id, type, tenant and actor; `at` is the log's timestamp (µs).
     """
     if not rules.authorities and not rules.signers:
         return ""
