@@ -1,4 +1,4 @@
-"""The ports of an audit: reading the stores to compare them with the log, and answering questions about the past.
+"""The ports of an audit: reading the stores to compare them with the log, and querying the past.
 
 Answers are JSON and contain only data of the tenant that asks. Only the operator may ask about all tenants.
 """
@@ -21,7 +21,7 @@ Places = Mapping[str, tuple[str, int]]
 
 
 class StoredRow(NamedTuple):
-    """A row as it is stored. `said`: its fields, or their JSON text as stored. `places`: its index places by family.
+    """A stored row. `said`: its fields, or their raw JSON. `places`: its index and score, by family.
 
     A JSON text that is equal to the expected one need not be parsed.
     """
@@ -49,23 +49,23 @@ class StoredIndex(NamedTuple):
 
 
 def digest_members(members: Iterable[tuple[int, str]]) -> int:
-    """Return a digest of (score, key) pairs, valid within this process. The digests of parts add up to the whole's."""
+    """Return a digest of (score, key) pairs, valid only in this process. Digests of disjoint sets can be added."""
     return sum(hash(f"{score} {key}") for score, key in members)
 
 
 class StoredViews(Protocol):
-    """Everything that a store has for a partition. `only` names what to read; None reads everything."""
+    """Raw access to a partition's stored views. `only` lists the keys or names to read; None reads everything."""
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return how far the views have come."""
+        """Return the partition's checkpoint, or None if it has none."""
         ...
 
     def rows(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredRow]:
-        """Yield rows with their places."""
+        """Yield rows with their index entries."""
         ...
 
     def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
-        """Yield indexes with their members."""
+        """Yield indexes, each with the digest of its members."""
         ...
 
     async def find_unlisted(self, partition: int, expected: Sequence[Append]) -> Sequence[str]:
@@ -84,7 +84,7 @@ class StoredPoint(NamedTuple):
 
 
 class StoredVectors(Protocol):
-    """Everything that a vector index has stored."""
+    """Raw access to the contents of a vector index."""
 
     async def checkpoint(self, partition: int) -> int | None:
         """Return the next fact offset to index."""
@@ -110,7 +110,7 @@ class StoredVectors(Protocol):
 class Integrity(NamedTuple):
     """When the log and the views were last found complete (µs), and the number of known differences in each.
 
-    `mend` says how to repair views that differ.
+    `mend` tells the operator how to repair views that differ.
     """
 
     whole: int | None
@@ -124,18 +124,18 @@ OnProgress = Callable[[str, int, int], None]
 
 
 def ignore_progress(_what: str, _done: int, _whole: int) -> None:
-    """Report no progress."""
+    """Do nothing: the default progress callback."""
 
 
 class InvalidQuestion(MnemologError):
-    """The question is not valid; the text says how to ask."""
+    """An audit query is invalid; the message says how to correct it."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuditQuestion:
-    """Which data of a tenant: a stream (its name or an id in it), an owner or a command. If none is given, all data.
+    """An audit query for a stream (by its name or an id in it), an owner, a command, or else all of a tenant's data.
 
-    Without a tenant, a stream or a command is looked for in all of them.
+    Without a tenant, a stream or a command is looked up in all tenants.
     """
 
     tenant: str | None
@@ -146,11 +146,11 @@ class AuditQuestion:
 
 
 Earlier = dict[tuple[str, str], list[Json]]
-"""Replaced values, oldest first, by id and by subject: each with the fields' names, and `until` when they applied."""
+"""Replaced values by (id, subject), oldest first. Each entry has the old fields, and `until` when they applied."""
 
 
 class Audits(Protocol):
-    """Questions about the past, answered from the log. Raises InvalidQuestion if a question is not valid."""
+    """Queries about the past, answered from the log. Raises InvalidQuestion for an invalid query."""
 
     async def history(self, question: AuditQuestion, on_progress: OnProgress = ignore_progress) -> Json:
         """Return `entries`, oldest first, and the number of streams whose owner is no longer known."""
@@ -169,11 +169,11 @@ class Audits(Protocol):
         as_of: str,
         on_progress: OnProgress = ignore_progress,
     ) -> Json:
-        """Rank a scope's memories as they were then, by exact search. Also return the `model` and what was `erased`."""
+        """Rank a scope's memories as of `as_of`, by exact search. Also return the `model` and what was `erased`."""
         ...
 
     def open_past(self, scope: Scope, as_of: str) -> PastMoment:
-        """Return a reader of a scope's memories at a moment."""
+        """Return a reader of a scope's memories as of a timestamp or a log position."""
         ...
 
     async def find_written(
@@ -187,19 +187,19 @@ class Audits(Protocol):
         ...
 
     async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
-        """Return what memories, spaces, sessions and their events said before they were changed."""
+        """Return the values that memories, spaces, sessions and their events had before each change."""
         ...
 
 
 class Receipts(Protocol):
-    """Looks for what erasures have left in the files. Raises Unavailable."""
+    """Searches the files for remains of erased data. Raises Unavailable."""
 
     async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
         """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
         ...
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the signed receipt of what has this id, or None if nothing of it was erased."""
+        """Return the signed erasure receipt for an id, or None if nothing with this id was erased."""
         ...
 
 

@@ -15,7 +15,7 @@ GONE = "erased-fact"
 
 
 class ChangeFilter(NamedTuple):
-    """Which changes of a tenant: `kinds` (all if empty), and a text that they contain, in upper or lower case."""
+    """Selects a tenant's changes by `kinds` (all if empty) and by a case-insensitive substring."""
 
     tenant: str
     kinds: frozenset[str] = frozenset()
@@ -45,5 +45,5 @@ class Changes(Protocol):
         ...
 
     def follow(self, change_filter: ChangeFilter, after: str | None, *, live: bool) -> AsyncGenerator[FeedItem, None]:
-        """Yield changes after a cursor, or from now on, in their order. With `live`, wait for new ones without end."""
+        """Yield changes in order, after a cursor or from now on. With `live`, keep waiting for new changes."""
         ...

@@ -9,11 +9,11 @@ from mnemolog.domain.values.errors import MnemologError
 
 
 class ModelFailure(MnemologError):
-    """The model cannot be reached, has broken off, or has passed a limit. The message is safe to show and to log."""
+    """The model is unreachable, broke off its response, or exceeded a limit. The message is safe to show and log."""
 
 
 class ModelResponse(Protocol):
-    """The beginning of a model's response. The body never contains the model's key."""
+    """A model's response, whose body is still to be read. The body never contains the model's API key."""
 
     @property
     def status(self) -> int:
@@ -26,17 +26,17 @@ class ModelResponse(Protocol):
         ...
 
     def iterate_body(self) -> AsyncIterator[bytes]:
-        """Yield the body as it arrives, in whole lines but for its end. Raises ModelFailure."""
+        """Yield the body as it arrives, in whole lines except possibly the last chunk. Raises ModelFailure."""
         ...
 
     async def close(self) -> None:
-        """Release the connection. If the body is unfinished, close it, so that the model stops writing."""
+        """Release the connection. If the body is unfinished, close the connection, so that the model stops."""
         ...
 
 
 class ChatModel(Protocol):
-    """A model with OpenAI's protocol, at the address and with the key that the operator has set."""
+    """An OpenAI-compatible model, with the URL and API key that the operator has configured."""
 
     async def send(self, route: str, body: bytes | None) -> ModelResponse:
-        """Post a body to a route such as `chat/completions`, or without a body get the route. Raises ModelFailure."""
+        """POST a body to a route such as `chat/completions`, or GET it if `body` is None. Raises ModelFailure."""
         ...

@@ -1,4 +1,4 @@
-"""Check that a checkpoint belongs to a log. Snapshots, views and vector indexes are used only if theirs does.
+"""Check that a checkpoint belongs to a log. Snapshots, views and vector indexes are used only if their checkpoint does.
 
 An offset alone proves nothing: a restored log has the same facts at other offsets, and a log that has lost its end gets
 other facts at the same offsets. So the record before a checkpoint must have the checkpoint's position and command.
@@ -13,23 +13,23 @@ from mnemolog.domain.ports.storage import Checkpoint, Log
 from mnemolog.domain.values.records import START, FactRecord, is_full_page
 
 _TAIL_OFFSETS = 8
-"""Offsets in which a last record is looked for first. Markers and aborted records may follow it."""
+"""How many trailing offsets are searched first for the last record, which markers and aborted records may follow."""
 _PAGE_FACTS = 1_000
 _DIGEST_DIGITS = 16
 
 
 def digest_command(identifier: str) -> str:
-    """Return a command's id as a checkpoint has it: hashed, because publishers choose ids. No id gives ""."""
+    """Hash a command id for a checkpoint, because publishers choose the ids. An empty id stays empty."""
     return identifier and hashlib.sha256(identifier.encode()).hexdigest()[:_DIGEST_DIGITS]
 
 
 def encode_last_command(checkpoint: Checkpoint) -> str:
-    """Return the text that a store keeps beside its checkpoint, whose own format 0.3.0 must still read."""
+    """Encode a checkpoint's position and command. They are stored apart, so that 0.3.0 can read the checkpoint."""
     return f"{checkpoint.position} {checkpoint.command}"
 
 
 def attach_command(checkpoint: Checkpoint, text: str) -> Checkpoint:
-    """Return a checkpoint with the command in that text, unless a projector of 0.3.0 has moved it on since."""
+    """Add the command from `encode_last_command` to a checkpoint, unless a 0.3.0 projector has advanced it since."""
     position, _, command = text.partition(" ")
     return checkpoint._replace(command=command) if position == str(checkpoint.position) else checkpoint
 
@@ -59,14 +59,14 @@ async def matches_log(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
 async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> bool:
     """Return whether compaction may have removed the record before a checkpoint.
 
-    Only a later record causes that: an erasure's fact, or the next control record.
+    Only a later record causes that: an `Erased` fact, or the next control record.
     """
     start, end = checkpoint.offset, await log.end(partition)  # A folder's log may have replaced it just now.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if after := next(filter(_has_position, page), None):
             try:
                 position = after.completed
-            except (KeyError, ValueError):  # A damaged record says nothing, and whoever reads on reports it.
+            except (KeyError, ValueError):  # A corrupt record proves nothing; the next reader reports it.
                 return True
             starts_same_command = position == checkpoint.position and after.headers.get("index") == "0"
             is_same_epoch = position.epoch == checkpoint.position.epoch

@@ -57,7 +57,7 @@ class CredentialOf(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """A legal hold: its reason, and since when (µs)."""
+    """A legal hold: its reason, and when it was placed (µs)."""
 
     reason: str | None
     created: int

@@ -1,6 +1,7 @@
-"""The port by which the retention worker finds what is due. It uses indexes by time and never scans all data.
+"""The port through which the retention worker finds due work. It uses time indexes and never scans all data.
 
-Times are µs since 1970. Pages are ordered by time; `skip` passes over items that were proposed before but not deleted.
+Timestamps are µs since 1970. Pages are ordered by timestamp; `skip` skips items that were already proposed but not
+deleted.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ HiddenKind = Literal["memory", "session", "event", "space", "owner"]
 SweptCounts = Mapping[tuple[str, str], int]
 """Numbers of records by tenant and category."""
 OnSwept = Callable[[str, str, int], None]
-"""Called with (tenant, category, number just done), for example for a progress bar."""
+"""A progress callback, called with (tenant, category, number just processed)."""
 
 
 class Policy(NamedTuple):
@@ -56,7 +57,7 @@ class DueExtraction(NamedTuple):
 
 
 class HiddenRecord(NamedTuple):
-    """Something hidden but not yet erased. `entry` is an event's number, otherwise empty."""
+    """An entity that is hidden but not yet erased. `entry` is an event's number, otherwise empty."""
 
     tenant: str
     kind: HiddenKind
@@ -66,7 +67,7 @@ class HiddenRecord(NamedTuple):
 
 
 class RetentionIndex(Protocol):
-    """What is due in one deployment. Every read raises `Unavailable` if it cannot give a complete answer."""
+    """The due retention work of a deployment. Every read raises `Unavailable` if its answer would be incomplete."""
 
     @property
     def partitions(self) -> int:
@@ -88,19 +89,19 @@ class RetentionIndex(Protocol):
         ...
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
-        """Return the sessions or memories with a timer of this type that is due at a time."""
+        """Return the sessions or memories with a timer of this type that is due by `until`."""
         ...
 
     async def extractions(self, partition: int, skip: int, limit: int) -> Sequence[DueExtraction]:
-        """Return the sessions that wait for the extraction of memories, the longest wait first."""
+        """Return the sessions that wait for the extraction of memories, longest waiting first."""
         ...
 
     async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[HiddenRecord]:
-        """Return what was hidden before a time and is not yet erased, oldest first."""
+        """Return the entities that were hidden before `until` and are not yet erased, oldest first."""
         ...
 
     async def count_hidden(self, partition: int) -> int:
-        """Count what is hidden but not yet erased."""
+        """Count the entities that are hidden but not yet erased."""
         ...
 
 
@@ -108,11 +109,11 @@ class Sweeps(Protocol):
     """The sweeps of a deployment, for the use cases of retention."""
 
     def find_next(self, now: int) -> int:
-        """Return the time of the next nightly sweep."""
+        """Return the timestamp of the next nightly sweep."""
         ...
 
     async def run(self, as_of: int, tenant: str | None, on_swept: OnSwept) -> tuple[SweptCounts, SweptCounts]:
-        """Sweep all tenants or one; return what was deleted and what was refused."""
+        """Sweep one tenant, or all if None; return the counts of deleted records and of rejected deletions."""
         ...
 
     async def find_unpurged(self) -> Sequence[tuple[str, int, int | None]]:
@@ -121,13 +122,13 @@ class Sweeps(Protocol):
 
 
 def cutoff_of(policy: Policy, category: Category, as_of: int) -> int | None:
-    """Return the instant (µs) before which records of a category expire, or None if they are kept for ever."""
+    """Return the timestamp (µs) before which records of a category expire, or None if they are kept for ever."""
     days = policy.memories if category == "memories" else policy.messages
     return None if days is None else max(0, as_of - days * DAY)
 
 
 def find_due_usage(policy: Policy, as_of: int) -> UsageFilter | None:
-    """Return which usage records a tenant's policy does not keep, or None if it keeps all.
+    """Return a filter for the usage records that have expired under a policy, or None if the policy keeps all.
 
     A record whose hour has not ended waits for the next sweep.
     """

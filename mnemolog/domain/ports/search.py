@@ -1,4 +1,4 @@
-"""The port `Search`, with its questions and answers."""
+"""The port `Search`, with its query and result types."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Sparing = Literal["first", "later"]
 
 
 class Period(NamedTuple):
-    """The times from `start` to before `end`, in µs."""
+    """The half-open interval from `start` to `end`, in µs."""
 
     start: int
     end: int
@@ -41,12 +41,13 @@ class DayName(NamedTuple):
 class SearchQuestion:
     """A search among one owner's memories: by meaning, by words, or both.
 
-    `threshold` is the lowest similarity of a result; with None, the best `limit` results are returned, however low
-    their similarity is. A search by words has no similarity, so a threshold is a ValueError there. With `strict`, the
-    search fails if some memories cannot be searched by meaning yet. With `periods`, only memories that were known or
-    corrected in one of them are returned. The same holds for `named_periods`, except for memories that match strongly
-    or name one of the `named_days`. `for_prompt` returns only the newest of equal texts, and leaves out similarities
-    that the ranking does not need. `newest_first` orders by date, whatever the text is.
+    - `threshold`: the minimum similarity; with None, the best `limit` results are returned, however dissimilar. A
+      search by words has no similarity, so a threshold raises ValueError there.
+    - `strict`: fail if some memories cannot be searched by meaning yet.
+    - `periods`: return only memories that became known or were corrected in one of these periods.
+    - `named_periods`: like `periods`, but memories that match strongly or name one of `named_days` are exempt.
+    - `for_prompt`: return only the newest of equal texts, and omit similarities that the ranking does not need.
+    - `newest_first`: order by date, regardless of the query text.
     """
 
     text: str
@@ -62,7 +63,7 @@ class SearchQuestion:
     newest_first: bool = False
 
     def __post_init__(self) -> None:
-        """Refuse a threshold in a search by words."""
+        """Raise ValueError for a threshold in a search by words."""
         if self.mode == "words" and self.threshold is not None:
             message = (
                 "a threshold is a least similarity, which a search by words alone does not know: leave one of them"
@@ -99,12 +100,12 @@ class ReadPast(Protocol):
     """Reads an owner's memories from the log."""
 
     async def __call__(self, ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
-        """Return those of these memories, or of all, that existed then; with `embed`, also their vectors."""
+        """Return the memories with these ids (None for all) as they were then; with `embed`, with their vectors."""
         ...
 
 
 class PastMoment(NamedTuple):
-    """A moment. Its `time` (µs) is None if it was named by a position in the log."""
+    """A point in the past, with a reader for it. `time` (µs) is None if the point was given as a log position."""
 
     time: int | None
     read: ReadPast
@@ -114,10 +115,12 @@ class PastMoment(NamedTuple):
 class MessageQuestion:
     """A search among one owner's messages, said at or after `since` and before `until` (µs).
 
-    Times in the text are counted from `now`, in its zone. `ongoing` is a conversation whose `skip_last` messages are
-    left out. `for_prompt` returns only relevant messages, one of equal texts, and those around a hit soon after it. A
-    question's short reply follows it, beyond the `limit`. `threshold` is then the least cosine, in place of the rules
-    of relevance; 0 lifts them. `sparing` keeps to what stands out, for a conversation's first prompt or a later one.
+    - `now`: the reference, with its time zone, for relative dates in the query text.
+    - `ongoing`: a conversation whose last `skip_last` messages are left out.
+    - `for_prompt`: return only relevant messages, one of each set of equal texts, and a hit's neighbours soon after the
+      hit. A question's short reply follows the question, beyond the `limit`.
+    - `threshold`: with `for_prompt`, the minimum cosine, in place of the relevance rules; 0 disables them.
+    - `sparing`: return only outstanding matches, for a conversation's first prompt or for a later prompt.
     """
 
     text: str
@@ -134,15 +137,15 @@ class MessageQuestion:
     threshold: float | None = None
     sparing: Sparing | None = None
     withdrawn_numbers: Sequence[int] = ()
-    """The last messages of `ongoing` that are withdrawn, so that the caller does not have them either."""
+    """The numbers of the last messages of `ongoing` that are withdrawn, which the caller therefore lacks too."""
     unseen_numbers: Sequence[int] = ()
-    """The last messages of `ongoing` that are searched all the same, because the prompt lacks them or has a part."""
+    """The numbers of the last messages of `ongoing` to search anyway, because the prompt lacks all or part of them."""
     include: Collection[Literal["memories", "messages"]] = ("memories", "messages")
     """What `find_both` searches."""
 
 
 class RankedMessage(NamedTuple):
-    """A result, with its speech as its content. Its score is in standard deviations of the owner's messages, about."""
+    """A result, with its speech as its content. `score` is roughly a z-score among the owner's messages."""
 
     message: MessageRow
     score: float
@@ -177,12 +180,12 @@ class Search(Protocol):
         """Return the memories that match a question best.
 
         Waits a short time for the index, then answers with what is indexed. Raises `Unavailable` if the memories cannot
-        be read, and for a strict question also if not all of them can be searched by meaning in time.
+        be read, and for a strict query also if some cannot be searched by meaning before the timeout.
         """
         ...
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
-        """Return what `find` would have at a moment, without the memories that were erased since."""
+        """Search like `find`, as of a point in the past, leaving out the memories that were erased since."""
         ...
 
     async def find_messages(self, scope: Scope, question: MessageQuestion) -> MessageAnswer:
@@ -194,12 +197,12 @@ class Search(Protocol):
         ...
 
     async def advance_index(self, scope: Scope) -> IndexProgress:
-        """Have an owner's texts embedded, and wait a few seconds for that. Raises `Unavailable` if the model does."""
+        """Start embedding an owner's texts, and wait a few seconds. Raises `Unavailable` if the model does."""
         ...
 
     def explain_lag(self) -> str:
         """Return why some memories cannot be searched by meaning yet.
 
-        Empty if all can, or if this is not known here.
+        The string is empty if all can be searched, or if this process does not know the reason.
         """
         ...

@@ -19,14 +19,14 @@ from mnemolog.domain.values.view_ops import Op
 class Log(Protocol):
     """The topics of one deployment, by partition.
 
-    Offsets rise, but may have gaps (transaction markers, compaction). Only committed records are read. A read ends at
-    its limit or at `READ_BYTES`. If it returned less (see `full`), it reached the end that the log had at that time,
-    and it never ends within a transaction. At the end of the log, a remote adapter may wait briefly for more records.
-    How outcomes are read depends on the adapter.
+    Offsets increase, but may have gaps (transaction markers, compaction). Only committed records are read. A read ends
+    at its limit or at `READ_BYTES`. If it returned less (see `is_full_page`), it reached the end that the log had at
+    that time, and it never ends within a transaction. At the end of the log, a remote adapter may wait briefly for more
+    records. How outcomes are read depends on the adapter.
     """
 
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
-        """Append commands and return their offsets, in order. The log sets the time of each."""
+        """Append commands and return their offsets, in order. The log sets each command's timestamp."""
         ...
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
@@ -38,7 +38,7 @@ class Log(Protocol):
         ...
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return at most `limit` records of the fact topic from `start`: facts, null records, control records."""
+        """Return at most `limit` records of the fact topic from `start`: facts, tombstones, control records."""
         ...
 
     async def end(self, partition: int) -> int:
@@ -46,11 +46,11 @@ class Log(Protocol):
         ...
 
     async def take(self, partition: int) -> None:
-        """Become the partition's only sequencer. The previous one can no longer write."""
+        """Become the partition's only sequencer, fencing the previous sequencer."""
         ...
 
     async def commit(self, partition: int, transaction: Transaction) -> int:
-        """Append the facts, outcomes, null records and control record of a batch durably: all of them or none.
+        """Append a batch's facts, outcomes, tombstones and control record, durably and atomically.
 
         Returns the offset after the last fact record. Raises `Fenced` if another sequencer has taken the partition.
         After any other error of the log, the partition must be taken again.
@@ -88,11 +88,11 @@ class Match:
 
 Row = Mapping[str, Any]
 NO_END = 1 << 53
-"""More than any offset or rank, and still exact as a float."""
+"""Larger than any offset or rank, and still exact as a float."""
 
 
 class Span(NamedTuple):
-    """All rows of an index with a score from `first` to `last`, both included, and how many they are."""
+    """The rows of an index with a score from `first` to `last`, inclusive, and their number."""
 
     first: int
     last: int
@@ -103,7 +103,7 @@ class Store(Protocol):
     """The views of one deployment: rows of JSON fields, and indexes that order row keys by an integer score."""
 
     readers_store_blocks: bool
-    """Whether a search stores the blocks of words that it has made. If not, a worker keeps them current."""
+    """Whether a search stores the word blocks that it computes. If not, a worker keeps the blocks current."""
 
     async def apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
         """Apply the operations of a batch and its checkpoint in one transaction.
@@ -162,21 +162,21 @@ class Store(Protocol):
     async def names(
         self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
     ) -> Sequence[tuple[str, int]]:
-        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
+        """Return the name and size of each index with the prefix `beginning`, sorted by name, starting `after`."""
         ...
 
     async def offsets(
         self, partition: int, name: str, *, limit: int, start: int = 0, below: int = NO_END, last: bool = False
     ) -> Sequence[int]:
-        """Return the first or `last` offsets of a list that are in a range, in rising order."""
+        """Return a list's first (or `last`) `limit` offsets from `start` to before `below`, in ascending order."""
         ...
 
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
-        """Keep bytes that were computed from one or more consecutive rows of an index.
+        """Cache a block: bytes that were computed from one or more consecutive rows of an index.
 
         1. `span.rows` is how many rows the caller computed the block from. If the index now has another number in that
            range, the block is out of date and is ignored, so it cannot bring back an erased row.
-        2. It replaces the blocks of this name that it overlaps.
+        2. The block replaces the blocks of this name that it overlaps.
         3. When a row leaves its place in the span, the block is deleted in the same transaction.
         """
         ...
@@ -189,13 +189,13 @@ class Store(Protocol):
 
 
 class AttachingStore(Store, Protocol):
-    """Views in a file of this process, which can keep the vectors of messages with their rows."""
+    """A store in a local file, which can cache the vectors of messages with their rows."""
 
     async def attach(self, partition: int, attachments: Sequence[tuple[str, str, bytes]]) -> None:
-        """Keep bytes that were computed from rows, each as (key of the row, name, bytes). Any reader may do this.
+        """Cache bytes that were computed from rows, each as (row key, name, bytes). Any reader may call this.
 
-        Those of rows that do not exist are ignored, and `Drop` deletes a row's attachments with it: they never outlive
-        it. They are a cache, which is empty after a rebuild.
+        Attachments for missing rows are ignored, and `Drop` deletes a row's attachments, so they never outlive their
+        row. The cache is empty after a rebuild.
         """
         ...
 
@@ -239,9 +239,9 @@ class VectorHit(NamedTuple):
 
 
 _SELF_SIMILARITY = 1 - 1e-6
-"""The similarity of every text to itself: less than 1 because vectors have single precision."""
+"""A lower bound for a text's similarity to itself, which may be below 1 because vectors have single precision."""
 LEAST_COSINE_ACROSS_PRECISIONS = 0.97
-"""Two vectors of one text are at least so similar, if a built-in model has made them in integers and in floats."""
+"""A lower bound for the cosine between a text's vectors from the integer and float variants of a built-in model."""
 
 
 def meets_threshold(similarity: float, threshold: float) -> bool:
@@ -261,18 +261,21 @@ class Vectors(Protocol):
         ...
 
     async def discard(self, partition: int, partitions: int) -> None:
-        """Delete the points of one of so many partitions, forget its removed ids, then set its checkpoint to 0."""
+        """Delete a partition's points and its record of removed ids, then reset its checkpoint to 0.
+
+        `partitions` is the total number of partitions.
+        """
         ...
 
     async def apply(
         self, partition: int, points: Sequence[Point], gone: Sequence[str], checkpoint: Checkpoint | int | None
     ) -> None:
-        """Insert or update `points`, remove the ids in `gone`, then write the checkpoint. It is safe to repeat.
+        """Upsert `points`, remove the ids in `gone`, then write the checkpoint. The call is idempotent.
 
         1. A point whose id is stored with an equal or higher version changes nothing.
         2. A removed id stays removed, even if a late update for it arrives (ids are never used twice).
-        3. The checkpoint is written after the batch, so a crash between the two only repeats work. None leaves it, and
-           a number is an offset without a position.
+        3. The checkpoint is written after the batch, so a crash between the two only repeats work. None leaves the
+           checkpoint unchanged, and a number is an offset without a position.
         """
         ...
 
@@ -299,11 +302,11 @@ class Vectors(Protocol):
         ...
 
     async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
-        """Return the token vectors of those of these messages that have a point."""
+        """Return the token vectors of these messages by id, leaving out messages without a point."""
         ...
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these ids that have a point."""
+        """Return the subset of these ids that have a point."""
         ...
 
     async def count(self) -> int:
@@ -332,11 +335,11 @@ def embedded_part(text: str) -> str:
 
 
 NOT_LOADED = "the embedding model or the vector index cannot be loaded"
-"""How the reason begins why a process does not search and will not until it is started again."""
+"""The prefix of the error that says that a process cannot search until it is restarted."""
 
 
 class QueryText(str):
-    """The text of a search. Some models embed it differently from a stored text. A batch has only one of both kinds."""
+    """A search query, which some models embed differently from stored text. A batch never mixes the two kinds."""
 
     __slots__ = ()
 

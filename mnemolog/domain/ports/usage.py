@@ -1,16 +1,16 @@
 """The usage log: who read what, when and how often; which of its records are erased with other data.
 
 1. A record counts the reads of one tenant, actor, action and scope in one hour (UTC). During that hour it is written
-   again under the same key with higher counts; the newest one is valid.
+   again under the same key with higher counts; the last write wins.
 2. A key is one of our ids: it holds the time of the first read and the scope's slot, and no names.
 3. The text of a query is kept only if the deployment asks for it.
-4. Usage records are no facts: no decision depends on them, and a killed process may lose its last seconds.
+4. Usage records are not facts: no decision depends on them, and a killed process may lose its last seconds.
 5. `OwnerErased` erases the records that name the owner, `PersonErasing` all that name the person. The records of a
    session or space are erased with the last of its facts.
-6. A query may repeat a message or a memory in any words. So erasing one of these erases the queries in its owner's
-   records; the counts stay. The fact does not name the owner, so this goes by the owner's slot.
+6. A query may repeat a message or a memory in any words. So erasing a message or a memory erases the queries in its
+   owner's records; the counts stay. The fact does not name the owner, so the records are selected by the owner's slot.
 7. Only earlier reads are erased: a later read of the same names found nothing, and is recorded as such.
-8. Beside the records it keeps when each credential was last used, for reads, writes and refused requests alike. These
+8. The usage log also stores when each credential was last used, for reads, writes and rejected requests alike. These
    entries name no person, and stay.
 """
 
@@ -45,7 +45,7 @@ _TURN_MICROSECONDS = 600 * SECOND
 
 
 class UsageScope(NamedTuple):
-    """What a read covered: an owner, all data of an agent or invoker, or a stream (`session/{id}`). Empty means all."""
+    """The scope of a read: an owner, an agent, an invoker, or a stream (`session/{id}`). Empty means all data."""
 
     agent: str | None = None
     invoker: str | None = None
@@ -92,9 +92,10 @@ class LastUse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UsageFilter:
-    """Which records; None means any. `stream` is a name or the id at its end; `since` ≤ `first` < `before`, in µs.
+    """A filter on usage records; None matches any. `since` ≤ `first` < `before`, in µs.
 
-    `queries_in`: only records that have queries, and whose scope is in this slot. `spared`: not those of these people.
+    `stream` is a stream's name or the id at its end. `queries_in`: only records that have queries, and whose scope is
+    in this slot. `spared`: leave out these people's records.
     """
 
     tenant: str | None = None
@@ -136,7 +137,7 @@ class Usage(Protocol):
     """The usage log of a deployment."""
 
     async def write(self, records: Sequence[UsageRecord]) -> None:
-        """Store records; the newest one with a key replaces the others. Raises Unavailable if that may have failed."""
+        """Upsert records by key. Raises Unavailable if the write may have failed."""
         ...
 
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
@@ -148,13 +149,13 @@ class Usage(Protocol):
         ...
 
     async def remove(self, *selections: UsageFilter) -> int:
-        """Remove the records of all selections permanently (from a topic by null records); return how many."""
+        """Permanently remove the records that match any filter (on a topic, by tombstones); return how many."""
         ...
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Replace the records of all selections by what `change` leaves of them; return how many have changed.
+        """Replace each record that matches any filter by `change(record)`; return how many records changed.
 
-        What it takes out is removed as permanently as a record. An interruption loses no record.
+        Redacted content is removed as permanently as by `remove`. An interruption loses no record.
         """
         ...
 
@@ -172,7 +173,7 @@ class Usage(Protocol):
 
 
 def last_uses(uses: Iterable[LastUse]) -> Mapping[tuple[str, str], int]:
-    """Return the last use of each credential by its own tenant and actor. Use for subscribers of the tenant counts."""
+    """Return each credential's last use by (its own tenant, actor), including uses for the tenant's subscribers."""
     last_times: dict[tuple[str, str], int] = {}
     for use in uses:
         credential = use.tenant.partition("/")[0], use.actor
@@ -194,17 +195,17 @@ def _parse_final_slot(stream: str) -> int | None:
 
 
 def get_hour_start(now: int) -> int:
-    """Return the start of the current hour. Records of earlier hours no longer change."""
+    """Return the start of the hour that contains `now`. Records of earlier hours no longer change."""
     return now // HOUR * HOUR
 
 
 def encode_usage(record: UsageRecord) -> bytes:
-    """Return the value of a record."""
+    """Encode a usage record's value as JSON."""
     return canonical_json.dumps(record.to_json())
 
 
 def decode_usage(key: str, value: bytes) -> UsageRecord:
-    """Read a record. Raises Malformed."""
+    """Decode a usage record. Raises Malformed."""
     try:
         document: dict[str, Any] = canonical_json.reread(value)
         return UsageRecord(
@@ -234,7 +235,7 @@ _ERASING_RECORDS = {OwnerErased.TYPE, PersonErasing.TYPE, SessionErased.TYPE, Sp
 
 
 def find_erased_usage(record: FactRecord) -> UsageFilter | None:
-    """Return which usage records must be erased because of a fact; None for most facts."""
+    """Return a filter for the usage records that must be erased because of a fact; None for most facts."""
     if record.value is None or record.headers.get("ce_type") not in _ERASING_RECORDS:
         return None
     fact = decode_fact(record, linked=False)
@@ -254,10 +255,10 @@ _ERASING_TEXTS = {MemoryDeleted.TYPE, MemoryErased.TYPE, MessageErased.TYPE}
 
 
 def find_erased_queries(record: FactRecord) -> UsageFilter | None:
-    """Return the usage records whose queries must be erased because of a fact; None for most facts.
+    """Return a filter for the usage records whose queries must be erased because of a fact; None for most facts.
 
-    Workers erase what is old, or finish what a caller has begun. They reach only the queries that are as old, or a
-    retention policy would wipe out an active person's queries every night.
+    Workers erase old data, or finish an erasure that a caller began. Their facts erase only queries as old as that
+    data; otherwise a retention policy would wipe out an active person's queries every night.
     """
     if record.value is None or record.headers.get("ce_type") not in _ERASING_TEXTS:
         return None
