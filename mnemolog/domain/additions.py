@@ -1,9 +1,8 @@
-"""The commands that a full store cannot take.
+"""The commands that add data, and that a full store therefore cannot accept.
 
-Facts are projected in order. Once the log has a fact that does not fit, every later erasure waits behind it. So these
-commands are stopped before they reach the log: gateways refuse them, and routers leave them in the inbox.
-
-All other commands remove or replace data, or write a small row that an erasure may need, such as a token.
+Facts are projected in order. Once the log has a fact that does not fit into the store, every later erasure is blocked
+behind it. So these commands are stopped before they reach the log: gateways reject them, and routers leave them in the
+inbox. All other commands remove or replace data, or write a small row that an erasure may need, such as a token.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The list of all commands and facts, by the type that their headers name.
+"""The registry of all command and fact classes, keyed by the type in their `ce_type` header.
 
 1. A type is the storage format: once released, its name and the meaning of its fields never change.
 2. Tests fold a stored example of each fact.

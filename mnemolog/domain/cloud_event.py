@@ -1,10 +1,10 @@
-"""Read a command from a CloudEvent in JSON, as it comes over HTTP (CloudEvents 1.0, structured or batched).
+"""Parse a command from a JSON CloudEvent, as sent over HTTP (CloudEvents 1.0, structured or batched).
 
-1. `id` is the request's idempotency key: the command's id is made from it, the tenant and the actor. So a repetition is
-   safe, and nobody can use another one's command id.
-2. `data` is what the record's value is on the topic: `target` and `parts`. A `secret` in it is ignored, as the server
-   makes it.
-3. The actor is the credential's. So is the tenant; if the event names one, it must be the same.
+1. `id` is the request's idempotency key. The command id is derived from that key, the tenant and the actor, so retries
+   are safe, and no caller can use another caller's command id.
+2. `data` holds `target` and `parts`, like the record's value on the topic. A `secret` in `data` is ignored, because the
+   server generates the secret.
+3. The actor and the tenant come from the credential. If the event names a tenant, the two must match.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class CommandEvent(BaseModel):
 
 
 def read(document: object, *, named: bool = True) -> tuple[CommandEvent, Command]:
-    """Return an event and its command. Raises Malformed; only if `named`, its text names an unknown field."""
+    """Parse an event and its command. Raises Malformed, whose message names an unknown field only if `named`."""
     try:
         event = CommandEvent.model_validate(document)
         kind = COMMANDS.get(event.type)
@@ -75,7 +75,7 @@ def encode_event(
     tenant: str = "",
     trace: str = "",
 ) -> bytes:
-    """Return an event in JSON. Raises ValueError for values that JSON or UTF-8 cannot represent."""
+    """Encode a command as a JSON CloudEvent. Raises ValueError for values that JSON or UTF-8 cannot represent."""
     event: dict[str, Any] = {"specversion": "1.0", "id": identifier, "type": kind, "source": source}
     event["datacontenttype"] = "application/json"
     if tenant:

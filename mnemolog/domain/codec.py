@@ -44,7 +44,7 @@ _CLOUD_EVENT = {"ce_specversion": "1.0", "ce_source": "mnemolog", "content-type"
 class Envelope(NamedTuple):
     """A command with its metadata. `trace` is a W3C traceparent or empty; `proof` is None if it is not signed.
 
-    `clock` is what the machine's clock showed (µs) when the log took the command, if the log's time was ahead of it.
+    `clock` is the machine's wall clock (µs) when the command was appended, set only if the log's time was ahead.
     """
 
     id: str
@@ -59,12 +59,12 @@ class Envelope(NamedTuple):
 
 
 def trace_of(text: str) -> str:
-    """Return a valid W3C traceparent unchanged, otherwise an empty text, as nothing else may be in that header."""
+    """Return `text` if it is a valid W3C traceparent, otherwise an empty string: the header may hold nothing else."""
     return text if text and _TRACE.fullmatch(text) else ""
 
 
 def canonical_part(part: Part) -> bytes:
-    """Return the bytes that a digest covers."""
+    """Return a part's canonical JSON, which is the input of its digest."""
     return canonical_json.canonical(dump_given(part))
 
 
@@ -80,7 +80,7 @@ def encode_command(envelope: Envelope) -> CommandRecord:
 
 
 Encode = Callable[[Envelope], CommandRecord]
-"""Encodes a command like `encode_command`, and may add headers with a signature."""
+"""A function that encodes a command like `encode_command`, and may add signature headers."""
 
 
 def command_headers(identifier: str, kind: str, tenant: str, actor: str, trace: str = "") -> dict[str, str]:
@@ -104,7 +104,7 @@ def check_header_names(record: CommandRecord) -> None:
 
 
 def decode_command(record: CommandRecord) -> Envelope:
-    """Read a command. Raises Malformed with a text for the sender, which repeats nothing of the command's content."""
+    """Decode a command. Raises Malformed, with a message for the sender that quotes none of the command's content."""
     check_header_names(record)
     headers = record.headers
     try:
@@ -143,7 +143,7 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
 
 
 def explain(error: ValidationError, *, named: bool = False) -> str:
-    """Say what is wrong with the format, without repeating any content.
+    """Describe the first validation error without quoting any content.
 
     The name of an unknown field is the caller's text. It is included only if `named` (in answers to the caller, never
     in a log), and only if it looks like a name.
@@ -155,12 +155,12 @@ def explain(error: ValidationError, *, named: bool = False) -> str:
         return f"{path}: {first_error['msg']}"
     if first_error["type"] == "extra_forbidden":
         steps = steps[:-1]
-    elif steps[-1:] == ("[key]",) and not named:  # The step before it is the caller's key.
+    elif steps[-1:] == ("[key]",) and not named:  # The preceding path element is the caller's dict key.
         steps = steps[:-2]
     path = ".".join(str(step) for step in steps if step != "parts")
     problem = (
         "is of no known kind" if first_error["type"] == "union_tag_invalid" else first_error["msg"]
-    )  # It quotes the tag.
+    )  # Pydantic's message quotes the tag.
     return f"{path}: {problem}" if path else problem
 
 
@@ -240,9 +240,9 @@ def link_of(record: FactRecord) -> bytes:
 
 
 def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
-    """Read a fact. If `linked` is False, its link may be empty, which is faster.
+    """Decode a fact. With `linked=False`, its link may be left empty, which is faster.
 
-    Raises Malformed, also for an unknown type, because a fact must never be skipped.
+    Raises Malformed, even for an unknown type, because a fact must never be skipped.
     """
     if not linked and isinstance(record.meant, Fact):
         return record.meant.at(record.offset)
@@ -281,7 +281,7 @@ def decode_fact(record: FactRecord, *, linked: bool = True) -> Fact:
 
 
 def encode_outcome(outcome: Outcome) -> OutcomeRecord:
-    """Write an outcome."""
+    """Encode an outcome."""
     position = str(outcome.position)
     result = outcome.result
     value: dict[str, Any]
@@ -306,13 +306,13 @@ def is_rejection(record: OutcomeRecord) -> bool:
 
 
 def is_repeat(record: OutcomeRecord) -> bool:
-    """Tell whether an outcome repeats an earlier acceptance, from the first bytes that `encode_outcome` writes."""
+    """Tell whether an outcome answers a retry of an accepted command, from the first bytes of `encode_outcome`."""
     prefix = record.value[:_OUTCOME_PREFIX_BYTES]
     return prefix.startswith(b'{"status":"accepted"') and b',"repeated":true,' in prefix
 
 
 def decode_outcome(record: OutcomeRecord) -> Outcome:
-    """Read an outcome."""
+    """Decode an outcome."""
     if isinstance(record.meant, Outcome):
         return record.meant
     value = canonical_json.loads(record.value)

@@ -1,4 +1,4 @@
-"""What the hooks of coding agents and the import of their transcripts agree on, so that nothing is stored twice."""
+"""Conventions shared by coding-agent hooks and the transcript importer, so that nothing is stored twice."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import NamedTuple
 from mnemolog.domain.masking import mask_secrets
 
 PROJECT_PREFIX = "project:"
-"""How the names of the agents begin under which hooks store conversations."""
+"""The prefix of the agent names under which hooks store conversations."""
 _LONGEST_CHARACTERS = 100_000
 _MOST_UNCLOSED = 20
-"""Looking for the end of a tag reads the rest of the text, so it may fail only so often."""
+"""Each failed search for a closing tag scans the rest of the text, so the number of failures is capped."""
 _WRAPPER = re.compile(
     r"(?:^|(?<=</bash-stdout>)|(?<=</bash-input>))[ \t]{0,40}"
     r"<(system-reminder|command-(?:name|message|args|contents)|task-notification"
@@ -23,7 +23,7 @@ _OTHER_SENDER = re.compile(
     r"<(?:task-notification|cross-session-message|teammate-message)[ >]"
     r"|\[(?:SYSTEM NOTIFICATION|SCHEDULED TASK|[^\]\n]{0,60}NOT USER INPUT)"
     r"|(?:Another Claude|A peer) session sent a message"
-    # Codex sends the prompts of its own commands and chores as the person's.
+    # Codex sends the prompts of its built-in commands and background tasks as user messages.
     r"|Generate a file named AGENTS\.md that serves as a contributor guide"
     r"|Review the (?:current )?code changes [^\n]{0,1000}(?i:provide) prioritized(?:, actionable)? findings\.\Z"
     r"|## Memory Writing Agent|Analyze this rollout and produce JSON|Generate a concise, single-line task title"
@@ -36,14 +36,14 @@ _RULE_ORDER = re.compile(r"(remember|forget)[ \t]{0,3}[:\uff1a]", re.IGNORECASE)
 
 
 class RuleOrder(NamedTuple):
-    """A prompt about rules. The `verb` is "remember", "forget" or "list"."""
+    """A prompt that manages rules. `verb` is "remember", "forget" or "list"."""
 
     verb: str
     text: str
 
 
 def parse_rule_order(prompt: str) -> RuleOrder | None:
-    """Return what a typed prompt asks of the rules, if anything. Without a word, it asks for their list."""
+    """Parse a `remember:` or `forget:` prompt; return None for any other. With no word after it, the verb is "list"."""
     if (order := _RULE_ORDER.match(prompt)) is None:
         return None
     text = prompt[order.end() :].strip()
@@ -51,18 +51,18 @@ def parse_rule_order(prompt: str) -> RuleOrder | None:
 
 
 def extract_typed(prompt: str) -> str:
-    """Return what the person has typed of a prompt; "" if it comes from a program or from another agent."""
+    """Return the part of a prompt that the person typed; "" if the prompt comes from a program or another agent."""
     prompt = prompt.strip()
-    # An editor puts its tabs and its selection before the person's words, and the selection may have such a heading.
+    # Editors put the open tabs and the selection first. The selection may contain such a heading, so use the last.
     headings = [heading for heading in _EDITOR_REQUEST.finditer(prompt) if heading[1] or _is_from_editor(prompt)]
     typed = strip_injected(prompt[headings[-1].end() :] if headings else prompt)
     return "" if _OTHER_SENDER.match(prompt) or _OTHER_SENDER.match(typed) or _is_envelope(typed) else typed
 
 
 def strip_injected(text: str) -> str:
-    """Return a text without what Claude Code has added, such as the editor's open file and its selection.
+    """Remove the blocks that Claude Code injects into a prompt, such as the editor's open file and selection.
 
-    A tag that is never closed was typed, and stays.
+    An unclosed tag is assumed to be typed by the person, and is kept.
     """
     pieces = []
     unclosed_names = set()
@@ -86,7 +86,7 @@ def _is_from_editor(prompt: str) -> bool:
 
 
 def _is_envelope(text: str) -> bool:
-    """Tell whether a text is one element that names its sender or its kind, as the agents keep adding new ones."""
+    """Tell whether a text is a single element that names its sender or kind. Agents keep adding such tags."""
     tag = _OPENING_TAG.match(text)
     if tag is None or not text.endswith(f"</{tag[1]}>"):
         return False
@@ -94,7 +94,7 @@ def _is_envelope(text: str) -> bool:
 
 
 def prepare_text(text: str) -> str:
-    """Return a prompt or an answer as a hook stores it: masked, and without the middle of a very long one."""
+    """Prepare a prompt or an answer for storage: mask secrets, and cut the middle out of a very long text."""
     # The round trip through UTF-16 joins surrogate pairs and replaces lone halves, which UTF-8 cannot store.
     # Masking comes before the cut, which could leave a part of a secret that no pattern recognises.
     text = mask_secrets(text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")).strip()

@@ -1,7 +1,7 @@
 """What a restore, a person's export and an erasure do with each kind of fact.
 
-A test fails for a kind of fact, or a field of one, that is missing here. So a new feature cannot forget these three.
-The list of erasures selects facts by this table.
+A test fails for a kind of fact, or a field of one, that is missing here. So a new feature cannot overlook any of the
+three. The list of erasures selects facts by this table.
 """
 
 from __future__ import annotations
@@ -18,43 +18,43 @@ class OnRestore(Enum):
     """What a restore does about a fact that was written after the backup."""
 
     LOSE = auto()
-    """It is lost, like every later write."""
+    """The fact is lost, like every other write since the backup."""
     ERASE = auto()
-    """What it erased, or began to erase, is erased again."""
+    """The data that the fact erased, or began to erase, is erased again."""
     HIDE = auto()
-    """What it hid is hidden again."""
+    """The data that the fact hid is hidden again."""
     REVOKE = auto()
     """The credential is revoked again."""
     REVISE = auto()
-    """If a caller retired, restored, undid or withdrew something by it, that is done again."""
+    """If the fact records a caller's retirement, restoration, undo or withdrawal, that change is reapplied."""
     HOLD = auto()
-    """The person is held again."""
+    """The legal hold is placed again."""
     SET_POLICY = auto()
     """The retention policy is set again."""
     WARN = auto()
-    """It cannot be repeated, and the restore says so."""
+    """The fact cannot be reapplied, and the restore warns of that."""
 
 
 class OnExport(Enum):
     """What the copy of a person's data does with a fact. An export of the log has every fact."""
 
     COPY = auto()
-    """The copy shows what it says."""
+    """The copy includes the fact's content."""
     OMIT = auto()
-    """It says nothing about the person that the copy lacks."""
+    """The fact adds nothing about the person to the copy."""
 
 
 class OnErasure(Enum):
     """What an erasure does with a fact."""
 
     REMOVE = auto()
-    """It goes with the thing that it is about."""
+    """The fact is erased with its entity."""
     KEEP = auto()
-    """It stays for ever, so it must contain nothing that a caller wrote about a person."""
+    """The fact is kept for ever, so it must contain nothing that a caller wrote about a person."""
 
 
 class Custody(NamedTuple):
-    """`personal` names the fields in which a caller may write about a person, `other` all the rest."""
+    """How a fact type is handled. `personal` lists the fields that may hold personal data, `other` the rest."""
 
     restore: OnRestore
     export: OnExport
@@ -64,12 +64,12 @@ class Custody(NamedTuple):
 
 
 def _declare_content(personal: str, other_fields: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
-    """Declare a fact that a person's copy shows, and that is erased with its thing."""
+    """Declare a fact that a person's copy shows, and that is erased with its entity."""
     return Custody(restore, OnExport.COPY, OnErasure.REMOVE, personal, other_fields)
 
 
 def _declare_bookkeeping(other_fields: str = "", restore: OnRestore = OnRestore.LOSE) -> Custody:
-    """Declare a fact without callers' texts that is erased with its thing."""
+    """Declare a fact without callers' texts that is erased with its entity."""
     return Custody(restore, OnExport.OMIT, OnErasure.REMOVE, other=other_fields)
 
 
@@ -139,5 +139,5 @@ CUSTODY: dict[type[Payload], Custody] = {
 
 
 def select_types(*actions: OnRestore) -> frozenset[str]:
-    """Return the types of the facts about which a restore does one of these things."""
+    """Return the types of the facts that a restore handles with one of these actions."""
     return frozenset(kind.TYPE for kind, custody in CUSTODY.items() if custody.restore in actions)

@@ -1,4 +1,4 @@
-"""Decide one command: check its signature, look for a repetition, ask its aggregate, and seal the facts.
+"""Decide one command: check its signature, detect a retry, run its aggregate, and seal the facts.
 
 `decide` is pure: the same state, command, time and rules give the same bytes.
 """
@@ -124,16 +124,18 @@ Sealed = list[tuple[Fact, FactRecord]]
 def decide(
     reader: StateReader, envelope: Envelope, at: int, source: Position, rules: Rules
 ) -> Sealed | Accepted | Rejected:
-    """Decide one command.
+    """Decide one command: return its sealed facts, the earlier acceptance if it is a retry, or a rejection.
 
-    1. A command for another slot is refused: its writer is another one.
-    2. One that is not proven to be its actor's is refused, where the rules want that (ADR 0016).
-    3. A command id in the window is a repeat: the first acceptance again, if it is the same request (guarantee 3).
-    4. What a legal hold keeps is not deleted. Else the aggregate decides; an id that is there already is not made again
-       (`Rules.unique_ids`).
-    5. Its drafts are sealed: versions, ordinals, times, salts, links, chains. Time rises strictly within a stream, and
-       never falls within a slot, also when the log's clock is set back: so the idempotency window always is what came
-       last, and an acceptance that has left it does not come back when a newer one is erased (the law of holes).
+    1. A command sent to the wrong slot is rejected, because its own slot may have a different writer.
+    2. A command without a valid signature of its actor is rejected, where the rules require one (ADR 0016).
+    3. A command id in the idempotency window marks a retry. If the request is the same, the first acceptance is
+       returned again (guarantee 3).
+    4. A deletion of data under a legal hold is rejected. Otherwise the aggregate decides; an existing id is never
+       created again (`Rules.unique_ids`).
+    5. The drafts are sealed with versions, ordinals, timestamps, salts, links and chains. Timestamps increase strictly
+       within a stream and never decrease within a slot, even if the log's clock is set back. So the idempotency window
+       always holds the latest commands, and an acceptance that has left the window does not return when a newer one is
+       erased (the law of holes).
     """
     slot = slot_of_command(envelope.tenant, envelope.id, envelope.command)
     if slot is None:
@@ -162,9 +164,9 @@ def decide(
 
 
 def _is_id_taken(reader: StateReader, context: DecisionContext, draft: Draft) -> bool:
-    """Tell whether the id that a command makes is there already; that of an ended stream is."""
+    """Tell whether the id that a command creates already exists. The id of a fully erased stream counts as taken."""
     if reader.slot(context.slot).last // 1_000 < context.at // 1_000:
-        return False  # no id of this slot is of this millisecond yet
+        return False  # the slot has no id from this millisecond yet
     identifier = message.message_of(draft.subject)
     stream_exists = identifier == own_id(draft.stream) and reader.stream(draft.stream) is not None
     return stream_exists or (identifier != draft.subject and reader.group_of(identifier) is not None)

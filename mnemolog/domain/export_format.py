@@ -1,4 +1,4 @@
-"""A person's export, as far as an import reads it. The fields have the export's names, and others are ignored."""
+"""The schema of a person's export, as far as an import reads it. Unknown fields are ignored."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class _Row(BaseModel):
 
 
 class _Record(_Row):
-    """A memory or a message. `imported` is the time of storing, if that is not `created`."""
+    """A memory or a message. `imported` is when it was stored, if that differs from `created`."""
 
     id: Id
     agent: Name
@@ -34,12 +34,12 @@ class _Record(_Row):
 
     @property
     def stored_at(self) -> int:
-        """The time of storing, in µs."""
+        """When the record was stored, in µs."""
         return from_text(self.imported or self.created)
 
 
 class EarlierValues(_Row):
-    """The fields of a memory that a change has replaced, and its time."""
+    """The values that a change to a memory replaced. `until` is the timestamp of that change."""
 
     until: StoredInstant
     content: str | None = None
@@ -75,7 +75,7 @@ class Reading(_Row):
 
 
 class ExportedMessage(_Record):
-    """A message. `group` is its conversation, and `undo` the last one that has withdrawn or reinstated it."""
+    """A message. `group` is its conversation; `undo` is the id of the last undo that withdrew or reinstated it."""
 
     group: Name
     role: message.MessageRole
@@ -89,13 +89,13 @@ class ExportedMessage(_Record):
 
 
 class _Changeable(_Row):
-    """`earlier` has the values that each change has replaced, oldest first."""
+    """A row with a history: `earlier` has the values that each change replaced, oldest first."""
 
     earlier: list[Json] = []
 
 
 class ExportedSpace(_Changeable):
-    """A memory space of the person. If it `was_sent` in an earlier part, this row is only for its sessions."""
+    """A person's memory space. `was_sent`: an earlier part had the space, and this row is only for its sessions."""
 
     id: Id
     was_sent: bool = False
@@ -116,7 +116,7 @@ class ExportedEvent(_Changeable):
 
 
 class ExportedSession(_Changeable):
-    """A session. Of another person's session in another's space, the export has only the person's own `events`."""
+    """A session. For another person's session in another's space, the export has only the person's own `events`."""
 
     id: Id
     space: Id | None = None
@@ -137,7 +137,7 @@ class ExportedHold(_Row):
 
 
 class PersonExport(_Row):
-    """An export. Memories and messages are in the order of their storing."""
+    """A person's export. Memories and messages are in the order in which they were stored."""
 
     user: _Text
     memories: list[ExportedMemory] = []
@@ -148,12 +148,12 @@ class PersonExport(_Row):
 
 
 def omit_defaults(fields: Json) -> Json:
-    """Return a new memory's fields without those that say nothing."""
+    """Return a new memory's fields without those that are None or False."""
     return {name: value for name, value in fields.items() if value is not None and value is not False}
 
 
 def dump_payload(fact: Fact) -> Json:
-    """Return the fields of a fact, in a way that does not depend on how its writer has spelt them."""
+    """Return a fact's fields in a normal form, independent of how the writer spelt defaults and the expiry."""
     fields = dump_given(fact.payload)
     if isinstance(fact.payload, memory.MemoryAdded):
         fields = omit_defaults(fields)
@@ -161,7 +161,7 @@ def dump_payload(fact: Fact) -> Json:
 
 
 def format_history(facts: Sequence[Fact]) -> list[Json]:
-    """Return a memory's `history` from its facts; it is empty if a repair could not save all of them."""
+    """Build a memory's `history` from its facts. Return an empty list if a repair has lost some of the facts."""
     if not facts or len(facts) != facts[-1].version + 1:
         return []
     return [

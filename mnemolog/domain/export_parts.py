@@ -1,7 +1,8 @@
-"""Prepare a person's export for its import: complete what earlier releases left out, and cut it into parts.
+"""Prepare a person's export for import: fill in the fields that earlier releases left out, and split it into parts.
 
-Memories and messages are imported in the order of their storing. So what an answer was given and what a memory cites
-are there before them, and a learned memory is never stored without the links from its messages.
+Memories and messages are imported in the order in which they were stored. So the records that an answer was given, or
+that a memory cites, exist before they are referenced, and a learned memory is never stored without the links from its
+messages.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ Record = ExportedMemory | ExportedMessage
 
 
 def measure(row: BaseModel) -> int:
-    """Return the bytes of a row as JSON. Raises Malformed."""
+    """Return the size of a row's JSON in bytes. Raises Malformed if the row cannot be serialised."""
     try:
         return len(row.__pydantic_serializer__.to_json(row, exclude_unset=True))
     except PydanticSerializationError:
@@ -51,12 +52,12 @@ def measure(row: BaseModel) -> int:
 
 
 def order_records(export: PersonExport) -> Iterator[Record]:
-    """Yield memories and messages in the order of their storing."""
+    """Yield memories and messages, merged in the order in which they were stored."""
     return merge(export.memories, export.messages, key=attrgetter("stored_at"))
 
 
 def read_export(document: Mapping[str, Any] | PersonExport) -> PersonExport:
-    """Return an export in which each memory has a history, and each learned one its messages. Raises Malformed."""
+    """Validate an export, and fill in missing histories and the pieces of messages. Raises Malformed."""
     try:
         return _complete_export(PersonExport.model_validate(document))
     except ValidationError as error:
@@ -95,7 +96,11 @@ def _rebuild_history(row: ExportedMemory) -> list[MemoryChange]:
 
 
 def _renumber_given(answer: ExportedMessage, changes: Mapping[str, Sequence[int]]) -> list[Given]:
-    """`earlier` lacks the versions that changed no value, so the answer's time bounds the version in the history."""
+    """Map the versions in an answer's `given` onto the rebuilt histories.
+
+    `earlier` lacks the versions that changed no value, so a version is capped by the number of changes up to the
+    answer's timestamp.
+    """
     return [
         Given(id=given.id, version=min(given.version, 1 + sum(time <= answer.stored_at for time in changes[given.id])))
         if given.id in changes
@@ -105,9 +110,9 @@ def _renumber_given(answer: ExportedMessage, changes: Mapping[str, Sequence[int]
 
 
 def _guess_readings(export: PersonExport) -> dict[str, Reading]:
-    """Return the pieces of messages for an export that names none.
+    """Infer the piece of each message, for an export that records no pieces; return nothing for other exports.
 
-    A piece has the spoken messages from its first one on, until the next piece begins or its memories were stored.
+    A piece covers the spoken messages from its first message until the next piece begins or its memories were stored.
     """
     if any(row.read for row in export.messages):
         return {}
@@ -131,7 +136,10 @@ def _guess_readings(export: PersonExport) -> dict[str, Reading]:
 
 
 def slice_history(row: ExportedMemory, on_problem: Callable[[str], None]) -> list[ExportedMemory]:
-    """Return a memory in rows that fit into a command each. None ends with a text that is undone later."""
+    """Split a memory's history into rows that each fit into a command. No row ends with a text that is later undone.
+
+    If no such split exists, report that to `on_problem` and drop the earlier versions.
+    """
     if len(row.history) == 1:
         return [row]
     undone = _find_undone_versions(row.history)
@@ -150,7 +158,7 @@ def slice_history(row: ExportedMemory, on_problem: Callable[[str], None]) -> lis
 
 
 def _find_undone_versions(history: Sequence[MemoryChange]) -> set[int]:
-    """Return the places in a history after which the memory has a text that an undo takes back."""
+    """Return the indexes in a history after which the memory has a text that a later undo reverts."""
     undone: set[int] = set()
     last_places: dict[str, int] = {}
     text = ""
@@ -165,7 +173,7 @@ def _find_undone_versions(history: Sequence[MemoryChange]) -> set[int]:
 
 
 def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Iterator[PersonExport]:
-    """Yield a completed export in parts that fit into a request each. The hold comes last, to cover all the rest."""
+    """Split a completed export into parts that each fit into a request. The hold comes last, to cover all the rest."""
     records = (
         part
         for row in order_records(export)
@@ -193,7 +201,7 @@ def split_export(export: PersonExport, on_problem: Callable[[str], None]) -> Ite
 
 
 def _slice_session(row: ExportedSession) -> Iterator[ExportedSession]:
-    """An extraction that is due must wait for the last events."""
+    """Split a session by batches of events. A due extraction goes into the last part, as it must see all events."""
     *earlier_batches, last_batch = [*pack(row.events, PART_BYTES, measure)] or [[]]
     extraction = None if row.extraction == "due" else row.extraction
     yield from (row.model_copy(update={"events": events, "extraction": extraction}) for events in earlier_batches)

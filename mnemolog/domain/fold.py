@@ -1,7 +1,7 @@
-"""Fold a fact into the state: `evolve` returns what the fact changes, as a pure function.
+"""Fold a fact into the state: the pure function `evolve` returns the fact's changes.
 
-Facts may be missing, as erasure removes them: for every log and every set of erasures, the facts that are left give the
-same decisions as all facts would.
+Facts may be missing, because erasure removes them. For every log and every set of erasures, the remaining facts lead to
+the same decisions as all facts would.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _EVOLVERS: dict[str, Callable[[StateReader, Any, Fact, Delta], Body]] = {
 
 
 def evolve(reader: StateReader, fact: Fact) -> Delta:
-    """Return what a fact changes in the state: slot, stream, indexes, idempotency window, and data for erasure."""
+    """Return a fact's changes to the state: slot, stream, indexes, idempotency window, and data for erasure."""
     delta = Delta({}, {}, {}, {}, {}, {}, {}, {}, {})
     kind = kind_of(fact.stream)
     stream_state = reader.stream(fact.stream)
@@ -57,5 +57,5 @@ def evolve(reader: StateReader, fact: Fact) -> Delta:
 
 
 def _is_partial_erasure(kind: str, fact: Fact) -> bool:
-    """Tell whether a fact erases part of a whole stream, so that further ranges must follow until it has ended."""
+    """Tell whether a fact belongs to the erasure of a whole stream, which continues in ranges until the stream ends."""
     return isinstance(fact.payload, Erased) and kind != "group" and fact.subject == own_id(fact.stream)

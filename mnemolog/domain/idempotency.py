@@ -1,11 +1,10 @@
-"""Recognise a repeated command, and answer it as the first time.
+"""Idempotency: recognise a retried command, and answer it as it was answered the first time.
 
-The window of remembered commands is folded from facts and `Erased` alone, so it is the same after compaction.
-
-1. A repetition must be about the same thing, and its parts must match the remaining facts one to one.
-2. Erased parts are not compared: no surviving fact stands for an erased one.
+The idempotency window is folded from facts and `Erased` alone, so compaction does not change it.
+1. A retry must have the same target, and its parts must match the remaining facts one to one.
+2. Erased parts are not compared: no surviving fact stands in for an erased fact.
 3. The window is ordered by ordinals, which compaction does not change.
-4. Proposals of workers are not remembered: repeated, they find their work done.
+4. Workers' proposals are not recorded in the window: a retried proposal finds its work already done.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ from mnemolog.domain.values.streams import kind_of, name_singleton, stream, tena
 from mnemolog.domain.values.times import from_text
 
 WORKERS = "worker/"
-"""How the actor of a worker's proposal begins."""
+"""The prefix of the actor in a worker's proposal."""
 
 OPENS: dict[type[Command], str] = {
     memory.AddMemory: "memory",
@@ -55,9 +54,9 @@ OPENS: dict[type[Command], str] = {
     person.ErasePerson: "person",
     person.HoldPerson: "person",
 }
-"""The commands that make an id, and the kind of stream that it names."""
+"""The commands that create an id, each with the kind of stream that the id names."""
 _STREAM_KINDS: dict[type[Command], str] = {**OPENS, memory.PutMemory: "memory", message.DeleteConversation: "group"}
-"""The commands that name no stream, and the kind of the one that their facts stand in."""
+"""The commands whose target names no stream, each with the kind of stream that its facts go to."""
 _MemoryRemoval = memory.MemoryErased | memory.MemoryDeleted
 _WITH_SOURCE = b"source"
 _OPENED_ONCE = {"memory", "space", "session"}
@@ -80,7 +79,7 @@ _RESULTING_FACT_TYPES: dict[type[Command], Sequence[set[str]]] = {
         {space.SpaceDeleted.TYPE, space.SpaceErased.TYPE},
     ],
 }
-"""Of commands without parts that may be about the same thing: the kinds of facts that each leaves."""
+"""For commands without parts, which may share a target: the sets of fact types that each can produce."""
 
 # ---- decide ----------------------------------------------------------------------------------------------------------
 
@@ -100,7 +99,7 @@ def same_parts(acceptance: Acceptance, parts: Sequence[bytes]) -> bool:
 
 def same_deed(acceptance: Acceptance, command: Command) -> bool:
     """Tell whether the accepted facts are of types that this command can lead to; True if some have been erased."""
-    # Further facts about memories and messages only follow from the first: lineages, and what was learned.
+    # Later facts about memories and messages are only cascades of the first: to lineages and learned memories.
     fact_types = {
         fact.kind for fact in acceptance.facts if fact.nth == 0 or kind_of(fact.stream) not in {"memory", "group"}
     }
@@ -117,9 +116,9 @@ def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, comman
         case Learn():
             return acceptance.facts[-1].subject == message.entry(command.target.messages[-1])
         case Undo() | ImportRecords() | ImportSpace():
-            return True  # its parts name what they change
+            return True  # the parts name their own targets
         case message.DeleteConversation() if kind_of(acceptance.facts[0].stream) == "memory":
-            # It erased only learned memories, and nothing says from which conversation they were.
+            # The command erased only learned memories, whose conversation is no longer recorded.
             first = acceptance.facts[0]
             return first.about == _WITH_SOURCE or (first.version > 0 and not first.of)
         case _:
@@ -127,7 +126,7 @@ def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, comman
 
 
 def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
-    # A creation and an update may have equal parts; what is put under a key may have been either.
+    # A creation and an update may have equal parts, so the version tells them apart. A put may be either.
     may_create_or_update = isinstance(command, memory.PutMemory)
     is_misplaced = (
         kind_of(first.stream) in _OPENED_ONCE
@@ -206,7 +205,7 @@ def _is_same_thing(reader: StateReader, first: Answered, tenant: str, target: Th
         return first.subject == message.entry(target.id)
     name = stream(tenant, target.kind, target.id)
     if target.kind == "space" and kind_of(first.stream) == "session":
-        # Once a space's own facts are taken only its sessions are left to take, and nothing says whose these were.
+        # After a space's own facts are erased, only its sessions are left, and their space is no longer recorded.
         stream_state = reader.stream(name)
         return stream_state is not None and not (isinstance(stream_state.body, SpaceState) and stream_state.body.owner)
     return first.stream == name and first.subject == target.id
@@ -255,7 +254,7 @@ def _record_answer(
 ) -> None:
     acceptance = delta.acceptances.get((slot, command)) or reader.acceptance(slot, command)
     if acceptance is not None and acceptance.ordinal < ordinal:
-        acceptance = None  # the id had left the window and was accepted anew
+        acceptance = None  # the id had left the window and was accepted again
     if acceptance is None:
         facts: tuple[Answered, ...] = (answered,)
     elif acceptance.ordinal > ordinal:

@@ -1,10 +1,11 @@
-"""Turn a record of the inbox into a command. It is the CloudEvent that HTTP takes; its key means nothing here.
+"""Turn an inbox record into a command. The record is the same CloudEvent as over HTTP; its key is ignored.
 
 1. There is no credential, so the event names its `tenant`, and its `source` is the actor.
-2. The command's id is made from tenant, source and id, so a repeated event counts once.
-3. A signature is checked as on the command topic, at the time at which the broker took the record.
-4. The reason of a refusal quotes nothing of the record: dead letters outlive an erasure.
-5. The event is in structured or in binary mode of CloudEvents' Kafka binding, with or without a registry's prefix.
+2. The command id is derived from tenant, source and id, so a duplicate event counts once.
+3. A signature is checked as on the command topic, against the broker's timestamp of the record.
+4. A rejection quotes nothing from the record, because dead letters outlive an erasure.
+5. The event is in the structured or the binary mode of CloudEvents' Kafka binding, with or without a schema registry's
+   prefix.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ TOO_LARGE = Rejected(Reason.TOO_LARGE, f"the command is longer than {COMMAND_LIM
 
 
 def admit_record(record: CommandRecord, secret: bytes, rules: Rules) -> Envelope | Rejected:
-    """Return the command of a record, or why it is refused."""
+    """Validate an inbox record, and return its command or the rejection."""
     if len(record.value or b"") > COMMAND_LIMIT:
         return TOO_LARGE
     try:
@@ -69,12 +70,12 @@ def parse_origin(command: CommandRecord) -> tuple[int, int] | None:
 
 
 def make_dead_letter(partition: int, offset: int, refusal: Rejected) -> DeadLetter:
-    """Return the dead letter of a refused record, under the place that its producer was told."""
+    """Return the dead letter for a rejected record, keyed by the partition and offset that its producer was told."""
     return DeadLetter(f"{INBOX}@{partition}@{offset}", f"{refusal.reason}: {refusal.detail}")
 
 
 def _decode_json(value: bytes, content_type: str) -> Any:
-    """Return the JSON of a value, or None. Raises Malformed for a charset that is not supported."""
+    """Parse a value as JSON; return None if it is invalid. Raises Malformed for an unsupported charset."""
     charset_match = _CHARSET.search(content_type)
     try:
         charset = codecs.lookup(charset_match[1] if charset_match else "utf-8").name
@@ -83,7 +84,7 @@ def _decode_json(value: bytes, content_type: str) -> Any:
     if charset not in _CHARSETS:
         detail = "content-type: its charset is not supported; send UTF-8"
         raise Malformed(detail)
-    if charset == "utf-16" and value.startswith(b"\0"):  # Without a mark, Python assumes this machine's byte order.
+    if charset == "utf-16" and value.startswith(b"\0"):  # Without a BOM, Python assumes this machine's byte order.
         charset = "utf-16-be"
     if not charset.startswith("utf-16") and (prefix := _REGISTRY_PREFIX.match(value)):
         value = value[prefix.end() :]
@@ -94,9 +95,9 @@ def _decode_json(value: bytes, content_type: str) -> Any:
 
 
 def _assemble_event(record: CommandRecord) -> dict[str, Any]:
-    """Return the event of a record as it is in structured mode. Raises Malformed."""
+    """Return a record's event in structured form, whichever mode it was sent in. Raises Malformed."""
     headers = {name.lower(): text for name, text in record.headers.items()}
-    # Some SDKs write the type of binary mode like the other attributes, although the binding says otherwise.
+    # In binary mode, some SDKs send the content type as a `ce_` header, contrary to the binding.
     content_type = headers.get("content-type") or headers.get("ce_datacontenttype", "")
     document = _decode_json(record.value or b"", content_type)
     if isinstance(document, dict) and "specversion" in document:

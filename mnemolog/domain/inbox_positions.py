@@ -1,9 +1,10 @@
-"""How far the inbox has reached a partition of the log, so that no record of it counts twice (ADR 0035).
+"""The inbox offsets that a log partition has received, so that no inbox record counts twice (ADR 0035).
 
-1. Routers send the records of an inbox partition in their order, and leave none out. So a position covers all earlier
-   records, too.
-2. An inbox that was made again uses offsets again, but with later times. A position covers no record after its time.
-3. A notice is a position without a time. It tells of records whose commands came without a position.
+1. Routers forward the records of an inbox partition in order and without gaps. So a position also covers all earlier
+   records.
+2. A recreated inbox reuses offsets, but with later timestamps. So a position covers no record with a later timestamp
+   than its own.
+3. A notice is a position without a timestamp. It stands for records whose commands arrived without a position.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from typing import NamedTuple, Self
 from mnemolog.domain.values.times import SECOND
 
 POSITION_HEADER = "inbox-position"
-"""The header of a command that has its position."""
+"""The command header that holds the inbox position."""
 _POSITION = re.compile(r"([0-9a-f]{8})/([0-9]{1,4})@([0-9]{1,19})@([0-9]{1,19})")
 _MAX_PARTITIONS = 4_096
-"""Anybody may write the header, and all positions must fit into one record."""
+"""A cap on partition numbers: any producer may write the header, and all positions must fit into one record."""
 _CLOCK_SKEW = 60 * SECOND
 """How far the clock of the inbox's broker may be ahead of the commands' broker."""
 
 
 class InboxPosition(NamedTuple):
-    """A record of the inbox. `inbox` identifies cluster and topic; `time` is in µs, and 0 in a notice."""
+    """The position of an inbox record. `inbox` identifies cluster and topic; `time` is in µs, and 0 in a notice."""
 
     inbox: str
     partition: int
@@ -37,7 +38,7 @@ class InboxPosition(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self | None:
-        """Return the position in a text, or None if it has none."""
+        """Parse a position; return None if the text is invalid."""
         match = _POSITION.fullmatch(text)
         if match is None or int(match[2]) >= _MAX_PARTITIONS:
             return None
@@ -48,7 +49,7 @@ class InboxPositions:
     """The furthest position of each partition of the inbox."""
 
     def __init__(self, *texts: str) -> None:
-        """Read the headers of control records. Of several positions of one partition, the newest counts."""
+        """Parse the headers of control records. For each partition, the newest position wins."""
         positions = filter(None, (InboxPosition.parse(word) for text in texts for word in text.split()))
         self._furthest = {position.partition: position for position in sort_by_age(positions)}
 
@@ -62,12 +63,12 @@ class InboxPositions:
         return furthest if furthest and furthest.inbox == inbox else None
 
     def covers(self, position: InboxPosition) -> bool:
-        """Tell whether a record has arrived before."""
+        """Tell whether the record at this position has already arrived."""
         furthest = self.find(position.inbox, position.partition)
         return furthest is not None and position.offset <= furthest.offset and position.time <= furthest.time
 
     def advance(self, position: InboxPosition, arrived_at: int) -> None:
-        """Take the position of a command, which the log has dated `arrived_at` (µs)."""
+        """Record the position of a command, to which the log gave the timestamp `arrived_at` (µs)."""
         if self.covers(position):
             return
         time = min(position.time or arrived_at, arrived_at + _CLOCK_SKEW)

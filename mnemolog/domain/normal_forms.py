@@ -1,7 +1,7 @@
-"""Unicode normalisation whose time does not grow with the square of a text's length.
+"""Unicode normalisation that avoids quadratic running time.
 
-`unicodedata.normalize` orders the combining marks on a letter by insertion sort, and holds the interpreter's lock
-meanwhile. Long runs of marks are therefore sorted beforehand, which does not change the result.
+`unicodedata.normalize` orders the combining marks on a letter by insertion sort, while holding the GIL. Long runs of
+marks are therefore sorted beforehand, which does not change the result.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ import unicodedata
 from itertools import groupby
 from typing import Literal
 
-# No combining mark is a word character. Two half-width signs of Japanese are, and decompose into marks.
+# Combining marks are never word characters. Two half-width Japanese signs are, and decompose into marks.
 _POSSIBLE_MARKS = re.compile(r"[\W\uff9e\uff9f]{64,}")
 
 
 def normalize_unicode(form: Literal["NFC", "NFD", "NFKC", "NFKD"], text: str) -> str:
-    """Return what `unicodedata.normalize` returns. Use this for every text that comes from outside."""
+    """Normalise like `unicodedata.normalize`, but never in quadratic time. Use this for all untrusted text."""
     if text.isascii():
         return text
     decomposed: Literal["NFD", "NFKD"] = "NFKD" if "K" in form else "NFD"

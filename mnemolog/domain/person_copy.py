@@ -1,6 +1,6 @@
-"""A copy of a person's data: completed with what it said earlier, and as a readable page without ids.
+"""The copy of a person's data: add earlier versions to it, and render it as a readable page without ids.
 
-Both are made from the document that `StorePeople.copy` returns.
+Both start from the document that `StorePeople.copy` returns.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mnemolog.domain.transcript import order_rows
 
 
 def changeable(copy: Mapping[str, Any]) -> Collection[str]:
-    """Return the ids of what may have said something else before."""
+    """Return the ids of the rows that may have earlier versions: updated memories, and all spaces and sessions."""
     memories = [row for row in copy["memories"] if row["updated"] > row.get("imported", row["created"])]
     return [row["id"] for row in chain(memories, copy["spaces"], copy["sessions"])]
 
@@ -39,7 +39,7 @@ def add_earlier_versions(copy: Mapping[str, Any], earlier: Earlier) -> dict[str,
 
 
 def page(copy: Mapping[str, Any]) -> str:
-    """Return the page, as plain text. After a line break in stored text it is indented, so no text forges a line."""
+    """Render the copy as plain text. Continuation lines are indented, so that stored text cannot forge an entry."""
     return "".join("\n    ".join(line.splitlines()) + "\n" for line in _format_lines(copy))
 
 

@@ -1,8 +1,8 @@
-"""Find the steps that take back some facts of one memory.
+"""Compute the steps that revert selected facts of one memory.
 
-Only what a caller meant counts: that a memory was replaced or has expired follows from other things. Facts are taken
-back newest first, each only if the memory still is as that fact left it. So a repeated undo finds nothing to do, and
-the writes of several callers can be undone one after another. Somebody else's pin stays, and hinders nothing.
+Only a caller's intentional changes count: replacement and expiry are derived from other facts. Facts are reverted
+newest first, each only if the memory is still as that fact left it. So an undo is idempotent, and the writes of several
+callers can be undone one after another. Another caller's pin is kept, and causes no conflict.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class _Text(NamedTuple):
 
 
 class _IntendedState(NamedTuple):
-    """A memory as its writers meant it. Before its first fact it is as good as undone."""
+    """A memory's state according to its callers' intentional changes. Before its first fact, it counts as undone."""
 
     text: _Text = _Text()
     standing: Standing = "undone"
@@ -38,7 +38,11 @@ class _IntendedState(NamedTuple):
 
 
 class Reversal(NamedTuple):
-    """`conflict`: others have written since, so not all is taken back. `versions` show what the facts have written."""
+    """The result of `reverse`: the `steps` that revert the selected facts.
+
+    `conflict`: other callers have written since, so not every fact is reverted. `versions`: the memory's versions that
+    show content from the selected facts.
+    """
 
     steps: Sequence[SetText | SetStanding]
     conflict: bool
@@ -46,7 +50,7 @@ class Reversal(NamedTuple):
 
 
 def reverse(facts: Sequence[Fact], selected: Callable[[Fact], bool]) -> Reversal:
-    """Take back the `selected` ones of all facts of a memory."""
+    """Return the steps that revert the `selected` facts, given all facts of a memory."""
     state = _IntendedState()
     overwritten = False
     tainted = False
@@ -84,7 +88,7 @@ def list_texts(facts: Sequence[Fact]) -> dict[int, str]:
 
 
 def _apply(state: _IntendedState, payload: Payload) -> _IntendedState | None:
-    """Return the memory after a fact; None if no caller meant that fact."""
+    """Return the state after a fact; None if the fact is not an intentional change by a caller."""
     match payload:
         case MemoryAdded():
             added = _Text(payload.content, payload.metadata, payload.expires, bool(payload.learned), payload.pinned)
@@ -116,14 +120,15 @@ def _make_steps(facts: Sequence[Fact], state: _IntendedState, target: _IntendedS
             SetText(memory=identifier, expected=version, content=content, metadata=metadata, **optional_fields)
         )
     moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
-    # A retired memory that gets an earlier text and expiry is placed anew: it may have expired only by the later one.
+    # A retired memory that gets back an earlier text and expiry needs its standing set again, because only the later
+    # expiry may have retired it.
     if target.standing != state.standing or (steps and moves and isinstance(moves[-1], MemoryRetired)):
         steps.append(SetStanding(memory=identifier, expected=version, standing=target.standing))
     return steps
 
 
 def trace_intent(facts: Sequence[Fact]) -> list[tuple[Fact, _IntendedState]]:
-    """Return the facts of a memory that a caller meant, each with the memory after it."""
+    """Return the facts that are a caller's intentional changes, each with the memory's state after that fact."""
     trace: list[tuple[Fact, _IntendedState]] = []
     for fact in facts:
         if (after := _apply(trace[-1][1] if trace else _IntendedState(), fact.payload)) is not None:
@@ -132,5 +137,5 @@ def trace_intent(facts: Sequence[Fact]) -> list[tuple[Fact, _IntendedState]]:
 
 
 def plan_steps(facts: Sequence[Fact], target: _IntendedState) -> list[SetText | SetStanding]:
-    """Return the steps that bring a memory from what its facts mean to a target."""
+    """Return the steps that take a memory from its intended state after these facts to `target`."""
     return _make_steps(facts, trace_intent(facts)[-1][1], target)

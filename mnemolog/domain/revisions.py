@@ -1,9 +1,9 @@
-"""Repeat in a restored log what callers have retired, restored, undone and withdrawn since the backup.
+"""Reapply to a restored log the retirements, restorations, undos and withdrawals since the backup.
 
-1. A `Revision` sums up these decisions about one memory or message. It has no texts: an earlier text is named by the
-   link of the fact that wrote it.
-2. Times rise within a stream, whatever the clock does. So a revision yields to a later decision in the log, and an old
-   list changes nothing. What a restore has written is no decision of a caller.
+1. A `Revision` summarises these decisions for one memory or message. It contains no texts: an earlier text is
+   identified by the link of the fact that wrote it.
+2. Timestamps increase within a stream, whatever the clock does. So a later decision in the log wins over a revision,
+   and an outdated list changes nothing. Facts written by a restore do not count as callers' decisions.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Move(BaseModel):
 
 
 class Reversion(BaseModel):
-    """An undo gave a memory the text that it first had after the fact with this `link`, and left it `pinned` or not."""
+    """An undo reset a memory to the text first written by the fact with this `link`, and left it `pinned` or not."""
 
     model_config = ConfigDict(frozen=True)
     link: str
@@ -49,9 +49,9 @@ class Reversion(BaseModel):
 
 
 class Revision(BaseModel):
-    """What callers have decided about a memory or a message after they wrote it.
+    """The decisions that callers made about a memory or a message after writing it.
 
-    `repeat_move` is about the learned memory that says the same and has taken this one's place. A backup may lack it.
+    `repeat_move` is the move of the learned duplicate that superseded this memory. A backup may lack that duplicate.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -61,7 +61,7 @@ class Revision(BaseModel):
 
 
 def summarize(facts: Sequence[Fact]) -> Revision | None:
-    """Return the revision in all facts of one memory or message; None if they contain no such decision."""
+    """Summarise all facts of one memory or message as a revision; None if they contain no such decision."""
     if isinstance(facts[0].payload, MessageAdded):
         moves = _list_message_moves(facts)
         return Revision(move=moves[-1][1]) if moves else None
@@ -87,7 +87,7 @@ def summarize_all(histories: Iterable[Sequence[Fact]]) -> Iterator[tuple[Fact, R
     for facts in by_subject.values():
         revision = summarize(facts)
         last_history = facts
-        for _ in range(LINEAGE_LIMIT):  # The facts are read while others write, so they may show a circle.
+        for _ in range(LINEAGE_LIMIT):  # The facts are read during concurrent writes, so they may form a cycle.
             if (repeat := _find_repeat(last_history)) is None:
                 break
             last_history = by_subject.get((facts[0].tenant, repeat), ())
@@ -98,19 +98,19 @@ def summarize_all(histories: Iterable[Sequence[Fact]]) -> Iterator[tuple[Fact, R
 
 
 def _find_repeat(facts: Sequence[Fact]) -> str | None:
-    """Return the id of the memory that has taken this one's place by saying the same."""
+    """Return the id of the duplicate that superseded this memory, or None."""
     retirement = _find_retirement(facts)
     return retirement.by if retirement and retirement.why == "repeated" else None
 
 
 def _find_retirement(facts: Sequence[Fact]) -> MemoryRetired | None:
-    """Return the fact by which a memory is retired now, if it is."""
+    """Return the fact that retired a memory; None if the memory is not retired now."""
     moves = [fact.payload for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     return moves[-1] if moves and isinstance(moves[-1], MemoryRetired) else None
 
 
 def merge_revisions(revisions: Sequence[Revision]) -> Revision:
-    """Return one revision with the last move and all reversions of several about the same thing."""
+    """Merge the revisions of one memory or message, keeping the latest moves and all reversions."""
     moves = (revision.move for revision in revisions if revision.move)
     repeat_moves = (revision.repeat_move for revision in revisions if revision.repeat_move)
     reversions = (reversion for revision in revisions for reversion in revision.reversions)
@@ -122,7 +122,7 @@ def merge_revisions(revisions: Sequence[Revision]) -> Revision:
 
 
 def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:
-    """Return the next command that brings a memory or a message in line with a revision; None if it is in line."""
+    """Return the next command that reapplies a revision to a memory or message; None if nothing is left to do."""
     if isinstance(facts[0].payload, MessageAdded):
         return _plan_withdrawal(facts, revision.move) if revision.move else None
     move_command = _plan_move(facts, revision.move) if revision.move else None
@@ -130,7 +130,7 @@ def plan_repeat(facts: Sequence[Fact], revision: Revision) -> Command | None:
 
 
 def is_overruled(facts: Sequence[Fact], at: int) -> bool:
-    """Tell whether these facts contain the decision of that time (µs), or a later one."""
+    """Tell whether any fact that no restore wrote has a timestamp of `at` (µs) or later."""
     return any(fact.time >= at and fact.actor != RESTORER for fact in facts)
 
 
@@ -162,25 +162,25 @@ def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
     moves = [fact for fact in facts if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     retired = _find_retirement(facts) is not None
     if move.undo is None and move.to in {"current", "kept"}:
-        # A caller also restores what was replaced or has expired, which leaves the intended standing as it is.
+        # A caller may also restore a replaced or expired memory, which does not change the intended standing.
         lapsed = (retired and moves[-1].time < move.at) or 0 < parse_expiry(state.text.expires) <= move.at
         return RestoreMemory(target=target) if lapsed or state.standing in {"removed", "undone"} else None
     if state.standing == move.to:
         return None
-    if move.undo is None and not retired and not state.text.expires:  # only a current memory can be retired so
+    if move.undo is None and not retired and not state.text.expires:  # `RetireMemory` needs a current memory
         return RetireMemory(target=target)
     return _make_undo(facts[0], move.undo, plan_steps(facts, state._replace(standing=move.to)))
 
 
 def _plan_retirement(facts: Sequence[Fact], repeat_move: Move | None) -> Command | None:
-    """Retire a memory that is current only because the log lacks its repeat, which a caller has retired."""
+    """Plan to retire a memory that is current only because the log lacks its duplicate, which a caller retired."""
     if repeat_move is None or repeat_move.to != "removed" or is_overruled(facts, repeat_move.at):
         return None
     return None if _find_retirement(facts) else RetireMemory(target=MemoryTarget(memory=facts[0].subject))
 
 
 def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> Command | None:
-    """Go back to the newest reverted text that the log has; the others were written after the backup."""
+    """Plan the undo back to the newest reverted text in the log; the other texts were written after the backup."""
     trace = trace_intent(facts)
     texts = {fact.link.hex(): state.text for fact, state in trace}
     reversion = next((candidate for candidate in reversed(reversions) if candidate.link in texts), None)
@@ -196,7 +196,7 @@ def _plan_reversion(facts: Sequence[Fact], reversions: Sequence[Reversion]) -> C
 
 
 def _make_undo(added: Fact, undo: str | None, steps: Sequence[Step]) -> Undo:
-    """Return an undo under the id of the original one, so that it can be taken back as before."""
+    """Build an undo with the original undo's id, so that it can still be reversed under that id."""
     assert isinstance(added.payload, MemoryAdded | MessageAdded)  # noqa: S101 -- for the type checker
     identifier = undo or proposal_id("restore", added.stream)
     target = UndoTarget(agent=added.payload.agent, invoker=added.payload.invoker, undo=identifier)

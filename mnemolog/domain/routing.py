@@ -2,7 +2,7 @@
 
 1. New memories and messages go to the slot of their owner.
 2. A new space goes to the slot of its deduplication key, so that one writer decides whether the key is free; without a
-   key, to that of the command id.
+   key, to the slot of the command id.
 3. Policy and credentials go to the slot of their tenant; everything else to the slot in its own id.
 """
 
@@ -44,7 +44,7 @@ _Routed = (
 def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
     tenant: str, command_id: str, command: Command
 ) -> int | None:
-    """Return the slot of a command; None if its id cannot exist."""
+    """Return a command's slot; None if the target's id cannot exist. Raises TypeError for an unknown target class."""
     target = command.target
     if not isinstance(target, _Routed):
         message_ = f"{type(target).__name__} has no route"
@@ -85,7 +85,7 @@ def slot_of_command(  # noqa: PLR0911 -- one way for each kind of target
 
 @lru_cache(maxsize=4_096)
 def _find_common_slot(*identifiers: str) -> int | None:
-    """Return the slot that all these ids carry; ids of two slots belong to nothing that exists.
+    """Return the slot shared by all these ids; None if an id is not canonical or the slots differ.
 
     The result is cached, because an agent sends many commands about the same session.
     """

@@ -1,9 +1,9 @@
-"""Decode a text file as people and their programs save it, or refuse it with the cause and the line.
+"""Decode a text file as editors and other programs save it, or reject it with the cause and the line number.
 
-1. Byte-order marks, UTF-16, UTF-32, and the line ends of Windows and old Macs are understood.
-2. A code page is never guessed, as the same byte is another letter in each: the refusal names the first line that is
-   not UTF-8.
-3. A message names cause and place, never the content: the file may hold a secret.
+1. Byte-order marks, UTF-16, UTF-32, and Windows and classic Mac line endings are supported.
+2. A code page is never guessed, because the same byte is a different letter in each: the error names the first line
+   that is not UTF-8.
+3. An error message gives the cause and the position, never the content, because the file may hold a secret.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ _NO_CHARSETS = {
     *("base64", "bz2", "hex", "quopri", "rot-13", "uu", "zlib"),
     *("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape"),
 }
-"""Codecs that Python knows by name, though no file is written in them."""
+"""Codecs that Python knows, but that are not character encodings of files."""
 _END_OF_DOS = "\x1a"
 
 
 def text_of(raw: bytes, encoding: str = "") -> str:
-    """Return the text of a whole file, its lines ending with a line feed. Raises Malformed."""
+    """Decode a whole file, with its lines joined by line feeds. Raises Malformed."""
     return "\n".join(check_line(line, number) for number, line in enumerate(lines([raw], encoding), 1))
 
 
 def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
-    """Yield the lines in the blocks of a file without their ends; what cannot be decoded is for `check_line` to refuse.
+    """Yield a file's lines without their endings. Undecodable bytes are kept, for `check_line` to reject.
 
-    `encoding` is what the file's owner says of it. Raises Malformed for what is no text.
+    `encoding` overrides the detection. Raises Malformed if the file is not text.
     """
     pieces: list[str] = []
     for text in decode_blocks(blocks, encoding):
@@ -61,7 +61,10 @@ def lines(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 
 
 def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
-    """Yield the text of each block, with line feeds as line ends. Raises Malformed for what is no text."""
+    """Yield the decoded text of each block, with line endings normalised to line feeds.
+
+    Raises Malformed if the file is not text, and LookupError if `encoding` is not a character encoding.
+    """
     decoder = None
     pending_return = ""
     for block in chain(blocks, [None]):
@@ -70,7 +73,7 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
             name = codecs.lookup(encoding or detected_encoding).name
             if name in _NO_CHARSETS:
                 raise LookupError(name)
-            # What cannot be decoded stays as half of a surrogate pair, which no text has: `check_line` finds its place.
+            # Undecodable bytes become lone surrogates, which valid text never has, so `check_line` can locate them.
             decoder = codecs.getincrementaldecoder(name)("surrogatepass" if name[:6] in _WIDE else "surrogateescape")
             block = block[mark_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
@@ -86,7 +89,7 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
 
 
 def check_line(line: str, number: int) -> str:
-    """Return a line that is text. Raises Malformed, which says where it is not."""
+    """Return the line unchanged. Raises Malformed, with the position, for undecodable bytes or a null character."""
     try:
         line.encode()
     except UnicodeEncodeError as error:
@@ -102,7 +105,7 @@ def check_line(line: str, number: int) -> str:
 
 
 def json_of(raw: bytes) -> Any:
-    """Return the JSON in a file. Raises Malformed."""
+    """Decode a file and parse it as JSON. Raises Malformed."""
     text = text_of(raw)
     try:
         return json.loads(text)
@@ -114,7 +117,7 @@ def json_of(raw: bytes) -> Any:
 
 
 def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
-    """Say what is wrong with JSON that begins in a line, and where, without a word of it."""
+    """Describe a JSON error and its position without quoting the content. The JSON begins at `line` of its file."""
     character = error.doc[error.pos : error.pos + 1]
     cause = error.msg[:1].lower() + error.msg[1:]
     if character and character in "\u201c\u201d\u201e\u2018\u2019\u00ab\u00bb":
@@ -129,7 +132,7 @@ def explain_json_error(error: json.JSONDecodeError, line: int = 1) -> str:
 
 
 def _detect_encoding(head: bytes) -> tuple[str, int]:
-    """Return the encoding that a file's first bytes show, and the length of its mark. Raises Malformed."""
+    """Detect the encoding from a file's first bytes, and return it with the BOM's length. Raises Malformed."""
     for mark, encoding in _MARKS:
         if head.startswith(mark):
             return encoding, len(mark)
@@ -137,7 +140,7 @@ def _detect_encoding(head: bytes) -> tuple[str, int]:
         if head.startswith(magic):
             message = f"this is {description}"
             raise Malformed(message)
-    if len(head) > 1 and head[0] and not head[1]:  # text begins with a letter or a bracket, here with a null byte
+    if len(head) > 1 and head[0] and not head[1]:  # UTF-16 without a BOM: an ASCII character and a null byte
         return "utf-16-le", 0
     if len(head) > 1 and head[1] and not head[0]:
         return "utf-16-be", 0
