@@ -23,6 +23,8 @@ def find_files(folder, *needles):
 
 def _read_without_holes(path):
     """The vector engine's files are large and sparse."""
+    if not hasattr(os, "SEEK_DATA"):  # Windows
+        return path.read_bytes()
     parts, end = [], 0
     with path.open("rb", buffering=0) as file:
         while True:
