@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import re
 import socket
 import socketserver
 import subprocess
@@ -31,6 +32,8 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
+WITH_QDRANT = ("a7fbf969", "38f171e3")
+"""0.3.0 and 0.2.0, which both have version 9 of the views."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -107,10 +110,15 @@ async def count_commands(cluster, user):
     return sum(user.encode() in record.value for record in commands if "inbox" in record.headers)
 
 
+def list_view_versions(redis):
+    with Redis.from_url(redis.url) as keys:
+        return {key.split(b":")[1] for key in keys.keys("*{p*")}
+
+
 def start_release(stack, commit, old):
-    """Return the running processes of a release by role. Those of 0.2.0 have a Qdrant."""
+    """Return the running processes of a release by role. Those since 0.2.0 have a Qdrant."""
     roles = ["projector", "sequencer", "retention", *(["router"] if commit != "f761e94" else [])]
-    if commit == "38f171e3":
+    if commit in WITH_QDRANT:
         qdrant = qdrants.killable()
         stack.callback(qdrant.remove)
         stack.settings["qdrant"] = qdrant.url
@@ -134,7 +142,17 @@ def assert_nothing_is_replayed(stack, router):
     assert asyncio.run(count_commands(cluster, "early-bird")) == 1
 
 
-@pytest.mark.parametrize("commit", ["38f171e3", "e4da470", "f761e94"])
+def assert_nothing_is_rebuilt(stack, before, after):
+    """A new sequencer starts from the old one's snapshots, and no process has discarded views or vectors."""
+    folder = before["sequencer"].log.with_suffix("")
+    assert len(list(folder.glob("snapshots/*.db"))) == stack.cluster.partitions
+    after["sequencer"].stop()
+    stack.start("worker", "sequencer", data=folder).wait_ready()
+    for log in stack.folder.glob("*.log"):
+        assert not re.findall(r".*(?:all facts are replayed|is rebuilt|are rebuilt).*", log.read_text())
+
+
+@pytest.mark.parametrize("commit", [*WITH_QDRANT, "e4da470", "f761e94"])
 def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
     old = unpack_release(commit, tmp_path / "release")
     cluster, acknowledged = Cluster(kafka.servers, 2, f"t{uuid.uuid4().hex[:8]}."), tmp_path / "acknowledged"
@@ -157,17 +175,16 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
             assert client.poll() is None, "a call has failed"
 
         let_client_work()
-        if commit == "38f171e3":
+        if commit in WITH_QDRANT:
             publish(cluster, "early-bird")
         stack.run("topics", "create")
-        stack.start("worker", "projector").wait_ready()
-        after = {}
+        after = {"projector": stack.start("worker", "projector").wait_ready()}
         for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router", "retention"):
             after[role] = stack.start("worker", role).wait_ready()
             if role in before:
                 before[role].stop()
             let_client_work()
-        if commit == "38f171e3":  # The old projector and gateway meet the inbox's positions in the log.
+        if commit in WITH_QDRANT:  # The old projector and gateway meet the inbox's positions in the log.
             until(lambda: asyncio.run(has_positions(cluster)), pause=1, patience=180)
             let_client_work()
             assert "passed over" not in before["projector"].log.read_text()
@@ -176,19 +193,20 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
         let_client_work()
         before["projector"].stop()
         assert stack.run("projections", "drop-old").endswith(
-            ": 0\n" if (commit, VERSION) == ("38f171e3", 9) else ": 2\n"
+            ": 0\n" if commit in WITH_QDRANT and VERSION == 9 else ": 2\n"
         )
         let_client_work()
         client.stdin.close()
         assert client.wait(120) == 0
 
-        if commit == "38f171e3":
+        if commit in WITH_QDRANT:
             assert_nothing_is_replayed(stack, after["router"])
+        if commit == "a7fbf969":
+            assert_nothing_is_rebuilt(stack, before, after)
         with Memory(url) as memory:
             stored = [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
         assert sorted(stored) == sorted(acknowledged.read_text().split())
-        with Redis.from_url(redis.url) as keys:
-            assert {key.split(b":")[1] for key in keys.keys("*{p*")} == {b"v%d" % VERSION}
+        assert list_view_versions(redis) == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
         stack.run("retention", "status")
         assert "nothing differs" in stack.run("audit", "verify", "--jobs", "2" if "vectors" in before else "1")
