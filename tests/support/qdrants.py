@@ -218,11 +218,12 @@ async def versions(client: AsyncQdrantClient, where: Collection, page_size: int 
         try:
             with translate_errors():
                 records, offset = await client.scroll(
-                    where.name, scroll_filter=named, limit=page_size, offset=offset, with_payload=["version"]
+                    where.name, scroll_filter=named, limit=page_size, offset=offset, with_payload=["version", "tokens"]
                 )
         except Unavailable:
             return {}
-        versions_by_id |= {str(record.id): (record.payload or {})["version"] for record in records}
+        # Only a message's point has tokens.
+        versions_by_id |= {str(one.id): one.payload["version"] for one in records if "tokens" not in one.payload}
         if offset is None:
             return versions_by_id
 
