@@ -236,15 +236,6 @@ def compare_sizes(sides: dict[str, Side], turns: int, cache_mib: int, factors: S
     return format_table([f"With a cache of {cache_mib} MiB", *sides], rows)
 
 
-def measure_compression(side: Side) -> str:
-    """Return a line about the size of Kvrocks' files with zstd, and switch that off again."""
-    plain = side.measure_bytes()
-    side.client.config_set("rocksdb.compression", "zstd")
-    compressed = side.measure_bytes()
-    side.client.config_set("rocksdb.compression", "no")
-    return f"With rocksdb.compression zstd, Kvrocks keeps {compressed / plain:.0%} of that.\n"
-
-
 def _measure_folder(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())
 
@@ -281,7 +272,7 @@ def main() -> None:
         }
         for side in sides.values():
             side.connect()
-        sys.stdout.write(compare_turns(sides, people, broker) + "\n" + measure_compression(sides[_KVROCKS]) + "\n")
+        sys.stdout.write(compare_turns(sides, people, broker) + "\n")
         sys.stdout.flush()
         if options.sizes:
             sys.stdout.write(compare_sizes(sides, sum(map(len, people)), options.cache, sorted(options.sizes)))
