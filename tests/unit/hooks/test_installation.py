@@ -108,7 +108,7 @@ def test_a_hook_runs_from_any_path_and_is_known_again(sandbox, shell):
     for _ in range(2):
         sandbox.run(program, "hooks", "install", "codex", "--shell", shell, "--user=-a.b, @c").check_returncode()
     command, *others = list_commands(path)
-    assert others == [command] * 2
+    assert others == [command] * (len(EVENTS) - 1)
 
     program.unlink()
     program.symlink_to(sandbox.root / "echo")
