@@ -1,7 +1,7 @@
-"""Send commands, and wait until reads show their results.
+"""Send commands, and wait until their results are visible to reads.
 
-A command's id is derived from the call's idempotency key, or is random. If the outcome takes too long, the command may
-still be accepted later: the error names it and says what to do.
+A command's id is derived from the call's idempotency key, or is random. After a timeout the command may still be
+accepted, so the error names the command and says how to retry.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mnemolog.service.errors import Failure, ServiceError, invalid, not_found_er
 
 Propose = Callable[[Sequence[Envelope]], Awaitable[Sequence[Outcome]]]
 """Sends commands and returns their outcomes in order, once reads show them. Raises Unavailable."""
-# Encoding JSON again may lengthen numbers, but not a hundredfold.
+# Re-encoding JSON can lengthen numbers, but not by a factor of 100.
 _SURELY_FITTING_BYTES = COMMAND_LIMIT // 100
 _STEPS_AT_ONCE = 20
 
@@ -35,7 +35,7 @@ class EnvelopeFactory:
         self._entropy = entropy
 
     def make_id(self, ctx: Context, part: int | str = 0) -> str:
-        """Return the id for a command of this call."""
+        """Return a command id: derived from the idempotency key and `part`, or random if the call has no key."""
         key = ctx.idempotency_key
         if key is None:
             return str(uuid.UUID(bytes=self._entropy(16), version=4))
@@ -58,9 +58,10 @@ class EnvelopeFactory:
 
 
 class CommandBus(EnvelopeFactory):
-    """The way of all commands from a use case to the log.
+    """Sends the commands of all use cases to the log.
 
-    The commands of one call differ in their `part`, a number or a name: with an idempotency key it decides the id.
+    Each command of a call has its own `part`, a number or a name. Together with the idempotency key, the part
+    determines the command id.
     """
 
     def __init__(self, propose: Propose, entropy: Callable[[int], bytes]) -> None:
@@ -68,7 +69,7 @@ class CommandBus(EnvelopeFactory):
         self._propose = propose
 
     async def send(self, ctx: Context, command: Command, noun: str = "thing", *, part: int | str = 0) -> Accepted:
-        """Send a command. Raises ServiceError if it is not accepted; `noun` says what it is about."""
+        """Send a command. Raises ServiceError unless it is accepted. `noun` names the target in a not-found error."""
         envelope = self.make_envelope(ctx, self.make_id(ctx, part), command, noun)
         (result,) = await self.send_envelopes(ctx, [envelope])
         if isinstance(result, Rejected):
@@ -78,13 +79,13 @@ class CommandBus(EnvelopeFactory):
     async def send_many(
         self, ctx: Context, commands: Sequence[Command], *, parts: Sequence[int | str] | None = None
     ) -> list[Accepted | Rejected]:
-        """Send commands at once; each is decided by itself. `parts` are 0, 1, 2 and so on unless given."""
+        """Send a batch of commands, each accepted or rejected on its own. `parts` defaults to 0, 1, 2 and so on."""
         pairs = zip(range(len(commands)) if parts is None else parts, commands, strict=True)
         envelopes = [self.make_envelope(ctx, self.make_id(ctx, part), command) for part, command in pairs]
         return await self.send_envelopes(ctx, envelopes)
 
     async def send_steps(self, ctx: Context, commands: Sequence[Command]) -> list[Accepted | Rejected]:
-        """Send any number of commands that are safe to repeat by themselves: under new ids, a few at a time."""
+        """Send any number of naturally idempotent commands, in small batches and with random ids."""
         results = list[Accepted | Rejected]()
         # Without the caller's idempotency key, each command gets a random id.
         unkeyed = Context(ctx.principal)
@@ -96,7 +97,10 @@ class CommandBus(EnvelopeFactory):
         return results
 
     async def send_envelopes(self, ctx: Context, envelopes: Sequence[Envelope]) -> list[Accepted | Rejected]:
-        """Send commands whose ids the caller has chosen. Raises ServiceError if an outcome is not known."""
+        """Send commands that already have ids, and record their positions in `ctx`.
+
+        Raises ServiceError if the log does not take them, or if their outcome is unknown after the timeout.
+        """
         if not envelopes:
             return []
         first_id = envelopes[0].id
@@ -125,7 +129,7 @@ def propose_each(submit: Callable[[Envelope], Awaitable[Outcome]]) -> Propose:
     """Return a `Propose` that submits the commands concurrently."""
 
     async def propose(envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        if len(envelopes) == 1:  # most calls; a task would only cost time
+        if len(envelopes) == 1:  # the common case, which needs no task
             return [await submit(envelopes[0])]
         return await asyncio.gather(*map(submit, envelopes))
 

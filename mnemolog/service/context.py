@@ -1,6 +1,6 @@
-"""Who calls a use case, and what they may do.
+"""The caller of a use case, and the caller's rights.
 
-A person's data can be reached with this person's credentials and by programs. For all others it does not exist.
+A person's data is accessible to that person's credentials and to programs. Every other caller gets not-found.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _RIGHT_MEANS: Mapping[Right, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """The caller. `actor` identifies a client, a token or an issuer's user; facts keep it, so it has no names.
+    """The caller. `actor` identifies a client, a token or an issuer's user; facts store it, so it holds no names.
 
-    A credential with a `user` sees and changes only this person's data. `opens_as` is the user to whom a memory space
-    belongs that a program opens for itself.
+    A credential with a `user` sees and changes only that person's data. `opens_as` is the user who owns a memory space
+    that a program opens for itself.
     """
 
     tenant: str
@@ -40,13 +40,13 @@ class Principal:
     rights: frozenset[Right] = frozenset()
     opens_as: str = ""
     inspecting: bool = False
-    """Somebody uses the console, perhaps with an agent's credential: their searches are not the agent's."""
+    """The call comes from the console, perhaps with an agent's credential, so searches are logged as audits."""
     narrowed: bool = False
-    """The call has asked to be kept to `user`, whatever else its credential may do."""
+    """The call asked to be restricted to `user`, even if its credential allows more."""
 
     @property
     def speaker(self) -> str:
-        """The user to whom a memory space belongs that this principal opens."""
+        """The user who owns a memory space that this principal opens."""
         return self.user or self.opens_as or self.actor
 
     def sees(self, user: str) -> bool:
@@ -54,15 +54,15 @@ class Principal:
         return user == self.user if self.user is not None else "program" in self.rights
 
     def narrow(self, user: str) -> Principal:
-        """Return this principal with no more reach than a token of `user` has. Raises ServiceError for another's.
+        """Return this principal restricted to `user`. Raises ServiceError if the credential is another person's.
 
-        A program keeps its right, which now covers only this person, so that it can still erase them.
+        A program keeps the `program` right, now for this person only, so that it can still erase the person.
         """
         self.resolve_user(user)
         return replace(self, user=user, rights=self.rights & {"person", "program"}, narrowed=True)
 
     def require_right(self, *rights: Right) -> None:
-        """Raise ServiceError unless this principal has one of `rights`, or none is given."""
+        """Raise ServiceError unless this principal has one of `rights`. With no `rights`, every principal passes."""
         if rights and self.rights.isdisjoint(rights):
             needed = " or ".join(f"`{right}` ({_RIGHT_MEANS[right]})" for right in rights)
             detail = f"this credential lacks the right {needed}; use one that was made with it"
@@ -71,19 +71,20 @@ class Principal:
             raise ServiceError(Failure.FORBIDDEN, detail)
 
     def require_operator(self) -> None:
-        """Raise ServiceError unless this is the operator. No credential is: each belongs to one tenant."""
+        """Raise ServiceError unless this is the operator. A credential never is, since it belongs to one tenant."""
         if self.actor != OPERATOR:
             raise ServiceError(Failure.FORBIDDEN, "only the operator may do this, with the command `mnemolog`")
 
     def require_access(self, user: str, noun: str) -> None:
-        """Raise the error of a missing `noun` unless this principal can see the data of a person."""
+        """Raise not-found for `noun` unless this principal can see the data of `user`."""
         if not self.sees(user):
             raise not_found_error(noun)
 
     def resolve_user(self, user: str | None) -> str | None:
-        """Return the person whom a request is about; None means everybody.
+        """Return the person that a request is about, or None for all people.
 
-        A person's credential means that person. Naming somebody else is refused, whether they exist or not.
+        A person's credential defaults to that person. If it names anybody else, existing or not, ServiceError is
+        raised.
         """
         if user is None:
             return self.user
@@ -95,7 +96,7 @@ class Principal:
         return user
 
     def require_user(self, user: str | None, *path: str | int) -> str:
-        """Like `resolve_user`, for a request about exactly one person. `path` leads to the object with the field."""
+        """Like `resolve_user`, but raise ServiceError if no person is named. `path` locates the field's object."""
         person = self.resolve_user(user)
         if person is None:
             detail = "say whose it is; only a credential that belongs to one user may leave it out"
@@ -111,19 +112,19 @@ class Context:
     idempotency_key: str | None = None
     traceparent: str = ""
     request_bytes: int | None = None
-    """The size of the request, if known. Commands made from a small one need not be measured."""
+    """The size of the request, if known. The commands of a small request skip the size check."""
     usage: str | None = None
-    """What to record of this call's reads, if its program has its own setting: counts, queries or off."""
+    """The calling program's own usage log mode, if it has one: counts, queries or off."""
     own_learner: OwnLearner | None = None
-    """The language model of the calling program, if it has its own. No other reads its messages unasked."""
+    """The calling program's own language model, if any. No other model learns from its messages automatically."""
     on_progress: OnProgress = ignore_progress
-    """Told how far a long call has come, from any thread."""
+    """The progress callback of a long call. It may be called from any thread."""
     command_id: str | None = None
-    """Set by the bus: the first command of this call, also if that is refused."""
+    """Set by the bus: the id of this call's first command, even if that command is rejected."""
     positions: dict[int, Position] = field(default_factory=dict)
     """Set by the bus: for each slot, the position from which reads show this call's writes."""
     replaced: bool = False
-    """Set by a use case that may add or replace something."""
+    """Set by a use case that adds or replaces: whether it replaced."""
 
     @property
     def tenant(self) -> str:
@@ -131,11 +132,11 @@ class Context:
         return self.principal.tenant
 
     def narrow(self, user: object) -> None:
-        """Keep this call to one person. Raises ServiceError if `user` is no name, or beyond the credential."""
+        """Restrict this call to one person. Raises ServiceError if `user` is invalid or not allowed."""
         if not isinstance(user, str) or not user.strip() or len(user) > NAME_LIMIT:
             detail = f"a call for one person needs a name that is not blank and has at most {NAME_LIMIT} characters"
             raise invalid_argument(detail)
         self.principal = self.principal.narrow(user)
-        # Each person has keys of their own, as with tokens. A blank key stays blank, so that it is refused.
+        # Idempotency keys are scoped per person, as with tokens. A blank key stays blank, so that it is rejected.
         if self.idempotency_key and self.idempotency_key.strip():
             self.idempotency_key = f"{len(user)}\n{user}\n{self.idempotency_key}"

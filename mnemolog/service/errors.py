@@ -1,4 +1,4 @@
-"""Why a use case refuses a call. An error says what is wrong and where, but never repeats the caller's data."""
+"""The errors of use cases. An error says what is wrong and where, but never quotes the caller's data."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MAX_STEP_CHARACTERS = 100
 
 
 class Failure(StrEnum):
-    """Reasons for a refusal that is no decision of the domain; those are in `Reason`."""
+    """Error reasons that do not come from a domain decision. The domain's reasons are in `Reason`."""
 
     UNAUTHENTICATED = "unauthenticated"
     FORBIDDEN = "forbidden"
@@ -54,11 +54,11 @@ STATUS: Mapping[Reason | Failure, int] = {
     Failure.MEDIA_TYPE: 415,
     Failure.TOO_MANY: 429,
 }
-"""The status of each reason in a problem, by which clients choose their exception."""
+"""The HTTP status of each reason. Clients choose their exception class by this status."""
 
 
 class ProblemDetails(TypedDict):
-    """A refusal as JSON (RFC 9457). `existing` is the id of what causes a conflict."""
+    """An error as JSON (RFC 9457). `existing` is the id of the entity that causes a conflict."""
 
     type: str
     title: str
@@ -69,7 +69,7 @@ class ProblemDetails(TypedDict):
 
 
 class FieldError(TypedDict):
-    """One mistake in a request. `loc` is the part of the request, such as "body", and then the path to the field."""
+    """A validation error. `loc` is the part of the request, such as "body", followed by the path to the field."""
 
     type: str
     loc: list[str | int]
@@ -77,9 +77,9 @@ class FieldError(TypedDict):
 
 
 class ServiceError(MnemologError):
-    """A refusal, with either a `detail` or the `fields` from which that is made.
+    """The error of a use case. Its message is `detail`, or is built from `fields`.
 
-    `existing` is the id of what has a taken key; `retry_after` is in seconds.
+    `existing` is the id of the entity that already has a requested key. `retry_after` is in seconds.
     """
 
     def __init__(
@@ -108,17 +108,17 @@ class ServiceError(MnemologError):
 
 
 def make_problem(status: int, detail: str) -> ProblemDetails:
-    """Return a problem without a reason."""
+    """Return problem details that have no `reason` field."""
     return {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "detail": detail}
 
 
 def invalid(detail: str, *loc: str | int, kind: str = "value_error") -> ServiceError:
-    """Return the error for one mistake; `loc` is that of `FieldError`."""
+    """Return a validation error for a single field. `loc` is as in `FieldError`."""
     return ServiceError(Reason.INVALID, fields=[FieldError(type=kind, loc=_shorten_steps(loc), msg=detail)])
 
 
 def invalid_argument(detail: str, *path: str | int, kind: str = "value_error") -> ServiceError:
-    """Return the error for a mistake in the field of a use case's request that `path` leads to."""
+    """Return a validation error for the field at `path` in the request body."""
     return invalid(detail, "body", *path, kind=kind)
 
 
@@ -133,12 +133,12 @@ def rejection_error(rejected: Rejected) -> ServiceError:
 
 
 def field_errors(error: ValidationError, path: Sequence[str | int], names: Mapping[str, str]) -> list[FieldError]:
-    """Return the mistakes that pydantic found, without the caller's input. `names` gives the fields' public names."""
+    """Convert pydantic's errors, leaving out the caller's input. `names` maps fields to their public names."""
     fields = []
     for mistake in error.errors(include_url=False, include_input=False, include_context=False)[:_MAX_FIELDS]:
         loc = [*path, *(names.get(str(first), first) for first in mistake["loc"][:1]), *mistake["loc"][1:]]
         message = mistake["msg"].removeprefix("Value error, ")
-        if not mistake["loc"]:  # a rule about several fields names them in its text
+        if not mistake["loc"]:  # a cross-field rule names the fields in its message
             message = re.sub(r"\w+", lambda word: names.get(word[0], word[0]), message)
         fields.append(FieldError(type=mistake["type"], loc=_shorten_steps(loc), msg=message))
     return fields

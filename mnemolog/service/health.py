@@ -1,4 +1,4 @@
-"""The state of the process. Anybody may ask for it, so it contains numbers and no names."""
+"""The health of the process. It needs no authentication, so it contains numbers and no names."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.service.use_case import UseCases
 
 WRITES = "writes"
-"""The part whose failure leaves a server ready: all servers share the log, and each can still answer reads."""
+"""The component whose failure leaves a server ready: all servers share the log, and each can still answer reads."""
 
 
 class Health(UseCases):
-    """Whether calls can be answered, and how far reads have come."""
+    """Readiness, lag and integrity checks."""
 
     async def find_faults(self) -> Mapping[str, str]:
-        """Return a reason for each part that does not work yet; empty if all do."""
+        """Return a reason for each component that is not ready, or an empty mapping."""
         return await self.ports.ready()
 
     def explain_search_lag(self) -> str:
-        """Return how far search is behind; empty if it is not."""
+        """Describe the lag of the search index, or return "" if there is none."""
         return self.ports.search.explain_lag()
 
     async def has_reached(self, position: Position, slot: int) -> bool:
-        """Tell whether reads show a write that has returned this position."""
+        """Return whether the write that returned this position is visible to reads."""
         return await self.ports.queries.has_reached(position, slot)
 
     async def describe_integrity(self) -> Json:
-        """Return when log and views were last whole, and what to do if they are not; empty if they are not compared."""
+        """Return when log and views last passed the integrity check, with advice on damage; `{}` without a check."""
         read_integrity = self.ports.server.integrity
         integrity = None if read_integrity is None else await read_integrity()
         if integrity is None:

@@ -17,7 +17,7 @@ from mnemolog.service.spelling import describe_unknown
 
 DEFAULT_AGENT = "assistant"
 Timestamp = Annotated[str, Field(json_schema_extra={"format": "date-time"})]
-"""A time in a result, as `domain.values.times.to_text` writes it."""
+"""A timestamp in a result, as formatted by `domain.values.times.to_text`."""
 MAX_DEPTH = canonical_json.NESTING_LIMIT // 2
 """Well below the log's limit, because a command or fact puts a caller's JSON some levels deeper."""
 _MAX_FIELDS = 32
@@ -29,7 +29,7 @@ def _number_to_text(value: object) -> object:
 
 
 Identifier = Annotated[Name, BeforeValidator(_number_to_text, json_schema_input_type=Name | int)]
-"""A name that the caller chooses. Many programs number their people and chats, so 42 is "42"."""
+"""A name that the caller chooses. Many programs number their people and chats, so 42 is accepted as "42"."""
 User = Annotated[Identifier | None, Field(description="the person; a person's own credential may leave it out")]
 Agent = Annotated[Identifier, Field(description="the agent")]
 AnyAgent = Annotated[Identifier | None, Field(description="the agent; without it, all")]
@@ -37,24 +37,24 @@ Text = Annotated[str, Field(min_length=1)]
 
 
 _BUILDING = threading.RLock()
-if hasattr(os, "register_at_fork"):  # or a child could inherit the lock from a thread that it does not have
+if hasattr(os, "register_at_fork"):  # otherwise a forked child could inherit the lock held by another thread
     os.register_at_fork(before=_BUILDING.acquire, after_in_parent=_BUILDING.release, after_in_child=_BUILDING.release)
 
 
 class _DeferredModel(BaseModel):
-    """Built on first use, as most programs need few of them."""
+    """A model whose schema is built on first use, because most programs need only a few models."""
 
     model_config = ConfigDict(frozen=True, defer_build=True)
 
     @classmethod
     def model_rebuild(cls, **options: Any) -> bool | None:
-        """Build one at a time: pydantic's building is not thread-safe, and each open folder has its own thread."""
+        """Build the schema under a lock: pydantic's build is not thread-safe, and each open folder has a thread."""
         with _BUILDING:
             return super().model_rebuild(**options)
 
 
 class RequestModel(_DeferredModel):
-    """The arguments of a use case. An unknown field is refused, because a misspelt one would be ignored silently."""
+    """The arguments of a use case. Unknown fields are rejected, so that a typo is not silently ignored."""
 
     model_config = ConfigDict(strict=True, extra="forbid")
 
@@ -79,7 +79,7 @@ R = TypeVar("R", bound=BaseModel)
 
 
 def parse_request(model: type[R], arguments: Mapping[str, Any]) -> R:
-    """Return the request with these arguments. Raises ServiceError with all mistakes."""
+    """Validate arguments against a request model. Raises ServiceError, which lists the invalid fields."""
     try:
         return model.model_validate(arguments)
     except ValidationError as error:
@@ -90,12 +90,12 @@ def parse_request(model: type[R], arguments: Mapping[str, Any]) -> R:
             field["msg"] = describe_unknown("field", str(name), _list_field_names(model, path))
         elif field["type"] == "model_type":  # pydantic would name our class
             field["msg"] = "must be a JSON object"
-    fields.sort(key=lambda field: field["type"] != "extra_forbidden")  # it often explains the others
+    fields.sort(key=lambda field: field["type"] != "extra_forbidden")  # an unknown field often explains the rest
     raise ServiceError(Reason.INVALID, fields=fields)
 
 
 def parse_json_object(raw: bytes) -> Json:
-    """Return a caller's JSON object, `{}` for no text. Raises ServiceError."""
+    """Parse a request body as a JSON object; a blank body is `{}`. Raises ServiceError if it is invalid."""
     if not raw.strip():
         return {}
     try:
@@ -113,21 +113,21 @@ def parse_json_object(raw: bytes) -> Json:
 
 
 def make_part(model: type[R], request: RequestModel, **extra_fields: Any) -> R:
-    """Return a command's part or target from the request's fields of the same names, and `extra_fields`.
+    """Build a command's part or target from the request's fields of the same names, plus `extra_fields`.
 
-    A field that the caller left out stays out: facts keep only what was sent.
+    Fields that the caller omitted stay unset, because facts store only the fields that were sent.
     """
     sent_fields = {_STORED_NAMES.get(name, name): getattr(request, name) for name in request.model_fields_set}
     return model(**{name: sent_fields[name] for name in model.model_fields if name in sent_fields} | extra_fields)
 
 
 def parse_metadata(text: str | None) -> Json:
-    """Return the metadata in a row of the views; empty if there is none."""
+    """Parse the metadata column of a view row, or return `{}` if there is none."""
     return (canonical_json.reread(text) if text is not None else None) or {}
 
 
 def dump_result(result: BaseModel | None) -> bytes:
-    """Return a result as JSON; no bytes for None."""
+    """Serialize a result as JSON. None becomes empty bytes."""
     return b"" if result is None else result.__pydantic_serializer__.to_json(result, by_alias=True)
 
 

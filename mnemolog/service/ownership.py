@@ -1,4 +1,4 @@
-"""Change a thing by its id, which does not tell whose it is."""
+"""Ownership checks for changes by id, since an id does not reveal the owner."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from mnemolog.service.ports import Ports
 
 
 def normalize_id(identifier: str, noun: str) -> str:
-    """Return a valid id in lower case. Otherwise, raise the same error as for an id that does not exist."""
+    """Return the id in lower case. A malformed id raises the same not-found error as an unknown id."""
     lowercase_id = identifier.lower()  # some programs write UUIDs in upper case
     if parse_id(lowercase_id) != lowercase_id:
         raise not_found_error(noun)
@@ -22,14 +22,17 @@ def normalize_id(identifier: str, noun: str) -> str:
 
 
 async def require_owner(ports: Ports, ctx: Context, kind: ThingKind, identifier: str) -> None:
-    """Raise ServiceError if a person's credential is about to change what is not this person's."""
+    """Raise not-found if the caller is restricted to a person who does not own the entity."""
     user = ctx.principal.user
     if user is not None and await ports.queries.user_of(ctx.tenant, kind, identifier) != user:
         raise not_found_error(kind)
 
 
 async def delete_owned(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
-    """Send the command that deletes a thing. A repeat with its idempotency key succeeds, though the thing is gone."""
+    """Send a delete command, or raise not-found if the entity is another person's.
+
+    A retry with the same idempotency key succeeds, although the entity is gone.
+    """
     user = ctx.principal.user
     owner = None if user is None else await ports.queries.user_of(ctx.tenant, kind, identifier)
     if owner == user:
@@ -37,8 +40,8 @@ async def delete_owned(ports: Ports, ctx: Context, kind: ThingKind, identifier: 
         return
     if owner is not None or ctx.idempotency_key is None:
         raise not_found_error(kind)
-    # Only the log knows whether this is a repeat. If it is none, the answer must be the one for somebody else's thing,
-    # so it names neither a command nor another reason.
+    # Only the log knows whether this is a retry. If it is not, the error must look like the one for another person's
+    # entity, so it names no command and no other reason.
     attempt = replace(ctx, positions={})
     (result,) = await ports.bus.send_many(attempt, [command])
     if isinstance(result, Rejected):

@@ -1,4 +1,4 @@
-"""Read memories and messages in pages, which are limited by their number and by their bytes."""
+"""Pagination of memories and messages. A page is limited by its row count and by its size in bytes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from mnemolog.service.ports import Ports
 
 DEFAULT_LIMIT, MAX_LIMIT = 50, 1_000
 PAGE_BYTES = 64 << 20
-"""The most text and metadata in a page. It is generous, because older clients take a page for the whole answer."""
+"""The maximum text and metadata in a page. It is generous, because older clients assume that there is only one page."""
 ROWS_AT_ONCE = 64
-"""How many rows are read before their size is looked at; each may have a megabyte."""
+"""The batch size of reads. The page size is checked between batches, and a row can have a megabyte."""
 Limit = Annotated[int, Field(ge=1, le=MAX_LIMIT, description="how many at most")]
 Cursor = Annotated[str | None, Field(description="`next` of the previous page")]
 Order = Annotated[Literal["oldest", "newest"], Field(description="which come first, by the time of storing")]
@@ -30,7 +30,7 @@ _CURSOR = re.compile(r"([0-9]{1,18})\.([0-9a-f-]{36})")
 
 
 def parse_cursor(text: str | None) -> PageEnd | None:
-    """Return the end of the previous page. Raises ServiceError."""
+    """Parse a cursor into the end of the previous page. Raises ServiceError if it is malformed."""
     if text is None:
         return None
     match = _CURSOR.fullmatch(text)
@@ -41,7 +41,7 @@ def parse_cursor(text: str | None) -> PageEnd | None:
 
 
 def format_cursor(row: MemoryRow | MessageRow) -> str:
-    """Return the cursor for what follows a row."""
+    """Return the cursor that continues after this row."""
     return f"{row['created']}.{row['id']}"
 
 
@@ -59,12 +59,12 @@ async def read_page(
     *,
     keep: Callable[[Row], bool] = bool,
 ) -> tuple[list[Row], str | None]:
-    """Return the rows of a page, and the cursor of the next one if there are more. Only rows to `keep` count."""
+    """Return a page of the rows that pass `keep`, and the next cursor if there are more."""
     rows: list[Row] = []
     after = parse_cursor(cursor)
     size = skipped = 0
     while True:
-        # One row more than the limit shows whether there is a next page. Where rows are skipped, more will be.
+        # One extra row shows whether there is a next page. After skipped rows, expect more skips and read more.
         count = min(limit + 1 - len(rows) + skipped, ROWS_AT_ONCE)
         batch = await read(tenant, row_filter, 0, count, after)
         for row in batch:
@@ -72,7 +72,7 @@ async def read_page(
                 skipped += 1
                 continue
             size += measure_row(row)
-            # The first row is taken whatever its size, or paging could never get past it.
+            # The first row is always included, or paging could never get past an oversized row.
             if len(rows) == limit or (rows and size > PAGE_BYTES):
                 return rows, format_cursor(rows[-1])
             rows.append(row)
@@ -84,7 +84,7 @@ async def read_page(
 async def iterate_rows(
     read: ReadRows[Row], tenant: str, row_filter: Filter, after: PageEnd | None = None
 ) -> AsyncIterator[Row]:
-    """Yield all rows, or those `after` a place, oldest first, reading a few at a time."""
+    """Yield all rows, or those following `after`, oldest first. Rows are read in batches."""
     while True:
         rows = await read(tenant, row_filter, 0, ROWS_AT_ONCE, after)
         for row in rows:
@@ -95,7 +95,7 @@ async def iterate_rows(
 
 
 class Slice(NamedTuple):
-    """Rows by offset, as OData asks for them. `wanted` is None if nothing can match; no `top` means all."""
+    """An OData query by offset. `wanted` is None if no row can match; `top` is None for no limit."""
 
     wanted: Filter | None
     skip: int
@@ -106,7 +106,7 @@ class Slice(NamedTuple):
 async def read_slice(
     ports: Ports, ctx: Context, part: Slice, read: ReadRows[Row], count: Callable[[str, Filter], Awaitable[int]]
 ) -> tuple[Sequence[Row], int | None]:
-    """Return the rows that the caller may see, and their total if it is wanted. A `top` of 0 only counts."""
+    """Return the rows that the caller may see, and the total if requested. A `top` of 0 only counts."""
     row_filter, skip, top, with_total = part
     user = ctx.principal.user
     if row_filter is not None and user is not None:
@@ -116,7 +116,7 @@ async def read_slice(
     rows = await read(ctx.tenant, row_filter, skip, top, None) if top != 0 else []
     total = None
     if with_total and top != 0 and len(rows) < (top or math.inf) and (rows or not skip):
-        total = skip + len(rows)  # the list ends here; a new count could differ by now
+        total = skip + len(rows)  # the last page; a separate count might already differ
     elif with_total:
         total = await count(ctx.tenant, row_filter)
     if top == 0 and total is not None:

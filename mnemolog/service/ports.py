@@ -1,4 +1,4 @@
-"""What use cases work with. `server.bootstrap` provides it for both runtimes and for commands."""
+"""The dependencies of the use cases. `server.bootstrap` provides them for both runtimes and for the command line."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.read_counter import Recorder
 
 Readiness = Callable[[], Awaitable[Mapping[str, str]]]
-"""Returns a reason for each part that does not work yet; empty if all do."""
+"""Returns a reason for each component that is not ready, or an empty mapping."""
 ReadIntegrity = Callable[[], Awaitable[Integrity | None]]
 """Returns the result of the last comparison of log and views, or None if they are not compared."""
 GrantKey = Callable[[str, str, str, str], tuple[str, str]]
-"""(tenant, actor, key id, public key): returns the next grant of a key, and the time of its end as text."""
+"""(tenant, actor, key id, public key): returns the key's next grant, and its expiry timestamp as text."""
 _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerPorts:
-    """What only a process has that serves HTTP."""
+    """The ports that exist only in a process that serves HTTP."""
 
     commands: Commands | None = None
     changes: Changes | None = None
@@ -54,7 +54,11 @@ def require_port(port: _T | None) -> _T:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ports:
-    """`clock` returns µs since 1970, `entropy` the given number of random bytes. No `recorder`, no usage log."""
+    """The ports of all use cases.
+
+    `clock` returns µs since 1970, and `entropy` the given number of random bytes. Without a `recorder`, reads are not
+    logged.
+    """
 
     bus: CommandBus
     queries: Queries
@@ -72,7 +76,7 @@ class Ports:
     server: ServerPorts = field(default_factory=ServerPorts)
     command_ends: CommandEnds
     prove_erasure: ProveErasure | None = None
-    """Only a command has it, with the auditor's key."""
+    """Set only on the command line, which has the auditor's key."""
     open_usage: Callable[[], AbstractAsyncContextManager[Usage]]
     search_texts: bool = True
     """Whether to look for a person's search texts in the usage log."""
@@ -88,13 +92,13 @@ class Ports:
         stream: str | None = None,
         query: str | None = None,
     ) -> None:
-        """Add a read to the usage log: what was read, and how many results it had."""
+        """Record a read in the usage log, with its scope and its number of results."""
         if self.recorder is not None:
             if ctx.principal.actor == OPERATOR or (action == "search" and ctx.principal.inspecting):
                 action = "audit"
             scope = UsageScope(agent, invoker, stream)
             if ctx.usage is not None and not result_count:
-                # A short-lived program may be checking an erasure that no running process remembers.
+                # Store no name: a short-lived program may be checking an erasure that no running process knows of.
                 scope = UsageScope()
                 query = None
             self.recorder.record_read(
@@ -102,7 +106,7 @@ class Ports:
             )
 
     async def use_usage_log(self, work: Callable[[Usage], Awaitable[_T]]) -> _T:
-        """Open the usage log and work on it, on another thread: it may block."""
+        """Open the usage log and run `work` on it. Both run in another thread, because they may block."""
 
         async def run() -> _T:
             async with self.open_usage() as usage:

@@ -1,7 +1,7 @@
-"""Publish a caller's own commands, which come as CloudEvents.
+"""Publish commands that the caller sends as CloudEvents.
 
-Tenant and actor are the caller's, and the rights are those of the other use cases. An event's id is its idempotency
-key: publishing it again changes nothing (guarantee 3).
+Tenant and actor come from the credential, and the same rights apply as in the other use cases. An event's id is its
+idempotency key, so a retry changes nothing (guarantee 3).
 """
 
 from __future__ import annotations
@@ -26,15 +26,16 @@ from mnemolog.service.use_case import UseCases, use_case
 
 
 class Publishing(UseCases):
-    """Commands that the caller has made."""
+    """Publishes commands that the caller has built."""
 
     @use_case("person", "program", "admin")
     async def publish(
         self, ctx: Context, events: Sequence[Any], *, batch: bool, wait_seconds: float, timeout_seconds: float
     ) -> list[tuple[Envelope, PublishResult]]:
-        """Check all events, then publish their commands in order, and wait a while for their outcomes.
+        """Validate all events, publish their commands in order, and wait up to `wait_seconds` for the outcomes.
 
-        The refusal of a `batch` names the item.
+        Raises ServiceError if an event is invalid or forbidden, if the log takes no command, or after
+        `timeout_seconds`. With `batch`, the error for an event includes its index.
         """
         envelopes = [await self._admit(ctx, event, index if batch else None) for index, event in enumerate(events)]
         try:
@@ -74,7 +75,7 @@ class Publishing(UseCases):
         return self.ports.bus.make_envelope(traced, identifier, command)
 
     async def _authorize(self, ctx: Context, command: Command) -> None:
-        """Raise ServiceError unless the caller is of the command's senders, and may change its target."""
+        """Raise ServiceError unless the caller may send this kind of command, and may change its target."""
         match command.SENDER, command.target:
             case "admin", _:
                 ctx.principal.require_right("admin")

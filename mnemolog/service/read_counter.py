@@ -1,14 +1,14 @@
-"""Count reads for the usage log in memory, so that no read waits for it.
+"""Buffer the usage log's read counts in memory, so that no read waits for a write.
 
-1. There is one record an hour for each tenant, actor, action and scope. It is written again when its counts grow.
-2. Changed records are collected every few seconds and written by another task. Those that could not be written are
-   collected again.
-3. Memory is bounded: written records are dropped first, the oldest before others. If all are unwritten, new reads are
-   not recorded, and their number is counted.
+1. There is one record per hour, tenant, actor, action and scope. It is rewritten when its counts grow.
+2. Another task flushes the changed records every few seconds. A failed write is retried with the next flush.
+3. Memory is bounded: written records are evicted, oldest first. If all records are unwritten, new reads are dropped,
+   and the drops are counted.
 4. The last use of each credential is written at most once a minute, and when the process stops.
-5. Reads that find nothing of a person who was just erased are counted without name and query: whoever checks that
-   somebody is gone must not store them again.
-6. A gateway that is not told of erasures never writes a query twice, or it would bring back what was erased meanwhile.
+5. Empty reads of a recently erased person are counted without name and query, so that checking an erasure does not
+   store the name again.
+6. A gateway that is not notified of erasures never writes a query twice, since the second write could restore a query
+   that was erased in between.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mnemolog.domain.values.times import SECOND
 _MAX_RECORDS = 10_000
 _MAX_QUERIES = 20
 _EVICTION_CANDIDATES = 16
-"""How many of the oldest records are checked to find one that can be dropped."""
+"""How many of the oldest records are checked for eviction."""
 _MINUTE = 60 * SECOND
 _Series = tuple[str, str, Action, UsageScope]
 """The tenant, actor, action and scope whose reads are counted together."""
@@ -32,7 +32,7 @@ _Series = tuple[str, str, Action, UsageScope]
 
 @dataclass(slots=True)
 class _OpenRecord:
-    """The current record, which still grows."""
+    """A record that is still counting reads."""
 
     record: UsageRecord
     calls: int = 0
@@ -60,9 +60,10 @@ class Recorder:
         most: int = _MAX_RECORDS,
         told_of_erasures: bool = True,
     ) -> None:
-        """`clock` is in µs, `entropy` returns random bytes, `queries` keeps query texts, `most` limits the records.
+        """Create a recorder of at most `most` records. `clock` returns µs, and `entropy` random bytes.
 
-        Without `counts`, only reads that ask for it are recorded.
+        With `queries`, query texts are stored too. With neither `counts` nor `queries`, only reads that pass their own
+        mode are recorded.
         """
         self.writing = threading.Lock()
         self.recorded = 0
@@ -77,10 +78,10 @@ class Recorder:
         self._rolling: dict[_Series, _OpenRecord] = {}
         # The series whose records have changed since the last `take`.
         self._changed: set[_Series] = set()
-        # What the last `take` returned, until it is marked as written or put back.
+        # The result of the last `take`, until it is marked as written or put back.
         self._being_written: dict[_Series, _OpenRecord] = {}
         self._erased: dict[int, None] = {}
-        """Hashes of the people who were erased last, oldest first."""
+        """Hashes of the most recently erased people, oldest first."""
         self._last_uses: dict[tuple[str, str], int] = {}
         self._uses_written: dict[tuple[str, str], int] = {}
         self._lock = threading.Lock()
@@ -96,7 +97,7 @@ class Recorder:
         *,
         mode: str | None = None,
     ) -> None:
-        """Count a read and its results. A `mode` (counts, queries or off) replaces the recorder's own."""
+        """Count a read and its results. `mode` (counts, queries or off) overrides the recorder's mode."""
         mode = mode or self._mode
         if mode == "off":
             return
@@ -133,7 +134,7 @@ class Recorder:
             return [open_record.snapshot() for open_record in self._being_written.values()]
 
     def mark_written(self) -> None:
-        """Drop the records that were taken, and all whose hour is over."""
+        """Confirm the last `take`, and evict the written records of past hours."""
         with self._lock:
             self._being_written = {}
             hour = self._clock() // HOUR
@@ -145,12 +146,12 @@ class Recorder:
                     del self._rolling[series]
 
     def put_back(self) -> None:
-        """Return the taken records to the next `take`, even if their hour is over by then."""
+        """Requeue the records of the last `take` after a failed write, even if their hour is over."""
         with self._lock:
             for series, open_record in self._being_written.items():
                 if self._rolling.setdefault(series, open_record) is open_record:
                     self._changed.add(series)
-                else:  # a new hour has begun, and there is room for one record only
+                else:  # a new hour has begun, and a series holds only one record
                     self.dropped += open_record.calls
             self._being_written = {}
 
@@ -200,7 +201,7 @@ class Recorder:
             return [record for open_record in unwritten if usage_filter.fits(record := open_record.snapshot())]
 
     def record_use(self, tenant: str, actor: str) -> None:
-        """Note that a client or a token is being used, for whatever request."""
+        """Record that a client or a token was used just now, for any request."""
         if self._mode == "off":
             return
         now = self._clock()
@@ -208,7 +209,7 @@ class Recorder:
             self._last_uses[tenant, actor] = now
 
     def take_uses(self, *, every: bool = False) -> Sequence[LastUse]:
-        """Return the last uses to write: those a minute after the written ones, or `every` newer one."""
+        """Return the last uses that are at least a minute newer than the written ones; with `every`, all newer."""
         min_interval = 1 if every else _MINUTE
         with self._lock:
             uses = self._last_uses.items()
@@ -219,7 +220,7 @@ class Recorder:
             ]
 
     def mark_uses_written(self, uses: Sequence[LastUse]) -> None:
-        """Note what has been written, and forget credentials that have not been used for an hour."""
+        """Mark these uses as written, and evict credentials that have been idle for an hour."""
         idle_cutoff = self._clock() - HOUR
         with self._lock:
             self._uses_written |= {(use.tenant, use.actor): use.at for use in uses}
@@ -231,7 +232,7 @@ class Recorder:
                 del self._last_uses[credential], self._uses_written[credential]
 
     def _close_record(self, series: _Series) -> None:
-        """Let a record take no further reads. If it has changed, it is still written."""
+        """Stop counting reads in a record. Its unwritten changes are still written."""
         open_record = self._rolling.pop(series)
         if series in self._changed:
             record = open_record.record
@@ -245,7 +246,7 @@ class Recorder:
         """Start a new record, or return None if there is no room."""
         previous_record = self._rolling.get(series)
         if previous_record is not None and series in self._changed:
-            # Its hour is over, but it has not been written yet. So it goes on, and counts for the hour of its first
+            # The record's hour is over, but it is unwritten. It stays open, and counts toward the hour of its first
             # read.
             return previous_record
         if previous_record is None and len(self._rolling) >= self._max_records and not self._make_room():
@@ -259,7 +260,7 @@ class Recorder:
         return open_record
 
     def _make_room(self) -> bool:
-        """Drop one of the oldest written records. Return whether there was one."""
+        """Evict one of the oldest written records. Return False if none can be evicted."""
         for _, series in zip(range(_EVICTION_CANDIDATES), self._rolling, strict=False):
             if series not in self._changed and series not in self._being_written:
                 del self._rolling[series]

@@ -1,4 +1,4 @@
-"""The times of a request: the caller's present with its zone, and days that count in that zone."""
+"""Parse the times of a request: the caller's current time and zone, and dates in that zone."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _YEARS = range(1900, 3000)
 
 
 def parse_now(text: str, timezone: str | None = None) -> datetime:
-    """Parse an ISO-8601 time, which the name of a zone may follow in brackets (RFC 9557). Raises ValueError.
+    """Parse an ISO-8601 timestamp, optionally followed by a zone name in brackets (RFC 9557). Raises ValueError.
 
-    With `timezone`, the result is in that zone, and so is a time that has neither an offset nor a zone.
+    With `timezone`, the result is converted to that zone, and a timestamp without offset or zone is read in it.
     """
     zone_match = _WITH_ZONE.fullmatch(text)
     moment = datetime.fromisoformat(zone_match[1] if zone_match else text)
@@ -55,12 +55,12 @@ Timezone = Annotated[
 
 
 def resolve_now(text: str | None, clock: int, timezone: str | None = None) -> datetime:
-    """Return the caller's present, or else that of the clock (µs). Its zone is `timezone`, that of `text`, or UTC."""
+    """Return the caller's current time `text`, or else `clock` (µs), in `timezone`, the zone of `text`, or UTC."""
     return parse_now(text or to_text(clock), timezone)
 
 
 def resolve_range(since: str | None, until: str | None, zone: tzinfo | None) -> tuple[int | None, int | None]:
-    """Return the first microsecond of a range, and the one after it. A day counts whole. Raises ServiceError."""
+    """Return a half-open range in µs. A date covers its whole day. Raises ServiceError if the range is reversed."""
     start = None if since is None else _resolve(since, time.min, zone)
     end = None if until is None else _resolve(until, time.max, zone) + 1
     if start is not None and end is not None and start >= end:
@@ -70,7 +70,7 @@ def resolve_range(since: str | None, until: str | None, zone: tzinfo | None) -> 
 
 
 def extend_day(text: str) -> str:
-    """Return the last moment of a day in UTC, or a time as it is."""
+    """Return the last instant in UTC of a date. A timestamp is returned unchanged."""
     return text if _parse_day(text) is None else to_text(_resolve(text, time.max, UTC))
 
 

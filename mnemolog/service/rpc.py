@@ -16,7 +16,7 @@ from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.models import dump_result, parse_json_object
 from mnemolog.service.services import Services
 
-logger = logging.getLogger("mnemolog.gateway")  # operators know the errors of all calls by this name
+logger = logging.getLogger("mnemolog.gateway")  # operators filter the errors of all calls by this name
 _AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
 _EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
 
@@ -30,7 +30,7 @@ class Reply(NamedTuple):
 
 
 async def answer_call(services: Services, ctx: Context, operation: str, arguments: bytes) -> Reply:
-    """Run a use case by its name with a JSON object of arguments. Every error becomes a reply."""
+    """Run a use case by name, with a JSON object of arguments. Errors are returned as replies, not raised."""
     ctx.request_bytes = len(arguments)
     if len(arguments) > COMMAND_LIMIT:
         error = ServiceError(Reason.TOO_LARGE, f"the call is longer than {COMMAND_LIMIT} bytes; send less at once")
@@ -47,18 +47,18 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
 
 
 def explain_error(error: Exception, operation: str, command_id: str | None = None) -> ServiceError:
-    """Return what to tell the caller about an error, and log it unless it is a refusal."""
+    """Convert an exception into the ServiceError for the caller. Any exception but a ServiceError is logged."""
     if isinstance(error, ServiceError):
         return error
     if not isinstance(error, Unavailable):
-        # The message may contain a caller's text, so only the type and the place are logged.
+        # The message may contain a caller's text, so only the type and the traceback are logged.
         logger.error(
             "%s in %s:\n%s", type(error).__name__, operation, "".join(traceback.format_tb(error.__traceback__))
         )
         return ServiceError(Failure.BROKEN, "something went wrong on the server; its log names the place")
     logger.warning("%s cannot be answered now: %s", operation, error)
     if command_id is None and isinstance(error, Damaged):
-        return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # so that clients do not wait
+        return ServiceError(Failure.AWAY, str(error), retry_after=3_600)  # too long for clients to wait and retry
     if command_id is None:
         return ServiceError(Failure.AWAY, _EDITED if isinstance(error, Edited) else _AWAY)
     detail = f"command {command_id} was accepted, but reads cannot show it now; do not repeat it, read again shortly"

@@ -1,4 +1,4 @@
-"""`Services`: all use cases. One is named by its attributes, as in "memories.add"."""
+"""`Services`, the registry of all use cases. A use case is named by its attribute path, such as "memories.add"."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class Services:
         self._attach_server(ports)
 
     def with_server(self, server: ServerPorts) -> Services:
-        """Return the same use cases, of which those that need a server can now answer."""
+        """Return a copy with the server's ports, which enables the use cases that need a server."""
         services = copy(self)
         services._attach_server(replace(self.ports, server=server))  # noqa: SLF001 -- of this class
         return services
@@ -96,13 +96,13 @@ class Services:
         self.health = Health(ports)
 
     def with_learner(self, learner: Learner) -> Services:
-        """Return the same use cases with another language model: that of one program on a folder."""
+        """Return a copy that learns with another language model, such as that of one program on a folder."""
         services = copy(self)
         services.learning = Learning(self.ports, learner)
         return services
 
     async def call(self, ctx: Context, operation: str, arguments: Mapping[str, Any]) -> BaseModel | None:
-        """Run a use case by its name, with arguments as JSON has them. Raises ServiceError, Unavailable."""
+        """Validate JSON arguments, and run a use case by name. Raises ServiceError or Unavailable."""
         request = parse_request(find_signature(operation).request, arguments)
         group, _, name = operation.partition(".")
         result: BaseModel | None = await getattr(getattr(self, group), name)(ctx, request)

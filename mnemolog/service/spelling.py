@@ -1,4 +1,4 @@
-"""Find the argument that a caller meant by a name that we do not know."""
+"""Suggest the intended name for an unknown argument."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _SYNONYMS = (
     {"expected", "version", "expectedversion"},
     {"created", "createdat"},
 )
-"""What memory services call the same thing."""
+"""Groups of names that memory services use for the same argument."""
 
 
 def normalize_name(name: str) -> str:
-    """Return a name without case, separators and what follows a dot or bracket: `User-ID` and `user_id[]` are one."""
+    """Drop case, separators and everything from a dot or bracket on, so that `User-ID` equals `user_id[]`."""
     return re.sub(r"[.\[].*|[\W_]", "", name[:_MAX_NAME_CHARACTERS].lower())
 
 

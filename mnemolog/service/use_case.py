@@ -29,7 +29,7 @@ class UseCases:
 
 
 class Signature(NamedTuple):
-    """What a use case takes and returns, the rights of which its caller needs one, and whether it erases."""
+    """A use case's request and result models, its rights (the caller needs any one), and whether it erases."""
 
     request: type[BaseModel]
     result: type[BaseModel] | None
@@ -38,9 +38,10 @@ class Signature(NamedTuple):
 
 
 def use_case(*rights: Right, anybody: bool = False, erases: bool = False) -> Callable[[Method], Method]:
-    """Mark a method as a use case for callers with one of `rights`, by default persons and programs, or `anybody`.
+    """Declare a use case, which raises ServiceError unless the caller has one of `rights`.
 
-    A program or a command that has called one that `erases` has the folder's files scrubbed before it ends.
+    The default rights are `person` and `program`; `anybody` requires none. After a use case with `erases`, the calling
+    program or command scrubs the folder's files before it exits.
     """
     required_rights = () if anybody else rights or ("person", "program")
 

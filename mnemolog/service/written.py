@@ -1,6 +1,7 @@
-"""The rows that a write has made. Others may have changed or erased them before the writer reads the views.
+"""Return the rows that a write produced, even if a concurrent writer has changed or erased them since.
 
-A repeated command writes nothing, and its text is not compared with erased facts. So it gets only what still exists.
+A retried command writes nothing, and its text is not compared with erased facts. So a retry gets only the rows that
+still exist.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from mnemolog.service.ports import Ports
 async def read_added_memory(
     ports: Ports, tenant: str, command: memory.AddMemory | memory.PutMemory, outcome: Accepted
 ) -> MemoryRow | None:
-    """Return a memory as the command has left it. None only for a repeat, if the memory is erased."""
+    """Return a memory as the command left it. None is returned only for a retry whose memory has been erased."""
     fact = outcome.facts[0]
     row = await read_changed_memory(ports, tenant, fact.subject, outcome) if outcome.repeated or fact.version else None
     if row is not None or outcome.repeated:
@@ -46,7 +47,7 @@ async def read_changed_memory(ports: Ports, tenant: str, identifier: str, outcom
 async def read_added_messages(
     ports: Ports, tenant: str, command: message.AddMessage | message.AddMessages, outcome: Accepted
 ) -> list[MessageRow]:
-    """Return the messages of a command."""
+    """Return the messages that a command added. A retry returns only those that have not been erased."""
     rows = [await ports.queries.message(tenant, message.message_of(fact.subject)) for fact in outcome.facts]
     if outcome.repeated or all(rows):
         return [row for row in rows if row is not None]
@@ -58,7 +59,11 @@ async def read_added_messages(
 
 
 def _find_first_number(rows: Sequence[MessageRow | None], facts: Sequence[Landed]) -> int:
-    """If all are erased, their numbers are too. A fact's place in its stream is the same, or higher by other facts."""
+    """Return the number of the first message, derived from any row that still exists.
+
+    If all rows are erased, the first fact's version is used. It equals the number, or is higher if the stream has other
+    facts.
+    """
     return next((row["number"] - index for index, row in enumerate(rows) if row), facts[0].version)
 
 

@@ -23,7 +23,7 @@ class TokenRequest(RequestModel):
 
 
 class IssuedToken(ResultModel):
-    """A new API token. It is told only here."""
+    """A new API token. Its secret is shown only here."""
 
     id: str
     token: str
@@ -43,7 +43,7 @@ class ClientRequest(RequestModel):
 
 
 class IssuedClient(ResultModel):
-    """A new OAuth2 client. Its secret is told only here."""
+    """A new OAuth2 client. Its secret is shown only here."""
 
     id: str
     secret: str
@@ -59,7 +59,7 @@ class KeyRequest(RequestModel):
 
 
 class CredentialQuery(RequestModel):
-    """Which credentials of all tenants; with `user`, only the tokens of this person."""
+    """A filter on the credentials of all tenants. With `user`, only that person's tokens match."""
 
     kind: CredentialKind
     user: str | None = None

@@ -1,6 +1,7 @@
 """Use cases of credentials: API tokens, OAuth2 clients, and keys that sign commands.
 
-Only the operator creates and revokes them. A secret is told once: the log gets its hash, and of a key the public half.
+Only the operator creates and revokes credentials. A secret is shown once. The log stores only its hash, or the public
+half of a key.
 """
 
 from __future__ import annotations
@@ -134,10 +135,10 @@ class Credentials(UseCases):
         return Principals(items=sorted(items, key=lambda item: item.actor))
 
     async def renew_grant(self, key: str, request: GrantRequest) -> Grant:
-        """Give the holder of a key its next grant. The request needs no credential, as the key has signed it.
+        """Issue the next grant for a key. The request needs no credential, because it is signed with the key.
 
-        Unknown keys, revoked keys, other tenants' keys and wrong signatures get the same answer. A copied request is
-        harmless: only the holder of the key can use the grant (ADR 0016).
+        Unknown keys, revoked keys, other tenants' keys and wrong signatures raise the same ServiceError. A replayed
+        request is harmless: only the holder of the key can use the grant (ADR 0016).
         """
         if (grant_key := self.ports.server.grant_key) is None:
             raise ServiceError(Reason.NOT_FOUND, _NO_AUTHORITY)
@@ -161,7 +162,7 @@ class Credentials(UseCases):
                 return await self.ports.queries.all_keys()
 
     async def _send_once(self, ctx: Context, command: Command) -> None:
-        """Send a command under a new id. As the repeat of an earlier one it would not store the new secret's hash."""
+        """Send a command without the idempotency key: treated as a retry, it would not store the new secret's hash."""
         await self.ports.bus.send(replace(ctx, idempotency_key=None), command)
 
     def _make_id(self, prefix: str) -> str:

@@ -1,4 +1,4 @@
-"""What authentication needs before the caller is known: the valid credentials, and nothing of any tenant's data."""
+"""Credential lookups for authentication. They run before the caller is known, and expose no tenant data."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mnemolog.service.use_case import UseCases
 
 
 class Logins(UseCases):
-    """Looks up credentials. Raises Unavailable if it cannot tell."""
+    """Looks up valid credentials. Raises Unavailable if the views cannot answer."""
 
     async def find_token(self, sha256: str) -> TokenRow | None:
         """Return the API token with this hash."""
@@ -20,10 +20,10 @@ class Logins(UseCases):
         return await self.ports.queries.client(tenant, identifier)
 
     async def match_client(self, identifier: str, accept: Callable[[ClientRow], bool]) -> ClientRow | None:
-        """Return the newest client of any tenant that has this id and is accepted."""
+        """Return the newest client of any tenant that has this id and passes `accept`."""
         return await self.ports.queries.find_client(identifier, accept)
 
     def record_use(self, tenant: str, actor: str) -> None:
-        """Note that a client or token was used now. The users of an OIDC issuer are not watched."""
+        """Record that a client or token was used just now. Users of an OIDC issuer are not tracked."""
         if self.ports.recorder is not None and actor.startswith(("client/", "token/")):
             self.ports.recorder.record_use(tenant, actor)

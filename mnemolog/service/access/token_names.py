@@ -1,7 +1,7 @@
 """Names of API tokens.
 
-A token's name is its id, so every fact that it writes has the name, also after it is revoked. No erasure removes the
-author of a fact: a name must be that of a program, never of a person.
+A token's name is its id, so every fact that the token writes keeps the name, even after revocation. Erasure never
+removes a fact's actor, so a token must be named after a program, never after a person.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _REASON = "a token's name stays in the log when a person is erased"
 
 
 async def make_token_id(people: StorePeople, tenant: str, name: str, user: str | None) -> str:
-    """Return the id of a token with this name. Raises ServiceError if it is invalid, or may tell of a person."""
+    """Return the token id for a name. Raises ServiceError if the name is invalid or may identify a person."""
     identifier = "-".join(name.split())
     if user is not None:
         message = f"must be left out for a person's token: {_REASON}. The console shows it as this person's token"
@@ -31,7 +31,7 @@ async def make_token_id(people: StorePeople, tenant: str, name: str, user: str |
 
 
 async def _find_person(people: StorePeople, tenant: str, name: str) -> str | None:
-    """Return a person whose name, or e-mail address before the @, is a run of words in a name."""
+    """Return a person whose name, or e-mail address before the @, equals consecutive words of `name`."""
     words = re.finditer(r"[A-Za-z0-9]+", name)
     runs = {name[first.start() : last.end()] for first, last in combinations_with_replacement(words, 2)}
     # People are looked up by exact prefix, so each likely spelling of a run is tried.

@@ -1,1 +1,1 @@
-"""What an auditor may ask: history, past states, reads, changes and erasures."""
+"""Audit queries: history, past states, reads, changes and erasures."""

@@ -1,9 +1,9 @@
-"""Implements the port `Changes`: read changes from the log, with only the content that can still be read.
+"""The `Changes` port: reads changes from the log, leaving out hidden and erased content.
 
-1. The views know what is hidden, and know it before an erasure is confirmed. So the log is only read as far as the
-   views have come. If something has no row any more, only its former existence is reported (guarantee 7).
-2. A follower gets each change once: a cursor contains the place in each partition. Erasures are sent whatever the
-   filter, so that the follower can delete its copies.
+1. The views know which data is hidden before an erasure is confirmed, so the log is read only up to their checkpoint.
+   For an entity that no longer has a row, only its former existence is reported (guarantee 7).
+2. A follower gets each change once, because a cursor holds an offset per partition. Erasures bypass the filter, so that
+   the follower can delete its copies.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _MAX_VERSIONS = 200
 """If a memory has more versions, its changes are reported without the earlier values."""
 _POLL_SECONDS = 0.25
 _FRESH_SECONDS = 1.0
-"""How long results of a check may be used, in seconds, before it is checked again what is hidden."""
+"""How long a visibility check stays valid, in seconds."""
 _Owner = tuple[str | None, str | None]
 _NOBODY: _Owner = (None, None)
 
@@ -100,7 +100,11 @@ class LogChanges:
     async def follow(
         self, change_filter: ChangeFilter, after: str | None, *, live: bool
     ) -> AsyncGenerator[FeedItem, None]:
-        """Yield changes, oldest first within each partition."""
+        """Yield the changes after a cursor, or from now on, oldest first within each partition.
+
+        An item without an entry only reports the cursor. With `live`, the log is polled forever. Raises InvalidQuestion
+        for an invalid cursor.
+        """
         places = (
             await read_view_offsets(self._store, self._partitions)
             if after is None
@@ -123,7 +127,7 @@ class LogChanges:
                         entries = await _render_entries(log, [change.item for change in changes])
                         for change, entry in zip(changes, entries, strict=True):
                             if time.monotonic() - checked_at > _FRESH_SECONDS:
-                                break  # the reader was slow, and something may have been hidden since: check again
+                                break  # the consumer was slow, and data may have been hidden since: check again
                             places[partition], idle = change.offset + 1, False
                             yield FeedItem(cursor(places), entry)
                         else:
@@ -137,7 +141,7 @@ class LogChanges:
     async def _read_next_records(
         self, log: Facts, partition: int, tenant: str, start: int, end: int
     ) -> tuple[Sequence[FactRecord], int]:
-        """Return a tenant's next records in a range of offsets, and the offset at which to go on."""
+        """Return a tenant's next batch of records in an offset range, and the offset at which to continue."""
         list_key = fact_lists.of_tenant(tenant)
         offsets = await self._store.offsets(partition, list_key, start=start, below=end, limit=_RECORDS_PER_READ)
         if not offsets:
@@ -148,9 +152,9 @@ class LogChanges:
     async def _select_readable(
         self, partition: int, records: Sequence[FactRecord], change_filter: ChangeFilter, *, erasures: bool = False
     ) -> Sequence[LoggedItem[_FoundChange]]:
-        """Return the wanted changes among these records, in order, with the content that can still be read.
+        """Return the changes among these records that match the filter, in order, without hidden or erased content.
 
-        With `erasures`, erasures are always included.
+        With `erasures`, erasures bypass the filter.
         """
         tenant_records = [
             record
@@ -158,7 +162,7 @@ class LogChanges:
             if record.value is not None and record.headers.get("tenant") == change_filter.tenant
         ]
         facts = [decode_fact(record, linked=False) for record in tenant_records if record.key != CONTROL_KEY]
-        erased_below = await erased_owners(self._store, [partition], change_filter.tenant)  # before the rows, see there
+        erased_below = await erased_owners(self._store, [partition], change_filter.tenant)  # first; see its docstring
         rows = await self._read_rows(partition, change_filter.tenant, facts)
         owners = [_find_owner(fact, rows, erased_below) for fact in facts]
         readable_versions = {
@@ -237,7 +241,7 @@ def _make_erased_entry(fact: Fact) -> HistoryEntry:
 
 
 async def _render_entries(log: Facts, changes: Sequence[_FoundChange]) -> Sequence[Json]:
-    """Return entries as JSON. For changed memories, add the earlier value if the log can find it quickly."""
+    """Return entries as JSON. Memory updates include the earlier value if the log can find it cheaply."""
     histories: dict[str, Mapping[int, HistoryEntry]] = {}
     documents = []
     for change in changes:

@@ -1,4 +1,4 @@
-"""What an auditor is told about a tenant's erasures. An open one has a note in the views; a closed one is inspected."""
+"""Erasure reports for auditors. An open erasure has a note in the views; a closed one is checked for remains."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class ErasureRecords:
         self._receipts = receipts
 
     async def count_hidden(self, tenant: str, rules: Rules) -> list[Waiting]:
-        """Return the number and age of what is hidden but not erased, by kind."""
+        """Return the count and age of soft-deleted entities that await erasure, by kind."""
         times: dict[str, list[int]] = defaultdict(list)
         for hidden in await StoreRetentionIndex(self._store, self._partitions).hidden_of(tenant):
             times[hidden.kind].append(hidden.since)
@@ -59,7 +59,7 @@ class ErasureRecords:
         return [*open_erasures, *map(_describe_closed, rows)], next_cursor
 
     async def read_progress(self, tenant: str, identifier: str) -> ErasureProgress | None:
-        """Return an erasure and what is left of it: rows first, then files. None if there is none with this id."""
+        """Return an erasure's progress, with its remains in rows and files, or None for an unknown id."""
         erasure_id = parse_id(identifier)
         if erasure_id is None:
             return None
@@ -81,7 +81,7 @@ class ErasureRecords:
         return _describe_closed(closed, left=remaining_rows, places=places, remains=remains, state=state)
 
     async def sign_receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the signed receipt of what has this id, or None if nothing of it was erased."""
+        """Return the signed receipt for an erasure or entity id, or None if nothing with this id was erased."""
         erasure_id = parse_id(identifier)
         return None if erasure_id is None else await self._receipts.receipt(tenant, erasure_id)
 

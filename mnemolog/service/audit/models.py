@@ -41,13 +41,13 @@ _Time = Annotated[str, AfterValidator(_check_time)]
 
 
 class AuditRequest(RequestModel):
-    """A question. An unknown field is ignored, as it always was; the gateway refuses those that look like a mistake."""
+    """An audit query. Unknown fields are ignored for compatibility, but the gateway rejects likely typos."""
 
     model_config = ConfigDict(extra="ignore")
 
 
 class Subject(AuditRequest):
-    """What a question is about: a stream, an owner, or all of the tenant."""
+    """The scope of an audit query: a stream, an owner, or the whole tenant."""
 
     stream: Annotated[
         str | None, Field(description="a stream's name, or the id of a memory, session, space, message or group")
@@ -57,13 +57,13 @@ class Subject(AuditRequest):
 
 
 class HistoryQuery(Subject):
-    """Whose changes, or those of which command."""
+    """A query for the changes in a scope, or for those made by a command."""
 
     command: Annotated[str | None, Field(description="the id of a command")] = None
 
 
 class StateQuery(Subject):
-    """Whose state, and as of when."""
+    """A query for the state of a scope at a past time or position."""
 
     as_of: Annotated[str, Field(alias="asOf", description="an ISO-8601 time, or a position as histories show it")]
 
@@ -80,7 +80,7 @@ class PastSearch(AuditRequest):
 
 
 class UsageQuery(Subject):
-    """Which records of the usage log."""
+    """A filter on the usage log."""
 
     actor: Annotated[str | None, Field(description="a principal, such as client/planner")] = None
     since: Annotated[_Time | None, Field(description="only records that began at this time or later")] = None
@@ -89,7 +89,7 @@ class UsageQuery(Subject):
 
 
 class ChangesQuery(AuditRequest):
-    """Which changes, and from where."""
+    """A filter and a cursor for the change feed."""
 
     before: Annotated[str | None, Field(description="the `next` of the previous page: older changes")] = None
     after: Annotated[
@@ -107,20 +107,20 @@ class ChangesQuery(AuditRequest):
 
 
 class ErasuresQuery(AuditRequest):
-    """Which page of the erasures."""
+    """A request for a page of erasures."""
 
     before: Annotated[str | None, Field(description="the `next` of the previous page")] = None
     limit: _PageLimit = 100
 
 
 class ErasureId(AuditRequest):
-    """An erasure, or a thing that was erased."""
+    """The id of an erasure, or of an erased entity."""
 
     id: str
 
 
 class ErasedStream(AuditRequest):
-    """What was erased: a stream by its name or an id in it, or only one `event` of a session."""
+    """An erased stream, by its name or an id in it; or only one `event` of a session."""
 
     stream: str
     event: int | None = None
@@ -134,7 +134,7 @@ class History(ResultModel):
 
 
 class PastState(ResultModel):
-    """The rows as they were, and what has been erased since."""
+    """The rows as they were, and the entries that have been erased since."""
 
     rows: list[Json]
     erased: list[Json]
@@ -143,7 +143,7 @@ class PastState(ResultModel):
 
 
 class PastSearchResults(ResultModel):
-    """The memories as they were, best first, and what has been erased since."""
+    """The memories as they were, best first, and the entries that have been erased since."""
 
     model: str
     value: list[Json]
@@ -192,7 +192,7 @@ class Overview(ResultModel):
 
 
 class ErasureProgress(ResultModel):
-    """An erasure, without names. An open one may say the `reason` of its delay, a closed one what is `left` where."""
+    """An erasure, without names. If open, it may have the `reason` for its delay; if closed, its remains (`left`)."""
 
     model_config = ConfigDict(extra="allow")
     id: str
@@ -204,7 +204,7 @@ class ErasureProgress(ResultModel):
 
 
 class Waiting(ResultModel):
-    """Hidden things of a kind: how many, `since` when, and when the grace period of the first `ends`."""
+    """Soft-deleted entities of one kind: how many, `since` when, and when the oldest one's grace period `ends`."""
 
     kind: str
     count: int
@@ -213,7 +213,7 @@ class Waiting(ResultModel):
 
 
 class ErasureList(ResultModel):
-    """What waits for its erasure, and the erasures, newest first."""
+    """The data that awaits erasure, and the erasures, newest first."""
 
     model_config = ConfigDict(title="Erasures")
     waiting: list[Waiting]

@@ -1,6 +1,6 @@
-"""Read a tenant's facts backwards, through all partitions at once, ordered by time.
+"""Read a tenant's facts newest first, merging all partitions by timestamp.
 
-A page ends after `_MAX_PAGE_RECORDS` records, even if it has found little. Its cursor contains the place in each
+A page ends after scanning `_MAX_PAGE_RECORDS` records, even if few of them matched. Its cursor holds an offset per
 partition.
 """
 
@@ -19,13 +19,13 @@ from mnemolog.domain.values import fact_lists
 from mnemolog.domain.values.records import FactRecord
 
 _MAX_READ_RECORDS, _MAX_PAGE_RECORDS = 2_048, 20_000
-"""Number of records: at most in one read, and for one page."""
+"""The maximum number of records per read, and per page."""
 _CURSOR = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})*")
 _T = TypeVar("_T")
 
 
 class LoggedItem(NamedTuple, Generic[_T]):
-    """An item made from a record, with the record's offset and time (µs)."""
+    """An item made from a record, with the record's offset and timestamp (µs)."""
 
     offset: int
     time: int
@@ -37,7 +37,7 @@ Take = Callable[[int, Sequence[FactRecord]], Awaitable[Sequence[LoggedItem[_T]]]
 
 
 def cursor(places: Sequence[int]) -> str:
-    """Return a cursor: the places in all partitions as text."""
+    """Format one offset per partition as a cursor."""
     return ".".join(map(str, places))
 
 
@@ -53,13 +53,13 @@ def places_of(text: str, partitions: int) -> list[int]:
 
 
 async def read_view_offsets(store: Store, partitions: int) -> list[int]:
-    """Return how far the views have come in each partition. Later reads include everything before that."""
+    """Return the views' checkpoint offset in each partition. Later reads reflect every fact before it."""
     checkpoints = [await store.read_checkpoint(partition) for partition in range(partitions)]
     return [0 if checkpoint is None else checkpoint.offset for checkpoint in checkpoints]
 
 
 def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
-    """Return where a page begins: at the cursor if there is one, but never after `ends`."""
+    """Return the offsets at which a page starts: those of the cursor `before`, capped at `ends`, or else `ends`."""
     places = ends if before is None else places_of(before, len(ends))
     return [min(pair) for pair in zip(places, ends, strict=True)]
 
@@ -67,7 +67,7 @@ def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
 async def newest_first(
     log: Facts, store: Store, tenant: str, places: Sequence[int], limit: int, take: Take[_T]
 ) -> tuple[list[LoggedItem[_T]], list[int]]:
-    """Return the newest items before these places, and the places where the next page begins."""
+    """Return the newest items before the offsets in `places`, and the offsets at which the next page starts."""
     first_read_size = limit // len(places) + 1
     readers = [
         _ReverseReader(log, store, tenant, partition, place, take, first_read_size)
@@ -91,7 +91,7 @@ async def newest_first(
 
 
 class _ReverseReader(Generic[_T]):
-    """One partition. `buffered` has the items that were not returned yet, newest first."""
+    """Reads one partition backwards. `buffered` holds the items not yet returned, newest first."""
 
     def __init__(
         self, log: Facts, store: Store, tenant: str, partition: int, place: int, take: Take[_T], size: int
@@ -113,19 +113,19 @@ class _ReverseReader(Generic[_T]):
 
     @property
     def below(self) -> int:
-        """The place before which the next page begins."""
+        """The offset below which the next page starts."""
         return self.buffered[0].offset + 1 if self.buffered else self._place
 
     async def read(self) -> None:
-        """Read the records before the current place."""
+        """Buffer the batch of records before the current offset."""
         unread = offsets = await self._store.offsets(
             self._partition, self._list, below=self._place, limit=self._size, last=True
         )
-        # One read may return only the first of the records.
+        # A read may return only a prefix of the requested records.
         while page := await read_at(self._log, self._partition, unread):
             self.buffered.extendleft(await self._take(self._partition, page))
             unread = [offset for offset in unread if offset > page[-1].offset]
         self.records_read += len(offsets)
         self._place = offsets[0] if len(offsets) == self._size else 0
-        # Reads grow, so that a filter which few records pass does not take many small ones.
+        # The batch size doubles, so that a selective filter does not cause many small reads.
         self._size = min(2 * self._size, _MAX_READ_RECORDS)

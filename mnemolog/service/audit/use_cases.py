@@ -1,9 +1,9 @@
-"""Use cases of an auditor: the past of the caller's tenant, who has read what, its changes and its erasures.
+"""Audit use cases: a tenant's history, usage log, change feed and erasures.
 
-The usage log also records these questions. Of the process only states are shown, no amounts: those would reveal other
-tenants' activity.
+Audit queries are themselves recorded in the usage log. The server's health is reported as states without amounts, since
+amounts would reveal other tenants' activity.
 
-The operator may ask for a history, a past state or the usage log without a tenant, which then means all of them.
+The operator may query a history, a past state or the usage log without a tenant, which means all tenants.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ _ERASURE = "erasure"
 
 
 class Audit(UseCases):
-    """Questions about a tenant's data. Those that may take long report to `Context.on_progress`."""
+    """Audit queries on a tenant's data. Slow queries report to `Context.on_progress`."""
 
     @use_case("auditor")
     async def history(self, ctx: Context, request: HistoryQuery) -> History:
@@ -125,11 +125,14 @@ class Audit(UseCases):
     async def follow_changes(
         self, ctx: Context, query: ChangesQuery, resume: str | None = None
     ) -> tuple[FeedItem, AsyncGenerator[FeedItem, None]]:
-        """Return the first item of a live feed, and the endless rest. `resume` is the last cursor of a lost feed."""
+        """Start a live change feed, and return its first item and a generator of the rest.
+
+        `resume` is the last cursor of an interrupted feed.
+        """
         change_filter = _make_change_filter(ctx, query)
         with _refuse_invalid_question():
             feed = require_port(self.ports.server.changes).follow(change_filter, resume or query.after, live=True)
-            first = await anext(feed)  # This refuses an invalid cursor before the caller has sent anything.
+            first = await anext(feed)  # Raises for an invalid cursor before the response has started.
         self.ports.record_usage(ctx, "audit", int(first.entry is not None))
         return first, feed
 
@@ -214,7 +217,7 @@ class Audit(UseCases):
         return NextSweep(at=to_text(sweep_time), memories=deleted["memories"], messages=deleted["messages"])
 
     def _record_results(self, ctx: Context, scope: UsageScope, tenants: Iterable[str]) -> None:
-        """Record a read for each tenant whose data it has shown. `tenants` has the tenant of each result."""
+        """Record a read for each tenant whose data was returned. `tenants` holds the tenant of each result."""
         counts = Counter(tenants)
         for tenant, count in ({ctx.tenant: counts.total()} if ctx.tenant else counts).items():
             reader = replace(ctx, principal=replace(ctx.principal, tenant=tenant))

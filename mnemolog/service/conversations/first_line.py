@@ -10,7 +10,7 @@ from mnemolog.domain.speech import NO_WORDS
 _MAX_CHARACTERS = 120
 _OPENING_MESSAGES = 5
 _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTILINE)
-"""The beginning of a line that is neither empty nor the fence of a block of code."""
+"""The start of a line that is neither empty nor a code fence."""
 
 
 async def find_first_line(queries: Queries, tenant: str, span: ConversationSpan) -> str | None:
@@ -25,7 +25,10 @@ async def find_first_line(queries: Queries, tenant: str, span: ConversationSpan)
 
 
 def _cut_line(row: MessageRow) -> str | None:
-    """Instructions are the same in every conversation, and what was undone must not name one."""
+    """Return a message's first line, truncated, or None if the message cannot label a conversation.
+
+    System prompts are the same in every conversation, and withdrawn text must not appear as a label.
+    """
     if row["role"] not in {"USER", "ASSISTANT"} or row.get("withdrawn") or row["content"] == NO_WORDS:
         return None
     match = _LINE.search(row["content"])

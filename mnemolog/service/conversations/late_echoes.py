@@ -1,7 +1,7 @@
-"""Withdraw an answer that repeats something which was undone or erased while its model was writing.
+"""Withdraw an answer that repeats text which was undone or erased while the model was generating.
 
-No plan can list such an answer, because it is stored afterwards. It would bring the text back into every later prompt.
-The answer to a question that was itself taken back goes in any case.
+No plan can list such an answer, because it is stored after the plan is applied. It would bring the text back into every
+later prompt. An answer whose question was itself undone or erased is always withdrawn.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _COMPARED_CHARACTERS = 100_000
 
 
 class _TakenBack(NamedTuple):
-    """The `undo` that has taken something back, or None if it is erased; and its text when it was given, and now."""
+    """An undone or erased source. `undo` is None if it is erased; `given_text` is its text in the prompt."""
 
     undo: str | None
     given_text: str | None = None
@@ -45,11 +45,11 @@ class _TakenBack(NamedTuple):
 async def withdraw_late_echo(
     ports: Ports, ctx: Context, question: MessageRow | None, answer: Message, texts: Mapping[str, str | None]
 ) -> Message:
-    """Return a stored answer or step, withdrawn if it is an echo.
+    """Withdraw a stored answer or step if it echoes an undone or erased source, and return the message.
 
-    An erased source is gone here, so it counts only if the caller names it in `texts`. If the caller has no text for it
-    either, nothing can show that the answer is free of it. Entries of `texts` that the answer was not `given` are the
-    earlier messages in its prompt.
+    The text of an erased source is gone, so that source counts only if the caller lists it in `texts`. If its entry is
+    None, the answer cannot be cleared and is withdrawn. Entries of `texts` that are not in the answer's `given` are the
+    earlier messages of its prompt.
     """
     if answer.withdrawn:
         return answer
@@ -57,7 +57,7 @@ async def withdraw_late_echo(
     versions: dict[str, set[int]] = {identifier: set() for identifier in (*texts, *question_ids)}
     for given in answer.given or ():
         versions.setdefault(given.id, set()).add(given.version)
-    # Other people's things count as erased, so that the result tells nothing about them.
+    # Other people's data is treated as erased, so that the result reveals nothing about it.
     messages = [
         row for row in await ports.provenance.read_messages(ctx.tenant, versions) if row["invoker"] == answer.user
     ]
@@ -102,7 +102,7 @@ async def withdraw_late_echo(
 
 
 def _list_turn_starts(window: Iterable[MessageRow]) -> list[int]:
-    """Return the time (µs) of each turn's first question."""
+    """Return the timestamp (µs) of each turn's first question."""
     rows = sorted(window, key=lambda row: (row["created"], row["number"]))
     return [
         row["created"]
@@ -112,7 +112,7 @@ def _list_turn_starts(window: Iterable[MessageRow]) -> list[int]:
 
 
 def _choose_window_margins(identifier: str, source: _TakenBack, turn_starts: Iterable[int]) -> Margins:
-    """Return the margins for an earlier message of the prompt. Of an erased one, only the id still tells the time."""
+    """Return the margins for an earlier message of the prompt. An erased message's timestamp comes from its id."""
     created = source.created or (time_in(identifier) if parse_id(identifier) == identifier else 0)
     return choose_margins(sum(start > created for start in turn_starts))
 

@@ -1,4 +1,4 @@
-"""Find which of the things that an answer was given it repeats, by the rule that finds the echoes of an undo."""
+"""Find the sources in an answer's prompt that the answer repeats, by the same rule as an undo's echoes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SHOWN_WORDS = 20
 
 
 async def find_repeats(ports: Ports, ctx: Context, answer: MessageRow) -> list[Repeat]:
-    """Return the likeliest first. What is erased, or hidden from the caller, is not compared."""
+    """Return the sources that an answer repeats, likeliest first. Erased or inaccessible sources are skipped."""
     statements, since = await _read_statements(ports, ctx, answer)
     if not statements:
         return []
@@ -30,7 +30,7 @@ async def find_repeats(ports: Ports, ctx: Context, answer: MessageRow) -> list[R
     habits = await read_habits(ports, ctx.tenant, (answer["agent"], answer["invoker"]), since, statements)
     scored: list[tuple[float, Repeat]] = []
     for identifier, source_statements in statements.items():
-        await asyncio.sleep(0)  # Comparing never gives way to other callers by itself.
+        await asyncio.sleep(0)  # Comparing is CPU-bound, so yield to the event loop.
         if matches := list(reply.find_matches(source_statements, habits)):
             words = spell_words({word for match in matches for word in match.words}, text)[:_SHOWN_WORDS]
             scored.append((max(match.score for match in matches), Repeat(id=identifier, words=words)))
@@ -38,7 +38,7 @@ async def find_repeats(ports: Ports, ctx: Context, answer: MessageRow) -> list[R
 
 
 async def _read_statements(ports: Ports, ctx: Context, answer: MessageRow) -> tuple[dict[str, list[Statement]], int]:
-    """Return what each source said when the answer was given it, and the time of the oldest source."""
+    """Return each source's statements at the version in the prompt, and the timestamp of the oldest source."""
     versions = {source["id"]: source["version"] for source in answer.get("given", ())}
     messages = [
         row for row in await ports.provenance.read_messages(ctx.tenant, versions) if ctx.principal.sees(row["invoker"])

@@ -49,7 +49,7 @@ async def store_receipts(ports: Ports, ctx: Context, chat: Filter, receipts: Seq
 
 
 def _address_to_learner(ctx: Context, part: message.NewMessage) -> message.NewMessage:
-    """Name the endpoint that may read a message, if the caller has its own. Imports are never read unasked."""
+    """Tag a message with the caller's own learner, if any. Imports are untagged: they are learned only on request."""
     if ctx.own_learner is None or part.created is not None:
         return part
     return part.model_copy(update={"learner": ctx.own_learner})

@@ -1,1 +1,1 @@
-"""Take something back: undo, plans that forget one thing, and the answers that repeat it."""
+"""Corrections: undo, erasure plans, and the answers that echo undone or erased text."""

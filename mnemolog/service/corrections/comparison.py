@@ -1,7 +1,7 @@
-"""Compare all that a message stores with statements, in steps so short that other requests are served in between.
+"""Compare a message's stored content with statements, yielding to the event loop between short steps.
 
-More comparisons have more matches by chance. So a match needs a margin, unless it is in the source's own turn, or in
-the words of an answer that was given the source or follows it within five turns.
+More comparisons produce more chance matches. So a match must exceed the threshold by a margin, unless it is in the
+source's own turn, or in the words of an answer that was given the source or follows it within five turns.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ DISTANT = Margins(1, 1)
 
 
 def choose_margins(turns_between: int) -> Margins:
-    """Return the margins for a message whose turn comes so many after its source's."""
+    """Return the margins for a message that comes `turns_between` turns after its source."""
     return OWN_TURN if turns_between == 0 else NEAR if 0 < turns_between <= NEAR_TURNS else DISTANT
 
 
 @dataclass(slots=True)
 class HabitCache:
-    """Each owner's habits `before` a time (µs), without the sources. They are read when first needed."""
+    """A lazy cache of each owner's word counts (habits) `before` a timestamp (µs), excluding the sources."""
 
     ports: Ports
     tenant: str
@@ -73,7 +73,7 @@ class MessageText:
 
     @classmethod
     async def read(cls, row: Mapping[str, Any], question: str) -> Self:
-        """Split a message into words. Those of its `question` prove nothing."""
+        """Split a message into words. Words that also occur in `question` are no evidence of an echo."""
         values: dict[str, None] = {}
         for count, value in enumerate(iterate_values(row), 1):
             values[value] = None
@@ -116,9 +116,10 @@ async def read_statements(text: str, *, by_assistant: bool = False, current_text
 async def read_habits(
     ports: Ports, tenant: str, owner: tuple[str, str], before: int, source_ids: Container[str]
 ) -> Habits:
-    """Count the words of an owner's last messages before a time (µs), which cannot come from what was said later.
+    """Count the words in an owner's last messages before a timestamp (µs), which later text cannot have influenced.
 
-    If those are few, the person's later messages fill in, never the answers: a lie must not become common by spreading.
+    If there are too few, the person's later messages are added. Later answers never are, because a false statement must
+    not come to look like common wording by being repeated.
     """
     habits = Habits()
     earlier = await ports.provenance.find_before(tenant, *owner, before, _HABIT_MESSAGES)
@@ -144,7 +145,7 @@ async def _read_pieces(text: str, question: str, name: str) -> list[Reply]:
 
 
 async def _take_turns(statements: Iterable[Statement]) -> AsyncIterator[Statement]:
-    """Yield statements, and let other tasks run after every few."""
+    """Yield statements, and yield to the event loop after every `_WORDS_PER_STEP` words."""
     words = 0
     for statement in statements:
         yield statement

@@ -1,4 +1,4 @@
-"""Requests and results about forgetting one thing."""
+"""Requests and results of erasure plans."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mnemolog.service.memories.models import Where
 from mnemolog.service.models import AnyAgent, RequestModel, ResultModel, User
 
 ITEM_LIMIT = 20_000
-"""The most memories and messages of one plan."""
+"""The maximum number of memories and messages in a plan."""
 Why = Literal[
     "named", "source", "echo", "learned", "replaced",
     "text", "title", "name", "metadata", "earlier-version", "condition",
@@ -20,7 +20,7 @@ Why = Literal[
 
 
 class ErasurePlanRequest(RequestModel):
-    """What to forget of a person: one thing by its id, or all that contains a text, meets a condition, or both."""
+    """A person's data to forget: one item by its id, or all that contain a text, meet a condition, or both."""
 
     user: User = None
     agent: AnyAgent = None
@@ -40,7 +40,7 @@ class ErasurePlanRequest(RequestModel):
 
 
 class ErasureItem(UndoItem):
-    """A memory or message that goes, with the beginning of its text, and why it goes."""
+    """A memory or message to be erased, with the beginning of its text and the reason."""
 
     kind: Literal["memory", "message"]
     reason: Why
@@ -49,10 +49,11 @@ class ErasureItem(UndoItem):
 
 
 class ErasurePlan(ResultModel):
-    """What an erasure would take, oldest first. To apply it, send the ids. While the person is `held`, that fails.
+    """The items that an erasure would remove, oldest first. To apply the plan, send their ids.
 
-    To leave out an item, send its id in `keep` instead. To include one of the `possible` items, add its id. An item
-    with `goes_with` goes if any of those items does, so send its id only then.
+    Applying fails while the person is `held`. To leave out an item, send its id in `keep` instead. To include one of
+    the `possible` items, add its id. An item with `goes_with` is erased if any of those items is, so send its id only
+    then.
     """
 
     user: str
@@ -66,7 +67,7 @@ class ErasurePlan(ResultModel):
 
 
 class PlannedErasure(RequestModel):
-    """The ids of a plan's items. Those that are gone, or are not this person's, are passed over."""
+    """The ids of a plan's items. Ids that no longer exist, or belong to another person, are skipped."""
 
     user: User = None
     ids: Annotated[list[Id], Field(max_length=ITEM_LIMIT)]
@@ -76,7 +77,7 @@ class PlannedErasure(RequestModel):
 
 
 class ErasedItems(ResultModel):
-    """How many of the memories and messages were still there, and are erased now."""
+    """How many of the memories and messages still existed, and have now been erased."""
 
     memories: int
     messages: int

@@ -1,4 +1,4 @@
-"""Find all that must go to forget one thing. Only the person's own rows are read, a few at a time."""
+"""Find everything that must be erased to forget one thing. Only the person's own rows are read, in batches."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ _SEARCHED_FIELDS: Mapping[str, Why] = {
 
 
 class _Finding(NamedTuple):
-    """Why a row is listed. Unless the finding `is_exact`, the row has another spelling, and is only offered."""
+    """Why a row is listed. If `is_exact` is false, the row has a variant spelling and is only a possible item."""
 
     reason: Why
     is_exact: bool = True
 
 
 def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> _Finding | None:
-    """Return where a row, or the fields of a fact, contain a phrase or else resemble it."""
+    """Return the kind of field that contains a phrase, or else a variant spelling of it; None if no field does."""
     texts = [
         (reason, value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
         for name, reason in _SEARCHED_FIELDS.items()
@@ -54,7 +54,7 @@ def _find_phrase(phrase: Phrase, fields: Mapping[str, Any]) -> _Finding | None:
 
 
 class ErasurePlanner:
-    """Collects the items of one plan. An `agent` limits what is looked for, but not what goes along with that."""
+    """Collects the items of one plan. `agent` limits the search, but not the cascade."""
 
     def __init__(self, ports: Ports, tenant: str, user: str, agent: str | None) -> None:
         self._ports = ports
@@ -70,7 +70,10 @@ class ErasurePlanner:
         self.warnings: list[str] = []
 
     async def add_about(self, identifier: str) -> None:
-        """Add a message, or a memory with its copies and sources; then their echoes. Raises ServiceError."""
+        """Add a message, or a memory with its duplicates and source messages; then add their echoes.
+
+        Raises ServiceError if the id is not the person's and agent's, or if the plan exceeds `ITEM_LIMIT`.
+        """
         identifier = normalize_id(identifier, _NOUN)
         queries = self._ports.queries
         memory = await queries.memory(self._tenant, identifier)
@@ -100,11 +103,14 @@ class ErasurePlanner:
         self.warnings += warn_of_missing_list(finder.answers.values())
 
     async def add_matches(self, containing: str | None, where: Condition | None) -> None:
-        """Add all that contains the text and meets the condition; None means any. Raises ServiceError."""
+        """Add the rows that contain the text and meet the condition; None matches any row.
+
+        Raises ServiceError if the plan exceeds `ITEM_LIMIT`.
+        """
         phrase, queries = None if containing is None else Phrase(containing), self._ports.queries
 
         async def match(row: Mapping[str, Any]) -> tuple[bool, _Finding | None]:
-            await asyncio.sleep(0)  # Short reads never give way to other callers.
+            await asyncio.sleep(0)  # Short reads never yield to the event loop.
             meets = where is None or where.holds(read_metadata(row))
             return meets, None if not meets else _find_phrase(phrase, row) if phrase else _Finding("condition")
 
@@ -130,12 +136,13 @@ class ErasurePlanner:
             await self._add_earlier_matches(phrase, changed)
 
     async def list_items(self) -> tuple[list[ErasureItem], list[ErasureItem]]:
-        """Return what was added, with all that its erasure takes along; and what is only offered, with the same.
+        """Return the items to erase and the possible items, each list with the memories that it cascades to.
 
-        Raises ServiceError.
+        Raises ServiceError if the plan exceeds `ITEM_LIMIT`.
         """
         learned = await self._find_learned(self._messages.values())
-        # A memory that goes with a message gives back what it had replaced. Any other takes that along.
+        # Erasing a memory through its message restores the memories that it replaced. Erasing a memory directly
+        # cascades to them.
         for memory in [row for row in self._memories.values() if row["id"] not in learned]:
             if self._reasons[memory["id"]] != "replaced":
                 await self._add_predecessors(memory)
@@ -147,7 +154,7 @@ class ErasurePlanner:
         return [await self._describe_item(row, self._reasons[row["id"]]) for row in rows], possible
 
     async def _list_possible(self) -> list[ErasureItem]:
-        """Return what is offered and does not go anyway, and then the memories that would go with it."""
+        """Return the possible items that are not erased anyway, then the memories that they would cascade to."""
         offers = {key: offer for key, offer in self._offers.items() if key not in self._reasons}
         rows = [row for row, _ in offers.values()]
         learned = await self._find_learned(cast("MessageRow", row) for row in rows if "role" in row)
@@ -169,7 +176,7 @@ class ErasurePlanner:
         )
 
     async def _find_learned(self, messages: Iterable[MessageRow]) -> dict[str, MemoryRow]:
-        """Return the memories that go with messages, and note with which."""
+        """Return the memories learned from these messages, and record each dependency in `_goes_with`."""
         learned = {}
         for message in messages:
             await asyncio.sleep(0)
@@ -183,7 +190,7 @@ class ErasurePlanner:
             self._add_memory(row, "replaced")
 
     async def _find_predecessors(self, memory: MemoryRow) -> Sequence[MemoryRow]:
-        """Return the memories that go with the one that has replaced them, and note that."""
+        """Return the memories that this memory has replaced, and record each dependency in `_goes_with`."""
         await asyncio.sleep(0)
         predecessors = await self._ports.provenance.find_predecessors(self._tenant, memory)
         for row in predecessors:
@@ -204,7 +211,10 @@ class ErasurePlanner:
                 self._add_message(message, "source")
 
     async def _find_sources(self, memory: MemoryRow) -> Sequence[MessageRow]:
-        """Return the messages that a memory cites; else those of its conversation with half of its words or more."""
+        """Return the messages that a learned memory cites.
+
+        For any other memory, return the messages of its conversation that share at least half of its distinctive words.
+        """
         if "learned" in memory:
             return await self._ports.provenance.read_messages(self._tenant, memory["learned"]["cites"])
         words = find_telling_words(memory["content"]) - find_telling_words(self._user)

@@ -1,6 +1,6 @@
-"""Forget one thing about a person: plan what goes, then erase exactly that.
+"""Forget one thing about a person: plan the erasure, then erase exactly the planned items.
 
-The text to look for is used only for the plan. Applying takes ids, so the text reaches no command and no record.
+The search text is used only for planning. A plan is applied by ids, so the text reaches no command and no record.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class ErasurePlans(UseCases):
     async def _check_kept(
         self, tenant: str, messages: Sequence[MessageRow], memories: Sequence[MemoryRow], kept_ids: Container[str]
     ) -> None:
-        """Raise ServiceError if the erasure would take along what was left out, or what its plan has not listed."""
+        """Raise ServiceError if the erasure would cascade to a kept item, or to an item that the plan did not list."""
         provenance = self.ports.provenance
         learned_ids = set()
         for message in messages:
@@ -79,7 +79,8 @@ class ErasurePlans(UseCases):
                     raise invalid_argument(detail, "keep")
                 learned_ids.add(row["id"])
         erased_ids = learned_ids | {memory["id"] for memory in memories}
-        # Without its message, a memory takes along what it has replaced, which the plan had no reason to list.
+        # If its message is kept, erasing a memory cascades to the memories that it replaced, which the plan had no
+        # reason to list.
         for memory in (memory for memory in memories if memory["id"] not in learned_ids):
             await asyncio.sleep(0)
             for row in await provenance.find_predecessors(tenant, memory):
@@ -91,14 +92,14 @@ class ErasurePlans(UseCases):
                     raise invalid_argument(detail, "keep")
 
     async def _erase(self, ctx: Context, commands: Sequence[Command]) -> None:
-        """Send commands. What is not found has gone with something else."""
+        """Send delete commands, and raise on a rejection. Not-found is ignored: a cascade has erased that item."""
         for result in await self.ports.bus.send_steps(ctx, commands):
             if isinstance(result, Rejected) and result.reason is not Reason.NOT_FOUND:
                 raise rejection_error(result)
 
 
 def _refuse_unset_values(condition: Condition) -> None:
-    """Raise ServiceError for a comparison that an unset variable would make, and that nearly everything meets."""
+    """Raise ServiceError for a comparison with null or "", which suggests an unset variable and matches most rows."""
     for test in condition.tests:
         if isinstance(test, AnyOf):
             for option in test.options:

@@ -1,9 +1,9 @@
-"""Find the messages whose writers have seen a source, or may have.
+"""Find the readers of a source: the messages whose writers have seen it, or may have.
 
-1. The turns that were given it: the answer that records this, and the turn's steps.
-2. All later messages of its conversation. No record says how much history a prompt had.
-3. What an erased echo may have reached: the later turns that were given something now erased, and the messages after a
-   question whose answer was given the source and has replaced an earlier one.
+1. The turns that were given the source: the answer that records this, and the turn's steps.
+2. All later messages of the source's conversation, because no record says how much history a prompt had.
+3. The messages that an erased echo may have reached: later turns that were given something now erased, and the messages
+   after a question whose regenerated answer was given the source.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _MILLISECOND = 1_000
 
 
 class Source(NamedTuple):
-    """A memory or message with its statements, by version. An echo has only those that it repeats."""
+    """A memory or message with its statements, by version. An echo has only the statements that it repeats."""
 
     row: MemoryRow | MessageRow
     statements: Mapping[int, frozenset[Statement]]
@@ -43,7 +43,7 @@ class Reading(NamedTuple):
 
 
 class _Start(NamedTuple):
-    """A message after which a conversation may repeat statements. Unless it `has_said` them, a lost answer has."""
+    """A message after which a conversation may repeat statements. If not `has_said`, a lost answer said them."""
 
     row: MessageRow
     statements: AbstractSet[Statement]
@@ -52,7 +52,7 @@ class _Start(NamedTuple):
 
 @dataclass(slots=True)
 class _History:
-    """The statements so far in one pass over a conversation: by turn, and those that `distant` messages still need."""
+    """The statements seen so far in a pass over a conversation: by turn, and those to compare at any distance."""
 
     by_turn: dict[int, set[Statement]] = field(default_factory=dict)
     distant: set[Statement] = field(default_factory=set)
@@ -61,7 +61,7 @@ class _History:
     _follows_question: bool = False
 
     def advance(self, row: MessageRow) -> None:
-        """Count the turns up to a message. Several questions in a row are one turn."""
+        """Advance the turn counter to this message. Consecutive questions count as one turn."""
         is_question = row["role"] == "USER"
         self.turn += is_question and not self._follows_question
         self._follows_question = is_question
@@ -69,26 +69,27 @@ class _History:
             self._turns_by_question[row["id"]] = self.turn
 
     def add_statements(self, row: MessageRow, statements: AbstractSet[Statement]) -> None:
-        """Note what the current message says."""
+        """Record the statements of the current message."""
         self.by_turn.setdefault(self.turn, set()).update(statements)
         if "question" in row:
             self._turns_by_question.setdefault(row["question"], self.turn)
 
     def list_seen(self, row: MessageRow) -> dict[Margins, AbstractSet[Statement]]:
-        """Return the statements before a message. A regenerated answer belongs to the turn of its question."""
+        """Return the statements before a message, by margin. A regenerated answer is in its question's turn."""
         turn = self._turns_by_question.get(row["question"], -1) if "question" in row else self.turn
         near = set[Statement]().union(*(self.by_turn.get(earlier, ()) for earlier in range(turn - NEAR_TURNS, turn)))
         return {OWN_TURN: self.by_turn.get(turn, set()), NEAR: near, DISTANT: self.distant}
 
     def is_spent(self) -> bool:
-        """Tell whether no later message needs any of the statements."""
+        """Return whether no later message needs to be compared with any of the statements."""
         return not self.distant and self.turn > max(self.by_turn, default=-1) + NEAR_TURNS
 
 
 class Readers:
-    """Finds the readers for one plan. With `reader`, a person's credential, other people's messages are left out.
+    """Finds the readers for one plan. With `reader`, a person's name, other people's messages are left out.
 
-    `get_repeated` returns what a message was found to repeat, so that one pass follows a chain within a conversation.
+    `get_repeated` returns the statements that a message was found to repeat, so that a single pass can follow a chain
+    of echoes within a conversation.
     """
 
     def __init__(
@@ -104,7 +105,7 @@ class Readers:
         self._compared_since: dict[Filter, dict[Statement, int]] = defaultdict(dict)
 
     async def find(self, sources: Collection[Source]) -> AsyncGenerator[Reading]:
-        """Yield the readers of sources. A message may come several times."""
+        """Yield the readers of the sources. A message may be yielded more than once."""
         given = await self._list_given(sources)
         starts: dict[Filter, list[_Start]] = defaultdict(list)
         async for reading in self._add_steps(given):
@@ -129,7 +130,7 @@ class Readers:
         """Return the question that a message names, or else the person's last message before it."""
         if message["id"] not in self._questions:
             named = await self._ports.provenance.read_messages(self._tenant, filter(None, [message.get("question")]))
-            # A publisher may name any id.
+            # A publisher can put any id into `question`, so check it.
             named = [row for row in named if row["role"] == "USER" and _make_filter(row) == _make_filter(message)]
             question = named[0] if named else await self._ports.provenance.find_question(self._tenant, message)
             self._questions[message["id"]] = question
@@ -141,7 +142,7 @@ class Readers:
         statements: dict[str, set[Statement]] = defaultdict(set)
         given_ids: dict[str, set[str]] = defaultdict(set)
         for source in sources:
-            await asyncio.sleep(0)  # Reads from a cache never give way to other callers.
+            await asyncio.sleep(0)  # Cached reads never yield to the event loop.
             row_filter = Filter(invoker=self._reader, given=source.row["id"])
             async for row in iterate_rows(self._ports.queries.messages, self._tenant, row_filter):
                 await asyncio.sleep(0)
@@ -192,7 +193,7 @@ class Readers:
             after, count = PageEnd(rows[-1]["created"], rows[-1]["id"]), ROWS_AT_ONCE
 
     async def _find_later(self, conversation: Filter, starts: Sequence[_Start]) -> AsyncIterator[Reading]:
-        """Yield the messages after the starts in one conversation, as far as an earlier pass has not compared them."""
+        """Yield the messages that follow the starts in one conversation, skipping comparisons of earlier passes."""
         starts_by_id: dict[str, list[_Start]] = defaultdict(list)
         for start in starts:
             starts_by_id[start.row["id"]].append(start)
@@ -222,7 +223,7 @@ class Readers:
                         history.distant.add(statement)
 
     async def _list_orphans(self, user: str, sources: Collection[Source]) -> list[Reading]:
-        """Return a person's answers that were given something now erased, each with the statements from before that."""
+        """Return a person's answers that were given something now erased, each with the statements older than that."""
         since = min(source.row["created"] for source in sources)
         answers: list[tuple[int, MessageRow]] = []
         is_erased: dict[str, bool] = {}
@@ -247,7 +248,7 @@ class Readers:
         return readings
 
     async def _check_erased(self, ids: AbstractSet[str]) -> dict[str, bool]:
-        """Return for each id whether no message or memory has it any more."""
+        """Return for each id whether it is erased, meaning that no message or memory has this id."""
         missing_ids = ids - {row["id"] for row in await self._ports.provenance.read_messages(self._tenant, ids)}
         missing_ids -= {row["id"] for row in await self._ports.provenance.read_memories(self._tenant, missing_ids)}
         return {identifier: identifier in missing_ids for identifier in ids}
@@ -258,7 +259,7 @@ def _make_filter(row: MessageRow) -> Filter:
 
 
 def _date_given(answer: MessageRow) -> dict[str, int]:
-    """Return the latest time (µs) at which each given text can have been written. An id dates only a first version."""
+    """Return the latest possible timestamp (µs) of each given text. An id reveals only that of version 1."""
     return {
         given["id"]: time_in(given["id"]) + _MILLISECOND if given["version"] == 1 else answer["created"]
         for given in answer.get("given", ())

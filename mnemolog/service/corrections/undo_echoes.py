@@ -1,4 +1,4 @@
-"""Find the answers that an undo concerns: those that were given any of it, and among them the echoes."""
+"""Find the answers that were given the data of an undo, and the echoes among them."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from mnemolog.service.ports import Ports
 
 
 async def find_answers(ports: Ports, ctx: Context, selection: Selection) -> list[Answer]:
-    """Return the answers, oldest first. What was learned from an echo's words joins the selection.
+    """Return the affected answers, oldest first. Memories learned from an echo's words are added to `selection`.
 
-    Raises ServiceError if there are too many echoes, or if the request chooses an answer that it cannot take.
+    Raises ServiceError if there are too many echoes, or if `include` names an answer that the undo cannot withdraw.
     """
     request = selection.request
     finder = EchoFinder(ports, ctx.tenant, request.user, ctx.principal.user, reversible=True)
@@ -50,7 +50,7 @@ def choose_answers(request: UndoRequest, answers: Iterable[Answer]) -> list[Answ
 
 
 async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) -> set[str]:
-    """Return the ids of the answers that a reversal must not bring back: they repeat what another undo has taken."""
+    """Return the ids of the answers that a reversal must leave withdrawn, because they echo another undo's data."""
     selected_ids = {row["id"] for row in selection.messages} | {row["id"] for row in selection.memories}
     given_ids = {
         source["id"] for row in selection.messages if row.get("withdrawn") for source in row.get("given", ())
@@ -74,9 +74,9 @@ async def find_other_echoes(ports: Ports, ctx: Context, selection: Selection) ->
 
 
 def _list_taken_texts(selection: Selection, identifier: str) -> dict[int, str]:
-    """Return the versions that are taken back, with their texts. A text that has no echoes to take is empty.
+    """Return the text of each undone version of a memory, or "" where its echoes must not be withdrawn.
 
-    That is one which the memory had before, and every text of a reversal, which only brings things back.
+    That applies to a text that the memory already had earlier, and to every text of a reversal, which only restores.
     """
     facts = selection.facts[identifier]
     versions = reverse(facts, selection.covers).versions
@@ -88,7 +88,7 @@ def _list_taken_texts(selection: Selection, identifier: str) -> dict[int, str]:
 
 
 async def _find_misled(ports: Ports, tenant: str, selection: Selection, echoes: Iterable[Answer]) -> list[MemoryRow]:
-    """Return the memories that were learned beside an echo, and have its repeated words from no message they cite."""
+    """Return the memories learned from an echo's piece that contain echoed words which no cited message contains."""
     misled = []
     for echo in echoes:
         for row in await ports.provenance.find_learned(tenant, echo.row):

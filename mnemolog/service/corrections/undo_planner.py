@@ -1,4 +1,4 @@
-"""Turn a selection into the steps of an undo, and into the changes and conflicts that its caller is shown."""
+"""Turn a selection into the steps of an undo, and into the changes and conflicts that are reported to the caller."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from mnemolog.service.corrections.undo_selection import Selection
 from mnemolog.service.ports import Ports
 
 StepsByOwner = dict[tuple[str, str], list[Sequence[Step]]]
-"""For each agent and person, the steps of one thing after another."""
+"""For each agent and person, one list of steps per memory or message."""
 
 
 class Planner:
-    """Plans one undo. What has its id already is skipped, so an interrupted undo goes on where it was."""
+    """Plans one undo. Rows that already carry its id are skipped, so an interrupted undo resumes."""
 
     def __init__(self, ports: Ports, ctx: Context, undo_id: str) -> None:
         self._ports = ports
@@ -52,7 +52,7 @@ class Planner:
         self._keys: set[Filter] = set()
 
     async def plan(self, selection: Selection) -> None:
-        """Fill in the steps, changes, conflicts and answers. Raises ServiceError if it is too much for one undo."""
+        """Fill in the steps, changes, conflicts and answers. Raises ServiceError above `UNDO_LIMIT`."""
         request = selection.request
         answers = [] if isinstance(request, Abandonment) else await find_answers(self._ports, self._ctx, selection)
         other_echoes = await find_other_echoes(self._ports, self._ctx, selection) if request.of else set()
@@ -68,7 +68,7 @@ class Planner:
                 self.conflicts[row["id"]] = UndoConflict(**describe_row(row), reason="changed")
             if steps and row["id"] not in done_ids:
                 planned.append((row, steps, self._apply(row, steps)))
-        planned.sort(key=lambda memory_plan: memory_plan[2].is_current(self._ports.clock()))  # first what frees a key
+        planned.sort(key=lambda memory_plan: memory_plan[2].is_current(self._ports.clock()))  # frees keys first
         for row, steps, state in planned:
             await self._plan_memory(row, steps, state)
         for row in {row["learned"]["lineage"]: row for row, _, _ in planned if "learned" in row}.values():
@@ -116,7 +116,7 @@ class Planner:
         self.changes[row["id"]] = self._describe_change(row, state, UndoChange(**fields, action="update"))
 
     def _describe_change(self, row: MemoryRow, after: MemoryState, change: UndoChange) -> UndoChange:
-        """Say what becomes of a memory. One that comes back only to be replaced or expired is not restored."""
+        """Set a change's action and `retired`. A memory that returns as replaced or expired is not "restored"."""
         now = self._ports.clock()
         was_current = _read_state(row).is_current(now)
         action: Action = "update"
@@ -128,7 +128,7 @@ class Planner:
         return change.model_copy(update={"action": action, "retired": retired})
 
     async def _claim_key(self, row: MemoryRow) -> bool:
-        """Tell whether a memory's key is free for it after the steps so far."""
+        """Reserve a memory's key, and return whether it was free after the steps planned so far."""
         key = Filter(row["agent"], row["invoker"], key=row["key"])
         holders = {holder["id"] for holder in await self._ports.queries.memories(self._tenant, key, 0, 1)}
         if key in self._keys or holders - {row["id"]} - self._states.keys():
@@ -137,7 +137,7 @@ class Planner:
         return True
 
     async def _show_lineage(self, member: MemoryRow) -> None:
-        """Add the changes that the decision will make by itself."""
+        """Report the changes that the decision will derive for the other members of a memory's lineage."""
         rows = {row["id"]: row for row in await self._ports.provenance.find_lineage(self._tenant, member)}
         states = {identifier: self._states.get(identifier) or _read_state(row) for identifier, row in rows.items()}
         for draft in lineage.settle(states):

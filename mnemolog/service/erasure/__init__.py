@@ -1,1 +1,1 @@
-"""Erase for good, hold against erasure, and delete by a retention policy."""
+"""Permanent erasure, legal holds, and retention policies."""

@@ -1,8 +1,8 @@
-"""What still waits in the inbox when an erasure is asked for.
+"""The backlog of an erasure: the records that are still in the inbox when the erasure is requested.
 
-The inbox was acknowledged before the erasure, but all tenants share it, and any producer can hold it up. So an erasure
-does not wait. Its note has the inbox's ends, and it also takes the records from before these ends, as they arrive. What
-was written in another way meanwhile stays, unless it shares a memory with such a record.
+These records were acknowledged before the erasure. But all tenants share the inbox, and any producer can stall it, so
+an erasure does not wait. Its note stores the inbox's end offsets, and records from before these offsets are erased as
+they arrive. Data written by another route in the meantime stays, unless it shares a memory with such a record.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ _OWNERS_AT_ONCE = 100
 
 
 class Inbox(Protocol):
-    """The inbox, as erasures need it. `ends` have an offset for each of its partitions. All raise Unavailable."""
+    """The inbox port of erasures. `ends` holds an offset per inbox partition. All methods raise Unavailable."""
 
     async def read_backlog(self) -> list[int]:
-        """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
+        """Wait briefly for the routers, then return the inbox's end offsets, or `[]` if the routers have caught up."""
         ...
 
     async def count_waiting(self, ends: Sequence[int]) -> int:
@@ -34,7 +34,7 @@ class Inbox(Protocol):
         ...
 
     async def command_ends(self) -> Sequence[int]:
-        """Return, for each partition of the commands, the offset after all that were acknowledged."""
+        """Return, for each command partition, the offset after the last acknowledged command."""
         ...
 
     async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
@@ -42,12 +42,12 @@ class Inbox(Protocol):
         ...
 
     async def read_sources(self, partition: int, offsets: Sequence[int]) -> set[int]:
-        """Return the packed positions of the commands that have made the facts at these rising offsets."""
+        """Return the packed positions of the commands that produced the facts at these ascending offsets."""
         ...
 
 
 class Backlogs:
-    """Finds the records that an erasure must take although they came after its edge."""
+    """Finds the records that an erasure must cover although they arrived after its edge."""
 
     def __init__(self, inbox: Inbox | None, edges: Edges, finder: RecordFinder, partitions: int) -> None:
         self._inbox = inbox
@@ -56,7 +56,7 @@ class Backlogs:
         self._partitions = partitions
 
     async def take(self, **names: str) -> Backlog | None:
-        """Return the present backlog, if there is one. Call this before taking the edge."""
+        """Return the current backlog, or None if there is none. Call this before taking the edge."""
         ends = await self._inbox.read_backlog() if self._inbox else []
         return Backlog(ends=ends, **names) if ends else None
 
@@ -65,18 +65,18 @@ class Backlogs:
         return await self._inbox.count_waiting(note.backlog["ends"]) if note.backlog and self._inbox else 0
 
     async def wait_for_views(self, ctx: Context, note: HoldOrErasure) -> bool:
-        """Wait until the views show what has been forwarded of a note's backlog; return whether they do."""
+        """Wait until the views show the forwarded part of a note's backlog. Return False on timeout."""
         if note.backlog is None or self._inbox is None:
             return True
         edge = await self._edges.take(self._inbox.command_ends)
         return not (await self._edges.wait_briefly(edge) and await self._edges.wait(ctx, edge))
 
     async def find_records(self, note: HoldOrErasure) -> AsyncIterator[Records]:
-        """Yield the records that a note's backlog has made, in parts."""
+        """Yield, in batches, the records that a note's backlog has produced."""
         if note.backlog is None or note.extent is None or self._inbox is None:
             return
         backlog, extent = Backlog.model_validate(note.backlog), Extent.model_validate(note.extent)
-        # The offsets of another epoch, as after a repartition, say nothing about this inbox.
+        # Offsets from another epoch, such as before a repartition, say nothing about this inbox.
         if (await self._edges.read_position(note.slot)).epoch != Position.unpack(extent.edge[0]).epoch:
             return
         later_sources: dict[int, set[int]] = defaultdict(set)
@@ -97,7 +97,7 @@ class Backlogs:
             for partition, sources in later_sources.items()
             for source in await _select_sources(self._inbox, backlog, partition, sources)
         }
-        # By its key, a waiting record can write into a newer memory, whose history then has the text.
+        # A backlog record can overwrite a newer memory with the same key, whose history then contains the text.
         overwritten = set[str]()
         for memory, partition in rewritten.items():
             sources = await self._inbox.read_sources(partition, await self._finder.list_facts(note.tenant, memory))

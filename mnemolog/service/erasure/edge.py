@@ -1,7 +1,7 @@
-"""The edge of an erasure: the end of each partition of the command log when it was asked for.
+"""The edge of an erasure: the end offset of each command partition at the time of the request.
 
-Whatever was acknowledged before lies before the edge, also if no sequencer has seen it yet. Once the views have passed
-the edge, they show all that the erasure must take.
+Every command acknowledged before the request lies before the edge, even if no sequencer has seen it yet. Once the views
+have passed the edge, they show all the data that the erasure must cover.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from mnemolog.service.errors import ServiceError
 CommandEnds = Callable[[], Awaitable[Sequence[int]]]
 """Returns, for each partition, the offset after all commands that have been acknowledged. Raises Unavailable."""
 PAUSES: Sequence[float] = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
-"""Seconds between looks at views that are behind, as they always are a little under load."""
+"""The backoff, in seconds, between polls of lagging views. Under load, views always lag a little."""
 
 
 class Edges:
-    """Compares edges with the views."""
+    """Takes edges, and waits for the views to pass them."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
         self._bus = bus
@@ -45,7 +45,7 @@ class Edges:
         ]
 
     async def wait_briefly(self, edge: Sequence[int]) -> list[int]:
-        """Give the views a second to pass an edge; return the partitions that have not."""
+        """Poll for about a second until the views pass an edge. Return the partitions that still lag."""
         for pause in PAUSES:
             if not await self.find_lagging(edge):
                 return []
@@ -53,16 +53,16 @@ class Edges:
         return await self.find_lagging(edge)
 
     async def wait(self, ctx: Context, edge: Sequence[int]) -> list[int]:
-        """Give the views as long as a write may take to pass an edge; return the partitions that have not."""
+        """Probe the lagging partitions, waiting up to a write's timeout, then poll. Return those that still lag."""
         with suppress(ServiceError):  # the edge may have been passed nevertheless
             await self.probe(ctx, await self.find_lagging(edge))
         return await self.wait_briefly(edge)
 
     async def probe(self, ctx: Context, slots: Iterable[int]) -> None:
-        """Send slots a command that changes nothing, and wait for the answers. Raises ServiceError.
+        """Send a no-op command to each slot, and wait for the outcomes. Raises ServiceError.
 
-        That moves a sequencer past the marker of a publisher's transaction. On a folder that nobody has open, it makes
-        an operator's command do what a killed program has left.
+        The command moves a sequencer past the marker of a publisher's transaction. On a folder that no process has
+        open, it makes the operator's command finish the work that a killed program left.
         """
         notes = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
         await self._bus.send_many(
@@ -70,7 +70,7 @@ class Edges:
         )
 
     async def read_position(self, slot: int) -> Position:
-        """Return how far the views of a slot are."""
+        """Return the position that a slot's views have reached."""
         checkpoint = await self._store.read_checkpoint(slot % self._partitions)
         return START if checkpoint is None else checkpoint.position
 

@@ -1,4 +1,4 @@
-"""Place and end legal holds. The sequencer enforces them, so whoever deletes need not ask here first."""
+"""Place and release legal holds. The sequencer enforces them, so deleting code need not check here first."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ACTOR = f"{WORKERS}retention"
 
 
 class Holds:
-    """Places and ends holds. Only what is missing is sent, so a repeat needs no idempotency key."""
+    """Places and releases holds. Only missing commands are sent, so a retry needs no idempotency key."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int) -> None:
         self._bus = bus
@@ -37,7 +37,7 @@ class Holds:
         self._finder = RecordFinder(store, partitions)
 
     async def find(self, tenant: str | None = None, user: str | None = None) -> Sequence[HoldOrErasure]:
-        """Return the holds of all tenants, of one, or of a person."""
+        """Return the holds of all tenants, of one tenant, or of one person."""
         return [note for note in await self._people.notes(tenant, user) if note.what == "hold"]
 
     async def find_records(self, tenant: str) -> dict[str, Records]:
@@ -46,18 +46,18 @@ class Holds:
         return {user: await self._finder.find_person(tenant, user) for user in users}
 
     async def find_holders(self, tenant: str, target: Records) -> list[str]:
-        """Return the people whose holds would refuse a command that erases an owner's data, a space or a session."""
+        """Return the people whose holds would block the erasure of an owner's data, a space or a session."""
         if target.owners:
             return sorted({note.user for note in await self.find(tenant)} & {user for _, user in target.owners})
         return name_holders(await self.find_records(tenant), target)
 
     async def place(self, ctx: Context, user: str, reason: str | None) -> None:
-        """Hold all that is stored about a person, now or later."""
+        """Place a legal hold on all present and future data of a person."""
         records = await self._finder.find_person(ctx.tenant, user)
         await self._add_missing(ctx, user, reason, await self.find(ctx.tenant, user), records)
 
     async def release(self, ctx: Context, user: str) -> bool:
-        """End a person's hold; return whether there was one."""
+        """Release a person's hold, and return whether there was one."""
         closed = set[str]()
         # A worker may spread the hold while its notes are being closed.
         while open_ids := [note.id for note in await self.find(ctx.tenant, user) if note.id not in closed]:
@@ -66,14 +66,14 @@ class Holds:
         return bool(closed)
 
     async def spread(self) -> None:
-        """Bring every hold to the partitions that lack it: it is of an earlier release, or they were added since."""
+        """Copy each hold to the partitions that lack it, because it predates this release or those partitions."""
         by_person: dict[tuple[str, str], list[HoldOrErasure]] = defaultdict(list)
         for note in await self.find():
             by_person[note.tenant, note.user].append(note)
         for (tenant, user), notes in by_person.items():
             ctx = Context(Principal(tenant, ACTOR))
             added = await self._add_missing(ctx, user, notes[-1].reason, notes, Records())
-            # If only newer copies are left, the hold was released meanwhile, and they must not bring it back.
+            # If only the worker's new copies remain, the hold was released meanwhile, and they must not revive it.
             remaining_notes = await self.find(tenant, user) if added else ()
             if remaining_notes and all(note.actor == ACTOR and note not in notes for note in remaining_notes):
                 await self._close_notes(ctx, added)
@@ -81,8 +81,8 @@ class Holds:
     async def _add_missing(
         self, ctx: Context, user: str, reason: str | None, notes: Sequence[HoldOrErasure], records: Records
     ) -> list[str]:
-        """Write what a person's `notes` lack for the partitions and for `records`; return the ids of the new notes."""
-        # The tenant's own slot comes first, because it refuses the erasure of the whole person.
+        """Add the hold notes missing for any partition or any slot of `records`. Return the new notes' ids."""
+        # The tenant's own slot comes first, because a hold there blocks the erasure of the whole person.
         needed_slots = (
             slot_of(ctx.tenant),
             *list_hold_slots(ctx.tenant, self._partitions),
@@ -108,7 +108,7 @@ class Holds:
 
 
 def name_holders(under_hold: dict[str, Records], remaining: Records) -> list[str]:
-    """Return the people whose holds keep these records."""
+    """Return the people whose holds protect any of the `remaining` records."""
     users = {user for _, user in remaining.owners}
     sessions = {*remaining.sessions, *(event.session for event in remaining.events)}
     return [
@@ -121,7 +121,7 @@ def name_holders(under_hold: dict[str, Records], remaining: Records) -> list[str
 
 
 def select_held(records: Records, under_hold: dict[str, Records]) -> Records:
-    """Return those of the records that the holds of these people keep."""
+    """Return the subset of `records` that these people's holds protect."""
     sessions = {session for held_records in under_hold.values() for session in held_records.sessions}
     spaces = {
         space

@@ -1,4 +1,4 @@
-"""What the results of all erasures share."""
+"""The counts that all erasure results share."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from mnemolog.service.models import ResultModel
 
 
 class ErasureCounts(ResultModel):
-    """Agents with data of a person, memory spaces, sessions outside these, events in others' sessions, credentials."""
+    """Counts: agents with a person's data, spaces, sessions outside these, events in others' sessions, credentials."""
 
     agents: int = 0
     spaces: int = 0

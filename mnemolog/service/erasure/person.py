@@ -1,10 +1,10 @@
-"""Carry out the erasure of a person, whose data lies in many slots.
+"""Erase a person, whose data is spread over many slots.
 
-1. A note in the log records the request with its edge (see `edge`). Whoever finds an open note can go on with it.
-2. Once the views have passed the edge, all that lies before it is hidden; the eraser then removes the facts.
-3. Each command names ids, or the ordinal at which it stops. So a late or repeated one never takes newer data.
-4. Closing the note erases the person's name. While a legal hold keeps something, the note stays open.
-5. It also stays open until all that waited in the inbox has arrived; each part is erased as it does (see `backlog`).
+1. A note in the log records the request with its edge (see `edge`). Any process can resume an open note.
+2. Once the views have passed the edge, all data before it is hidden; the eraser then removes the facts.
+3. Each command names ids, or the ordinal at which it stops, so a late or retried command never erases newer data.
+4. Closing the note erases the person's name. The note stays open while a legal hold protects any of the data.
+5. It also stays open until the inbox's backlog has arrived, which is erased part by part (see `backlog`).
 """
 
 from __future__ import annotations
@@ -53,9 +53,10 @@ NOBODY = "(the whole tenant)"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How much of each kind an erasure has hidden, what legal holds keep, and whether the inbox may bring more.
+    """An erasure's progress: `counts` of hidden entities by kind, and the records `left` under legal holds.
 
-    `waiting` counts the offsets that the routers have not passed. It is None while the views lack what they have.
+    `waiting` counts the inbox offsets that the routers have not passed. It is None while the views lag behind the
+    routers.
     """
 
     counts: Mapping[Any, int]
@@ -64,12 +65,12 @@ class Progress:
 
     @property
     def waits_for_inbox(self) -> bool:
-        """Whether the inbox may bring more."""
+        """Whether more records to erase may arrive from the inbox."""
         return self.waiting != 0
 
 
 class ErasablePeople:
-    """The erasures of people in a deployment."""
+    """Starts, finishes and resumes the erasures of people."""
 
     def __init__(self, bus: CommandBus, store: Store, partitions: int = 1, inbox: Inbox | None = None) -> None:
         self.views = StorePeople(store, partitions)
@@ -80,7 +81,7 @@ class ErasablePeople:
         self._bus = bus
         self._inbox = inbox
         self._blocked: dict[str, tuple[frozenset[str], int]] = {}
-        """The erasures that holds or the inbox have stopped, with the holds and the waiting offsets of that time."""
+        """The erasures blocked by holds or the inbox, with the holds and the waiting count at the last attempt."""
 
     async def begin(
         self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
@@ -98,26 +99,26 @@ class ErasablePeople:
         envelope = self._bus.make_envelope(ctx, extent.request or self._bus.make_id(ctx), command)
         (result,) = await self._bus.send_envelopes(ctx, [envelope])
         if extent.request and (earlier_request := await self.finder.find_request(ctx.tenant, extent.request)):
-            return earlier_request  # another attempt of the same call may have been faster
+            return earlier_request  # a concurrent retry may have won
         if isinstance(result, Rejected):
             raise rejection_error(result)
         return own_id(result.facts[0].stream), extent
 
     async def record_tenant_backlog(self, ctx: Context, command_ends: CommandEnds) -> bool:
-        """Have a tenant's part of the inbox erased when it arrives; return whether something still waits."""
+        """Schedule the erasure of a tenant's records in the inbox. Return whether any may still arrive."""
         return await self._record_backlog(ctx, await self._find_backlog(ctx, command_ends)) is not None
 
     async def send_erasure(
         self, ctx: Context, command_ends: CommandEnds, command: Command, noun: str, **names: str
     ) -> Accepted | str:
-        """Send a command that erases what `names` select in a `Backlog`, and have the same erased from the inbox.
+        """Send an erasure command, and schedule the erasure of the inbox records that match `names` (see `Backlog`).
 
-        If nothing is stored but something may arrive, return the id of the note. Raises ServiceError.
+        Return the outcome, or the note's id if nothing is stored yet but records may arrive. Raises ServiceError.
         """
         pending = await self._find_backlog(ctx, command_ends, **names)
         try:
             accepted = await self._bus.send(ctx, command, noun)
-        except ServiceError as error:  # After any other refusal, such as by a legal hold, nothing may be erased later.
+        except ServiceError as error:  # After any other error, such as a legal hold, nothing may be erased later.
             if error.reason is Reason.NOT_FOUND and (note := await self._record_backlog(ctx, pending)):
                 return note
             raise
@@ -141,15 +142,14 @@ class ErasablePeople:
         return Progress((recorded_request[1] if recorded_request else extent).counts)
 
     async def resume(self, tenant: str | None = None, *, before: int | None = None, probe: bool = True) -> None:
-        """Go on with open erasures. Those recorded since `before` (µs) are left to the calls that work on them.
+        """Resume open erasures, except those recorded since `before` (µs), on which their own calls still work.
 
-        No call waits for a backlog, so an erasure is always resumed when more of its backlog has arrived.
-
-        An idle partition passes an edge behind a transaction's marker only with `probe`, which waits if it is down.
+        No call waits for a backlog, so an erasure is always resumed when more of its backlog has arrived. An idle
+        partition passes an edge behind a transaction marker only with `probe`, which blocks if the partition is down.
         """
         notes = await self.views.notes(tenant)
         holds = frozenset(note.id for note in notes if note.what == "hold")
-        # If a hold was placed or released since, a blocked erasure is tried again.
+        # Retry a blocked erasure if a hold was placed or released since its last attempt.
         self._blocked = {note: blockers for note, blockers in self._blocked.items() if blockers[0] == holds}
         stalled_partitions = set[int]()
         for note in notes:
@@ -169,7 +169,7 @@ class ErasablePeople:
                 self._blocked[note.id] = holds, progress.waiting
 
     async def explain_delay(self, note: HoldOrErasure) -> Literal["lag", "hold"] | None:
-        """Return what an open erasure waits for; None if it is at work, or about to be resumed."""
+        """Return why an open erasure is delayed, or None if it is running or about to be resumed."""
         if note.extent and await self.edges.find_lagging(note.extent["edge"]):
             return "lag"
         if await self.backlogs.count_waiting(note):
@@ -182,7 +182,7 @@ class ErasablePeople:
         return "hold" if name_holders(held, records) else None
 
     async def hide(self, ctx: Context, records: Records) -> Records:
-        """Hide records, so that the eraser removes them; return those that legal holds keep."""
+        """Soft-delete records for the eraser to remove, and revoke their tokens. Return the records under hold."""
         held_records = Records()
         owners = await self._send(
             ctx, {owner: _make_owner_erasure(*owner, below) for owner, below in records.owners.items()}
@@ -211,11 +211,11 @@ class ErasablePeople:
         return held_records
 
     async def _is_still_blocked(self, note: HoldOrErasure) -> bool:
-        """Tell whether an erasure was stopped, and its backlog has not moved since. `resume` compares the holds."""
+        """Return whether an erasure was blocked and its backlog has not moved since. `resume` checks the holds."""
         if note.id not in self._blocked:
             return False
         _, waiting_before = self._blocked[note.id]
-        if not waiting_before:  # Only holds have stopped it.
+        if not waiting_before:  # Blocked by holds alone.
             return True
         return waiting_before == await self.backlogs.count_waiting(note)
 
@@ -229,7 +229,10 @@ class ErasablePeople:
         return Extent(edge=await self.edges.take(command_ends), tenant=True, **nonempty(request=request)), backlog
 
     async def _record_backlog(self, ctx: Context, pending: tuple[Extent, Backlog] | None) -> str | None:
-        """Return the id of this call's open note, if it has one. A repeat spares what came after the first call."""
+        """Record a pending backlog, and return the id of this call's open note, or None.
+
+        A retry reuses the first call's note, so it spares records that arrived after that call.
+        """
         if self._inbox is not None and ctx.idempotency_key is not None:
             earlier_request = await self.finder.find_request(ctx.tenant, self._bus.make_id(ctx, _BACKLOG_PART))
             if earlier_request is not None:
@@ -243,7 +246,7 @@ class ErasablePeople:
         return (await self.begin(Context(ctx.principal), NOBODY, extent, None, backlog))[0]
 
     async def _hide_remains(self, ctx: Context, note: HoldOrErasure) -> Progress:
-        """Hide what is left of a note's data, and close the note if that was all."""
+        """Hide the remaining data of an erasure, and close its note unless a hold or the backlog blocks that."""
         extent = Extent.model_validate(note.extent) if note.extent else None
         records = await self._find_records(note)
         counts = Counter(records.count())
@@ -267,7 +270,7 @@ class ErasablePeople:
         return Progress(counts)
 
     async def _hide_late(self, ctx: Context, records: Records) -> Records:
-        """Hide what a backlog has made. Its owners may have newer data, so their rows are erased one by one."""
+        """Hide a backlog's records, and return those under hold. Rows are erased singly to spare newer data."""
         held_records = await self.hide(ctx, replace(records, owners={}))
         rows = {
             row: _make_erase_command("memory" if kind_of(row) == "memory" else "message", own_id(row))
@@ -280,12 +283,12 @@ class ErasablePeople:
     async def _find_records(self, note: HoldOrErasure) -> Records:
         if note.what == "tenant":
             return Records()
-        if note.extent is None:  # a note from an earlier version, or from a publisher, has only its time
+        if note.extent is None:  # a note from an earlier release, or from a publisher, has only its timestamp
             return await self.finder.find_person(note.tenant, note.user, lambda _, row: row["created"] <= note.created)
         return await self.finder.find_person(note.tenant, note.user, before_edge(Extent.model_validate(note.extent)))
 
     async def _send(self, ctx: Context, commands: Mapping[_Key, Command]) -> list[_Key]:
-        """Send commands; return the keys of those that holds forbid. What is not found has gone already."""
+        """Send commands, and return the keys of those blocked by holds. Any other rejection but not-found raises."""
         held = []
         for key, result in zip(commands, await self._bus.send_steps(ctx, list(commands.values())), strict=True):
             if isinstance(result, Rejected) and result.reason is Reason.HELD:
@@ -296,7 +299,7 @@ class ErasablePeople:
 
 
 def _limit_things(things: Iterable[str]) -> list[str]:
-    """Return as many as fit into a fact. A receipt finds the others by their slots."""
+    """Return the longest prefix of `things` that fits into a fact. A receipt finds the rest by their slots."""
     fitting = list[str]()
     room = FACT_VALUE_LIMIT * 3 // 4
     for thing in things:

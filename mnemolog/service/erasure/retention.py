@@ -32,7 +32,7 @@ from mnemolog.service.use_case import UseCases, use_case
 
 
 class Expired(NamedTuple):
-    """By category, the expired records that a sweep would delete, and those that legal holds keep."""
+    """Counts by category of the expired records that a sweep would delete, and of those under legal hold."""
 
     deleted: Counter[str]
     held: Counter[str]
@@ -52,7 +52,7 @@ class Retention(UseCases):
         """Change the tenant's retention policy. The next sweep applies it."""
         command = SetRetention(target=Tenant(), parts=(make_part(RetentionChange, request),))
         accepted = await self.ports.bus.send(ctx, command, "policy")
-        # The view may show a later change already, so it only supplies what this one leaves as it is.
+        # The view may already show a later change, so it supplies only the fields that this request leaves unchanged.
         row = await self.ports.queries.policy(ctx.tenant)
         return _make_policy({**row, **request.model_dump(exclude_unset=True), "updated": accepted.facts[0].time})
 
@@ -119,13 +119,13 @@ class Retention(UseCases):
 
 
 async def read_policy(ports: Ports, tenant: str, **changed_days: int | None) -> Policy:
-    """Return a tenant's policy as it would be after a change."""
+    """Return a tenant's policy, with `changed_days` overriding the stored values."""
     days: Mapping[str, Any] = {**await ports.queries.policy(tenant), **changed_days}
     return Policy(tenant, 0, days["memory_days"], days["message_days"], days["usage_log_days"])
 
 
 async def count_expired(ports: Ports, policy: Policy, as_of: int) -> Expired:
-    """Count what a policy does not keep at an instant (µs). A category that it keeps for ever is left out."""
+    """Count the records that have expired under a policy at `as_of` (µs). Categories without a limit are omitted."""
     expired = Expired(Counter(), Counter())
     held_users = {note.user for note in await ports.people.holds.find(policy.tenant)}
     for category in CATEGORIES:
@@ -140,7 +140,7 @@ async def count_expired(ports: Ports, policy: Policy, as_of: int) -> Expired:
 
 
 def describe_unerased(tenant: str | None, kind: str, count: int, since: int | None, now: int) -> Unerased:
-    """Return an item of the status; times are in µs."""
+    """Build an item of the retention status. Timestamps are in µs."""
     seconds = None if since is None else (now - since) // SECOND
     return Unerased(tenant=tenant, kind=kind, count=count, since=_format_time(since), seconds=seconds)
 

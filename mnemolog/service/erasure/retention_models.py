@@ -12,7 +12,7 @@ from mnemolog.service.models import RequestModel, ResultModel, Timestamp
 
 
 class PolicyDays(RequestModel):
-    """Parts of a retention policy: null keeps for ever, and what is absent stays as it is set."""
+    """Fields of a retention policy: null keeps data forever, and an absent field stays unchanged."""
 
     memory_days: Days | None = None
     message_days: Days | None = None
@@ -20,7 +20,7 @@ class PolicyDays(RequestModel):
 
 
 class PolicyChange(PolicyDays):
-    """What to change in the retention policy."""
+    """A change to the retention policy."""
 
     @model_validator(mode="after")
     def _require_change(self) -> Self:
@@ -56,7 +56,7 @@ class RetentionPreview(ResultModel):
 
 
 class SweepRequest(RequestModel):
-    """Which sweep: by default as of now, and for all tenants. With `dry_run` it only counts."""
+    """The options of a sweep: by default as of now, and for all tenants. With `dry_run` it only counts."""
 
     as_of: Instant | None = None
     tenant: str | None = None

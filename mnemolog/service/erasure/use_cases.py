@@ -1,6 +1,6 @@
-"""Use cases that erase a thing, an agent's data about a person, or a tenant; and their previews.
+"""Use cases that erase an entity, an agent's data about a person, or a tenant, and that preview these erasures.
 
-A person's credential can erase this person's data, a program's anybody's, an eraser's the whole tenant.
+A person's credential can erase that person's data, a program's anybody's, and an eraser's the whole tenant.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ _OWNERS_AT_ONCE = 20
 _POLL_SECONDS = 0.05
 _POLLS_PER_PROBE = 20
 _QUIET_POLLS = 40
-"""A wait that ends within so many polls is not worth a report."""
+"""Progress is reported only after this many polls."""
 _Preview = tuple[dict[str, int], list[str]]
-"""The counts of a preview, and the people whose holds keep something."""
+"""The counts of a preview, and the people whose holds protect some of the data."""
 
 
 class ErasureRequest(RequestModel):
-    """What to erase: a thing by its id, all data of an agent and invoker, or all of the tenant."""
+    """The target of an erasure: an entity by its id, all data of an agent and invoker, or the whole tenant."""
 
     kind: Literal["memory", "message", "session", "space", "owner", "tenant"]
     id: Id | None = None
@@ -59,9 +59,9 @@ class ErasureRequest(RequestModel):
 
 
 class ErasurePreview(ResultModel):
-    """What an erasure would take. Only the counts that apply to its kind are present.
+    """The data that an erasure would remove. Only the counts that apply to its kind are present.
 
-    What a legal hold keeps is not counted. `held` is present then, with those of the people that the caller may see.
+    Data under a legal hold is not counted. `held` is then present, and lists the held people whom the caller may see.
     """
 
     model_config = ConfigDict(json_schema_serialization_defaults_required=False)
@@ -76,10 +76,10 @@ class ErasurePreview(ResultModel):
 
 
 class Erasure(ResultModel):
-    """An erasure. Only that of a tenant has more than `kind` and `id`.
+    """The result of an erasure. Only a tenant's erasure has more than `kind` and `id`.
 
-    If it is not `done`, `reason` says why. After "time" or "lag", send it again. After "hold", only what is `left`
-    remains, which the legal holds of `held` keep: send it again when they are released.
+    If it is not `done`, `reason` says why. After "time" or "lag", retry. After "hold", only the data in `left` remains,
+    under the legal holds of `held`: retry when they are released.
     """
 
     model_config = ConfigDict(json_schema_serialization_defaults_required=False)
@@ -96,7 +96,7 @@ class Erasure(ResultModel):
 
 
 class TakenAlong(ResultModel):
-    """The ids of the memories that go with a thing."""
+    """The ids of the memories that an erasure cascades to."""
 
     ids: list[str]
 
@@ -106,7 +106,7 @@ class Erasures(UseCases):
 
     @use_case("person", "program", "eraser")
     async def preview(self, ctx: Context, request: ErasureRequest) -> ErasurePreview:
-        """Count what an erasure would take now."""
+        """Count the data that an erasure would remove now."""
         _check_request(ctx, request)
         match request.kind:
             case "tenant":
@@ -128,7 +128,7 @@ class Erasures(UseCases):
 
     @use_case("person", "program", "eraser", erases=True)
     async def erase(self, ctx: Context, request: ErasureRequest, *, seconds: float = math.inf) -> Erasure:
-        """Hide data at once; the eraser then removes it. For a tenant, stop after about `seconds`."""
+        """Hide data immediately, for the eraser to remove. A tenant's erasure stops after about `seconds`."""
         _check_request(ctx, request)
         match request.kind:
             case "tenant":
@@ -146,7 +146,7 @@ class Erasures(UseCases):
                 return Erasure(kind=kind, id=identifier)
 
     async def find_taken_along(self, tenant: str, request: ErasureRequest) -> set[str]:
-        """Return the ids of the memories that go with a thing: those learned from it, or replaced by it."""
+        """Return the ids of the memories that an erasure cascades to: learned from the target, or replaced by it."""
         queries = self.ports.queries
         provenance = self.ports.provenance
         if request.kind == "message" and (message := await queries.message(tenant, request.id or "")):
@@ -157,13 +157,13 @@ class Erasures(UseCases):
 
     @use_case("eraser")
     async def list_taken_along(self, ctx: Context, request: ErasureRequest) -> TakenAlong:
-        """List the memories that an erasure takes besides the thing that it names."""
+        """List the memories that an erasure cascades to."""
         ctx.principal.require_operator()
         return TakenAlong(ids=sorted(await self.find_taken_along(ctx.tenant, request)))
 
     @use_case("eraser", erases=True)
     async def wait(self, ctx: Context, request: NoArguments) -> None:
-        """Wait until the things that are being erased now have left the facts."""
+        """Wait until the eraser has removed the facts of all entities that are currently being erased."""
         del request
         ctx.principal.require_operator()
         finder = self.ports.people.finder
@@ -173,7 +173,7 @@ class Erasures(UseCases):
             poll = next(polls)
             if poll > _QUIET_POLLS:
                 ctx.on_progress("hidden and being erased", len(waiting), 0)
-            if poll % _POLLS_PER_PROBE == 0:  # or this would wait for ever if nobody erases
+            if poll % _POLLS_PER_PROBE == 0:  # otherwise this waits forever if no eraser runs
                 await self.ports.people.edges.probe(ctx, [slot_in(min(waiting.values()))])
             await asyncio.sleep(_POLL_SECONDS)
             waiting = {key: identifier for key, identifier in waiting.items() if await finder.read_row(identifier, key)}
@@ -235,16 +235,16 @@ class Erasures(UseCases):
             }
             return Erasure.model_validate(fields)
 
-        # Counted before the first write, which starts the eraser of a folder that a command holds.
+        # Count before the first write: on a folder held by the command line, that write starts the eraser.
         erasing_at_first = 0
-        with suppress(Unavailable):  # The erasure must be recorded even if a view is away.
+        with suppress(Unavailable):  # The erasure must be recorded even if a view is unavailable.
             erasing_at_first = len(await people.finder.find_erasing(ctx.tenant))
         waits_for_inbox = await people.record_tenant_backlog(ctx, self.ports.command_ends)
         extent = await self._find_tenant_edge(ctx)
         if await people.edges.wait_briefly(extent.edge) and await people.edges.wait(ctx, extent.edge):
             return report(reason="lag")
         held = await people.holds.find_records(ctx.tenant)
-        # This comes first, too: the records that still name an owner are deleted as soon as the owner is hidden.
+        # Anonymize before hiding, too: usage records that still name an owner are deleted once the owner is hidden.
         counts["usage_logs"] = await self._anonymize_reads(ctx.tenant, list(held))
         held_records = Records()
         deleted = await people.finder.find_deleted(ctx.tenant)
@@ -252,7 +252,7 @@ class Erasures(UseCases):
         has_worked = False
         async for part in people.finder.find_tenant(ctx.tenant, before_edge(extent), _OWNERS_AT_ONCE):
             held_records.merge(_take_held(part, held))
-            # Each call hides at least one part, so that repeating it makes progress however short its time is.
+            # Each call hides at least one batch, so that retries make progress however short the deadline is.
             if part and time.monotonic() > deadline and has_worked:
                 return report(reason="time")
             has_worked = has_worked or bool(part)
@@ -273,7 +273,7 @@ class Erasures(UseCases):
         return await self.ports.use_usage_log(partial(_anonymize_usage, tenant, holders))
 
     async def _find_tenant_edge(self, ctx: Context) -> Extent:
-        """Return the present edge, or that of the first call with this idempotency key, which a note keeps."""
+        """Return the current edge. With an idempotency key, store it in a note, so that a retry gets the same edge."""
         people = self.ports.people
         if ctx.idempotency_key is None:
             return Extent(edge=await people.edges.take(self.ports.command_ends))
@@ -286,7 +286,7 @@ class Erasures(UseCases):
 
 
 def _check_request(ctx: Context, request: ErasureRequest) -> None:
-    """Raise ServiceError if it is not clear what to erase, or if the caller may not erase it."""
+    """Raise ServiceError if the request's fields do not fit its kind, or if the caller may not erase the target."""
     present_fields = (request.id is not None, request.agent is not None, request.invoker is not None)
     required_fields, field, detail = {
         "tenant": ((False, False, False), "kind", "all of the tenant has neither an id nor an agentID or invokerID"),
@@ -302,7 +302,7 @@ def _check_request(ctx: Context, request: ErasureRequest) -> None:
 
 
 def _take_held(part: Records, under_hold: dict[str, Records]) -> Records:
-    """Remove from a part what holds keep, and return that. No command is sent only to be refused."""
+    """Remove the held records from `part`, and return them. This avoids commands that would only be rejected."""
     held_records = select_held(part, under_hold)
     part.owners = {owner: below for owner, below in part.owners.items() if owner not in held_records.owners}
     part.sessions = {session: space for session, space in part.sessions.items() if session not in held_records.sessions}
@@ -315,8 +315,8 @@ def _anonymize_record(record: UsageRecord) -> UsageRecord:
 
 
 async def _anonymize_usage(tenant: str, holders: Sequence[str], usage: Usage) -> int:
-    """Keep who read how much, but not of whom or what was searched; return how many records had that.
+    """Remove scopes and queries from a tenant's usage records, except for `holders`. Return how many changed.
 
-    So whoever may erase a tenant cannot erase the traces of reading it.
+    Actors and counts stay, so the right to erase a tenant cannot be used to erase the evidence of reads.
     """
     return await usage.redact(_anonymize_record, UsageFilter(tenant, spared=frozenset(holders)))

@@ -1,8 +1,8 @@
-"""Find what a part of an export refers to among a person's stored things, without reading all of them for each part.
+"""An index of a person's stored entities, so that each part of an export resolves references without a full scan.
 
-1. A directory leads from a fingerprint to the ids that it concerns. It has no texts, and says nothing about a thing's
-   state: a planner reads the rows, and so learns what has changed or is erased.
-2. It is kept for a moment after a part. The next one reads only what has been stored since, by whichever gateway.
+1. A directory maps a fingerprint to the related ids. It holds no texts and no state: a planner reads the rows, and so
+   sees changes and erasures.
+2. It is cached briefly after a part. The next part reads only the rows stored since, by any gateway.
 """
 
 from __future__ import annotations
@@ -24,37 +24,37 @@ from mnemolog.service.imports.ids import get_fingerprint
 _MAX_PASSES = 20
 _MAX_PEOPLE = 8
 _KEPT_SECONDS = 10.0
-"""Enough for the next part to arrive. A directory names its person, who may be erased meanwhile."""
+"""The cache's lifetime: enough for the next part to arrive, but short, as the person may be erased meanwhile."""
 
 
 def name_key(agent: str, key: str) -> str:
-    """Return the name under which the memories with a key are filed."""
+    """Return the name under which the memories with this key are indexed."""
     return f"{agent} {key}"
 
 
 class Shelf:
-    """The ids of one kind of thing, each filed under the fingerprints of some names."""
+    """A multimap from the fingerprints of names to the ids of one kind of entity."""
 
     def __init__(self) -> None:
         self._ids: dict[int, list[str]] = defaultdict(list)
 
     def file(self, identifier: str, names: Iterable[str]) -> None:
-        """Note that an id concerns these names."""
+        """Index an id under these names."""
         for name in names:
             ids = self._ids[get_fingerprint(name)]
             if identifier not in ids:
                 ids.append(identifier)
 
     def find(self, names: Iterable[str]) -> set[str]:
-        """Return the ids that concern any of these names."""
+        """Return the ids indexed under any of these names."""
         return {identifier for name in names for identifier in self._ids.get(get_fingerprint(name), ())}
 
 
 class Directory:
-    """One person's things, under their own ids.
+    """The index of one person's entities. Each entity is indexed under its own id.
 
-    Memories are also filed under their lineage, piece and key, and messages under their pieces. A piece is named by its
-    first message.
+    Memories are also indexed under their lineage, piece and key, and messages under their pieces. A piece is named by
+    its first message.
     """
 
     def __init__(self, finder: RecordFinder, tenant: str, user: str) -> None:
@@ -66,7 +66,11 @@ class Directory:
         self.memories, self.messages, self.spaces, self.sessions = Shelf(), Shelf(), Shelf(), Shelf()
 
     async def read_records(self) -> None:
-        """One command stores memories and messages. Both are read on until none of its facts can be missing."""
+        """Index the new memories and messages.
+
+        One command can store both kinds, so they are read alternately until none of its facts can be missing, for at
+        most `_MAX_PASSES` passes.
+        """
         await self._read_memories()
         for _ in range(_MAX_PASSES):
             async for row in self._finder.scan_new(self._name_index("messages"), self._bookmarks):
@@ -90,7 +94,7 @@ class Directory:
                 self.sessions.file(identifier, [identifier])
 
     async def _read_memories(self) -> bool:
-        """Return whether there were new ones."""
+        """Index the new memories, and return whether there were any."""
         has_new = False
         for kind in ("memories", "retired"):
             async for row in self._finder.scan_new(self._name_index(kind), self._bookmarks):
@@ -112,14 +116,14 @@ def _list_names(memory: MemoryRow) -> Iterator[str]:
 
 
 class Directories:
-    """Keeps the directories of the people who are being imported. Belongs to one event loop."""
+    """A cache of the directories of people who are being imported. It belongs to one event loop."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[str, str], tuple[Directory, asyncio.TimerHandle]] = {}
 
     @contextmanager
     def use(self, finder: RecordFinder, tenant: str, user: str) -> Iterator[Directory]:
-        """Provide a person's directory for one part. Imports that run at the same time have one each."""
+        """Lend a person's directory for one part, then cache it. Concurrent imports get separate directories."""
         person = tenant, user
         directory = self._take(person) or Directory(finder, tenant, user)
         yield directory

@@ -31,9 +31,9 @@ class ImportRequest(RequestModel):
 
 
 class Imported(ResultModel):
-    """How much was added. `kept` things differ from the export, because they were changed or erased here.
+    """The counts of added items. `kept` items differ from the export, because they were changed or erased here.
 
-    `problems` name what could not be stored. `taken_back` is for the request with the next part.
+    `problems` lists the items that could not be stored. Send `taken_back` in the request with the next part.
     """
 
     memories: int = 0
@@ -47,7 +47,7 @@ class Imported(ResultModel):
 
 
 class Write(NamedTuple):
-    """The steps of one thing, which are stored together. `adds` is its kind if it is new. Errors use `label`."""
+    """The steps of one entity, which are stored atomically. `adds` is its kind if it is new. Errors use `label`."""
 
     target: Owner | InSpace
     steps: Sequence[ImportStep] | Sequence[SpaceStep]
@@ -57,7 +57,7 @@ class Write(NamedTuple):
 
 @dataclass(slots=True)
 class ImportPlan:
-    """What is to be written, in order. `taken_back` are the pieces of messages that were erased or withdrawn here."""
+    """The writes of an import, in order. `taken_back` holds the pieces of messages erased or withdrawn locally."""
 
     taken_back: set[str]
     writes: list[Write] = field(default_factory=list)
@@ -65,5 +65,5 @@ class ImportPlan:
     kept: int = 0
 
     def add_invalid(self, label: str, error: ValidationError) -> None:
-        """Note a thing that no command would accept."""
+        """Record an entity that failed validation as a problem."""
         self.problems.append(f"{label}: {explain(error)}")

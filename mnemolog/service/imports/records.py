@@ -1,8 +1,8 @@
-"""Plan the import of memories and messages: what is stored already stays, and gets the facts that it lacks.
+"""Plan the import of memories and messages. Entities that are already stored stay, and get their missing facts.
 
-1. A memory follows the export as long as its history here is the beginning of the exported one.
-2. A message that was erased here from the middle of a conversation stays erased. Nothing that was learned from such a
-   message is added, nor from one that was withdrawn here.
+1. A memory is updated from the export as long as its local history is a prefix of the exported history.
+2. A message that was erased locally from the middle of a conversation stays erased. Memories learned from such a
+   message, or from a locally withdrawn message, are not added.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _Identity = tuple[str, int]
 
 
 class _StoredMessage(NamedTuple):
-    """What a plan needs of a message here."""
+    """The fields of a stored message that planning needs."""
 
     id: str
     number: int = 0
@@ -51,7 +51,7 @@ class _StoredMessage(NamedTuple):
 
 
 class RecordPlanner:
-    """Plans for one person. The records are in the order of their storing."""
+    """Plans the import of one person's records, which must be in the order in which they were stored."""
 
     def __init__(self, ports: Ports, ctx: Context, user: str, plan: ImportPlan, directory: Directory) -> None:
         self._directory = directory
@@ -79,7 +79,7 @@ class RecordPlanner:
         await self._find_foreign_ids(messages)
         erased = await self._find_erased(messages)
         for row in records:
-            await asyncio.sleep(0)  # Other callers must not wait for a whole part.
+            await asyncio.sleep(0)  # Yield to the event loop, so that other calls do not wait for a whole part.
             try:
                 if isinstance(row, ExportedMessage):
                     self._plan_message(row, is_erased=row.id in erased)
@@ -89,7 +89,7 @@ class RecordPlanner:
             except ValidationError as error:
                 self._plan.add_invalid(_label(row), error)
 
-    # ---- what is here ------------------------------------------------------------------------------------------------
+    # ---- stored data -------------------------------------------------------------------------------------------------
 
     def _get_ids(self, agent: str) -> OwnerIds:
         if agent not in self._owners:
@@ -97,7 +97,7 @@ class RecordPlanner:
         return self._owners[agent]
 
     async def _read_stored(self, records: Sequence[Record]) -> None:
-        """Read the rows that the records are, or refer to."""
+        """Load the stored rows that match these records, or that the records refer to."""
         await self._directory.read_records()
         provenance, tenant = self._ports.provenance, self._ctx.tenant
         names = {name for row in records for name in _list_references(row)}
@@ -136,7 +136,7 @@ class RecordPlanner:
             self._sources[piece].append(row["id"])
 
     async def _read_histories(self, exported: Sequence[ExportedMemory]) -> None:
-        """Read those of the export's memories, and those that may name one of them as their successor."""
+        """Load the stored histories of the exported memories, and of the memories that may name them as successors."""
         identities = {_identify(row) for row in exported}
         lineages = {get_fingerprint(row.learned.lineage) for row in exported if row.learned}
         identities_by_id = {
@@ -151,7 +151,7 @@ class RecordPlanner:
                 self._reserved[agent, get_fingerprint(successor)] = successor
 
     async def _find_foreign_ids(self, messages: Sequence[ExportedMessage]) -> None:
-        """Find what answers were given of other people's data here."""
+        """Collect the ids in the answers' `given` that refer to other people's local data, if the caller can see it."""
         ids = {given.id for row in messages for given in row.given or () if not self._find_own(row.agent, given.id)}
         provenance = self._ports.provenance
         tenant = self._ctx.tenant
@@ -164,7 +164,7 @@ class RecordPlanner:
         return next(filter(None, (ids.find_id(exported) for ids in owners)), None)
 
     async def _find_erased(self, messages: Sequence[ExportedMessage]) -> set[str]:
-        """Return the ids of the missing messages before a stored one, or in a gap after one."""
+        """Return the ids of messages erased locally: missing before a stored message, or in a gap after one."""
         missing: dict[tuple[str, str], list[str]] = defaultdict(list)
         last_stored: dict[tuple[str, str], _StoredMessage] = {}
         erased: set[str] = set()
@@ -204,7 +204,7 @@ class RecordPlanner:
             is_read=message.is_read or bool(row.read),
             withdrawn=message.withdrawn or row.withdrawn,
         )
-        if stored:  # The directory has read this row before it got these pieces.
+        if stored:  # The directory indexed this row before it had these pieces.
             self._directory.messages.file(stored.id, map(get_first_message, pieces))
         for piece in pieces:
             self._sources[piece] += [] if row.withdrawn else [message.id]
@@ -215,7 +215,7 @@ class RecordPlanner:
             self._plan.writes.append(Write(self._make_target(row), steps, _label(row), None if stored else "messages"))
 
     def _needs_withdrawal(self, row: ExportedMessage, stored: _StoredMessage, undo: str) -> bool:
-        """Tell whether the export has withdrawn a stored message by an undo that nobody has reversed here."""
+        """Return whether the export withdraws a stored message by an undo that has not been reversed locally."""
         reversals = {name_reversal(self._ctx.tenant, undo_id) for undo_id in (undo, row.undo) if undo_id}
         return row.withdrawn and not stored.withdrawn and stored.undo not in reversals
 
@@ -270,14 +270,14 @@ class RecordPlanner:
         self._plan.writes.append(Write(self._make_target(row), steps, _label(row), None if history else "memories"))
 
     def _reserve_id(self, agent: str, exported: str) -> str:
-        """Return the id that a memory gets when it is stored. Its predecessor may have named it before."""
+        """Return the id that a memory will get when it is stored. Its predecessor may refer to that id earlier."""
         identity = agent, get_fingerprint(exported)
         if identity not in self._reserved:
             self._reserved[identity] = self._id_maker.make_id(self._get_ids(agent).slot, exported)
         return self._reserved[identity]
 
     def _claim_key(self, row: ExportedMemory, identifier: str) -> bool:
-        """Tell whether a memory's key is free for it. A memory that is not current needs none."""
+        """Reserve a memory's key, and return whether it was free. A retired or expired memory releases its key."""
         if row.key is None:
             return True
         key = row.agent, row.key
@@ -321,7 +321,7 @@ def _identify(row: Record) -> _Identity:
 
 
 def _list_references(row: Record) -> Iterator[str]:
-    """Yield the names under which a directory has what is needed to plan a record."""
+    """Yield the directory names of the rows that are needed to plan a record."""
     yield row.id
     if isinstance(row, ExportedMessage):
         yield from (given.id for given in row.given or ())
@@ -352,7 +352,7 @@ def _translate_reading(reading: Reading, ids: OwnerIds, seen_by: list[str]) -> R
 
 
 def _normalize(change: Mapping[str, Any]) -> Json:
-    """Return a change without the ids, which differ from place to place."""
+    """Return a change with its ids reduced to booleans, because ids differ between deployments."""
     return {name: bool(value) if name in {"undo", *_SUCCESSOR_FIELDS} else value for name, value in change.items()}
 
 

@@ -1,6 +1,7 @@
-"""Plan the import of memory spaces and sessions. One that is stored already stays as it is, and gets new events.
+"""Plan the import of memory spaces and sessions. Those already stored stay unchanged, apart from new events.
 
-A session in somebody else's space goes into that space if it is here. Otherwise the caller opens a stand-in for it.
+A session in another person's space is imported into that space if it exists locally. Otherwise a placeholder space is
+created, owned by the caller.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ _SPACE_FIELDS = ("description", "llm_model_name", "llm_base_url", "custom_instru
 _SESSION_FIELDS = ("description", "metadata", "lifecycle_strategies")
 _EVENT_FIELDS = ("body", "type", "emitter")
 _EARLIER_LIMIT = STEP_LIMIT - 4
-"""A command also needs room for the first values, a version and an extraction."""
+"""The limit on earlier versions. A command also needs room for the first values, a version and an extraction."""
 
 
 class SpacePlanner:
-    """Plans for one person, who gets the name `user`."""
+    """Plans the spaces and sessions of one person, who is imported under the name `user`."""
 
     def __init__(self, ports: Ports, ctx: Context, user: str, export: PersonExport, plan: ImportPlan) -> None:
         self._ports = ports
@@ -55,7 +56,7 @@ class SpacePlanner:
             await self._plan_session(session)
 
     async def _read_stored(self, directory: Directory) -> None:
-        """Find those of the export's spaces and sessions that are here, also if they are deleted but not yet erased."""
+        """Find the export's spaces and sessions that exist locally, including soft-deleted ones."""
         export, tenant, finder = self._export, self._ctx.tenant, self._ports.people.finder
         await directory.read_spaces()
         exported_spaces = [*(row.id for row in export.spaces), *(row.space for row in export.sessions if row.space)]
@@ -116,7 +117,7 @@ class SpacePlanner:
         else:
             return
         for event in events:
-            await asyncio.sleep(0)  # Other callers must not wait for a whole part.
+            await asyncio.sleep(0)  # Yield to the event loop, so that other calls do not wait for a whole part.
             self._plan_event(target, identifier, event, f"{label}, event {event.sequence}")
         if row.extraction == "due" and (not stored or await self._may_become_due(*stored)):
             self._add_write(target, identifier, [{"change": "due"}], label, None)
@@ -159,7 +160,7 @@ class SpacePlanner:
     def _list_changes(
         self, row: ExportedSpace | ExportedSession | ExportedEvent, names: Sequence[str], label: str
     ) -> list[Json]:
-        """Return a thing's first values, and then those that each change has set."""
+        """Return an entity's initial values, followed by the values that each change set."""
         if len(row.earlier) > _EARLIER_LIMIT:
             self._plan.problems.append(f"{label}: left out all but the last {_EARLIER_LIMIT} earlier versions")
         values = row.model_dump(include=set(names), exclude_defaults=True)
@@ -174,7 +175,7 @@ class SpacePlanner:
     def _add_write(
         self, target: InSpace, identifier: str, facts: Sequence[Mapping[str, Any]], label: str, adds: Kind | None
     ) -> bool:
-        """Plan a thing's facts, and tell whether they are valid."""
+        """Add a write with an entity's facts, or a problem if they are invalid. Return whether they are valid."""
         try:
             steps = [SpaceStep.model_validate({"id": identifier, "fact": fact}) for fact in facts]
         except ValidationError as error:

@@ -1,8 +1,8 @@
-"""Import a person's export. A call can be repeated, also after it was killed, and beside another with the same export.
+"""Import a person's export. An import is idempotent, also after a crash and when run twice concurrently.
 
-Each thing is stored by one command with all that has happened to it, so nobody ever reads a withdrawn message as a
-current one. A command's id follows from its first thing. Of two imports that race, one is therefore told that the
-command has been sent before, and plans again.
+Each entity is stored with its whole history by one command, so no reader ever sees a withdrawn message as current. A
+command's id is derived from its first entity. If two imports race, the loser's command counts as a duplicate, and that
+import plans again.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Imports(UseCases):
 
     @use_case()
     async def apply(self, ctx: Context, request: ImportRequest) -> Imported:
-        """Store what is new in an export. Its legal hold is placed only for a caller who may place holds."""
+        """Store the new data of an export. Its legal hold is placed only if the caller has the right `admin`."""
         user = ctx.principal.require_user(request.user)
         sender = _Sender(self.ports, ctx)
         with self._directories.use(self.ports.people.finder, ctx.tenant, user) as directory:
@@ -86,7 +86,7 @@ class Imports(UseCases):
 
 
 class _Sender:
-    """Sends the plans of one call, and counts what was `added`."""
+    """Sends the plans of one call, and counts the `added` entities by kind."""
 
     def __init__(self, ports: Ports, ctx: Context) -> None:
         self._bus = ports.bus
@@ -100,20 +100,20 @@ class _Sender:
         self.added.update(kinds)
 
     async def send(self, plan: ImportPlan) -> bool:
-        """Return False if the plan is out of date."""
+        """Send a plan's writes in batches. Return False if the plan is stale and must be made again."""
         for batch in _split_batches(plan.writes):
             if not await self._send_batch(batch, plan):
                 return False
         return True
 
     async def _send_batch(self, batch: Sequence[Write], plan: ImportPlan) -> bool:
-        """The things of a refused batch are sent one by one."""
+        """Send a batch, and return False if the plan is stale. A rejected batch is retried entity by entity."""
         first_step = batch[0].steps[0]
         place = (
             first_step.expected if isinstance(first_step, ImportStep) else getattr(first_step.fact, "sequence", None)
         )
         name = f"{slot_in(first_step.id)} {get_fingerprint(first_step.id)} {first_step.fact.change} {place}"
-        if name in self._clashes:  # It is still missing, so the earlier command's facts have been erased since.
+        if name in self._clashes:  # Still missing, so the earlier command's facts have been erased since.
             self._generation += 1
             self._clashes.clear()
         result = await self._propose(proposal_id("import", self._ctx.tenant, name, str(self._generation)), batch)
@@ -145,13 +145,13 @@ class _Sender:
 
 
 def _split_batches(writes: Sequence[Write]) -> Iterator[list[Write]]:
-    """Yield the writes in their order, as many for one target as fit into a command."""
+    """Split writes, in order, into batches that each have one target and fit into a command."""
     batch: list[Write] = []
     steps = size = 0
     for write in writes:
         write_bytes = sum(map(measure, write.steps))
         is_full = steps + len(write.steps) > BATCH_LIMIT or size + write_bytes > PART_BYTES
-        continues = any(getattr(step, "expected", None) for step in write.steps)  # It names a stored version.
+        continues = any(getattr(step, "expected", None) for step in write.steps)  # It expects a stored version.
         if batch and (is_full or continues or write.target != batch[0].target):
             yield batch
             batch = []

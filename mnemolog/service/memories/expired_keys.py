@@ -1,6 +1,6 @@
-"""Retire an expired memory as soon as another one takes its key.
+"""Retire an expired memory as soon as another memory takes its key.
 
-The retention worker would do it a little later. If the clock were set back before that, both would be current.
+The retention worker would do so a little later. If the clock were set back before then, both memories would be current.
 """
 
 from __future__ import annotations

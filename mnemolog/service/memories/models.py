@@ -53,7 +53,7 @@ class NewEntry(RequestModel):
     @field_validator("text", mode="before")
     @classmethod
     def _refuse_messages(cls, text: object) -> object:
-        """Other memory libraries take a chat's messages here."""
+        """Reject a list with a hint, because other memory libraries accept a chat's messages here."""
         if isinstance(text, list):
             message = "must be one text; a chat's messages go into a conversation, and memories can be learned from it"
             raise ValueError(message)  # noqa: TRY004 -- pydantic reports only this kind
@@ -79,7 +79,7 @@ class ExpectedEntry(EntryId):
 
 
 class EntryChange(ExpectedEntry):
-    """What to replace; a missing field stays as it is."""
+    """A change to a memory. A missing field stays unchanged."""
 
     text: Text = Field(default_factory=str)
     metadata: Json | None = None
@@ -94,7 +94,7 @@ class EntryChange(ExpectedEntry):
 
 
 class EntryFilter(RequestModel):
-    """Which memories are meant."""
+    """A filter on memories."""
 
     user: User = None
     agent: AnyAgent = None
@@ -113,10 +113,10 @@ class EntryQuery(EntryFilter):
 
 
 class SearchRequest(RequestModel):
-    """What to search for, and in whose memories. `as_of` searches them as they were at that time.
+    """A search in an owner's memories. `as_of` searches them as they were at that time.
 
-    The search waits for memories that are not in the index yet. If that takes too long, it counts them as missing; a
-    `strict` search is refused instead. If `strict` is false, it hardly waits.
+    The search waits for memories that are not in the index yet. After a timeout it counts them as missing; a `strict`
+    search fails instead. If `strict` is false, it hardly waits.
     """
 
     agent: Agent = DEFAULT_AGENT
@@ -133,7 +133,7 @@ class SearchRequest(RequestModel):
 class Entry(ResultModel):
     """A memory. `version` starts with 1 and rises with each write.
 
-    `retired` says why it is, if it is. A learned memory cites the messages with the ids in `sources`.
+    `retired` is the reason for its retirement, if any. A learned memory cites the messages with the ids in `sources`.
     """
 
     id: str
@@ -154,7 +154,7 @@ class Entry(ResultModel):
 
     @classmethod
     def from_row(cls, row: MemoryRow, **extra_fields: Any) -> Self:
-        """Return the memory in a row of the views, present or past. `extra_fields` are the fields of a subclass."""
+        """Build a memory from a present or past view row. `extra_fields` are the fields of a subclass."""
         return cls(
             id=row["id"],
             text=row["content"],
@@ -189,13 +189,13 @@ class EntryCount(ResultModel):
 
 
 class BatchProblem(ProblemDetails):
-    """Why the memory at `index` of a batch was refused."""
+    """Why the memory at `index` of a batch was rejected."""
 
     index: int
 
 
 class BatchResult(ResultModel, title="Added"):
-    """The memories of a batch. Those that were refused are null, and `problems` says why."""
+    """The memories of a batch. Those that were rejected are null, and `problems` says why."""
 
     items: list[Entry | None]
     problems: list[BatchProblem]

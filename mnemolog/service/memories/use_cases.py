@@ -1,7 +1,7 @@
 """Add, read, change, retire, erase, list and search memories.
 
-`user` is the person whom a memory is about, `agent` the agent that keeps it. A person's credential may omit the user,
-and cannot see other people's memories: their ids seem not to exist.
+`user` is the person whom a memory is about, and `agent` the agent that stores it. A person's credential may omit the
+user, and gets not-found for other people's memories.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Memories(UseCases):
 
     @use_case()
     async def add_many(self, ctx: Context, request: NewEntries) -> BatchResult:
-        """Add memories. Invalid input is refused as a whole; a conflict concerns its memory only."""
+        """Add a batch of memories. Invalid input fails the whole batch; a conflict fails only its own memory."""
         commands = [_make_command(ctx, new, "memories", index) for index, new in enumerate(request.memories)]
         items: list[Entry | None] = []
         problems: list[BatchProblem] = []
@@ -88,19 +88,19 @@ class Memories(UseCases):
 
     @use_case()
     async def retire(self, ctx: Context, request: ExpectedEntry) -> Entry:
-        """Take a memory out of lists and searches. It can be restored until the grace has passed."""
+        """Take a memory out of lists and searches. It can be restored during the grace period."""
         return Entry.from_row(await self._change(ctx, RetireMemory(target=_make_target(request))))
 
     @use_case()
     async def restore(self, ctx: Context, request: ExpectedEntry) -> Entry:
-        """Bring a retired memory back, unless another one has its key now."""
+        """Restore a retired memory, unless another memory has its key now."""
         row = await self._change(ctx, RestoreMemory(target=_make_target(request)))
         await retire_former_holders(self.ports, ctx, row)
         return Entry.from_row(row)
 
     @use_case(erases=True)
     async def delete(self, ctx: Context, request: ExpectedEntry) -> None:
-        """Erase a memory with its history, and those that it has replaced."""
+        """Erase a memory with its history, and the memories that it has replaced."""
         target = _make_target(request)
         await delete_owned(self.ports, ctx, _NOUN, target.memory, memory.DeleteMemory(target=target))
 
@@ -156,7 +156,7 @@ class Memories(UseCases):
             items.append(Version(**version_fields, text=fields["text"], changes=changes, retired=retired))
         return Versions(items=items)
 
-    # ---- in terms of commands and rows, which SAP's format maps by itself --------------------------------------------
+    # ---- commands and rows, for the SAP routes, which do their own mapping -------------------------------------------
 
     @use_case()
     async def add_row(self, ctx: Context, command: memory.AddMemory | memory.PutMemory) -> MemoryRow:
@@ -168,7 +168,7 @@ class Memories(UseCases):
 
     @use_case()
     async def get_row(self, ctx: Context, identifier: str) -> MemoryRow:
-        """Return a memory."""
+        """Return a memory's row and record the read. Raises not-found if it is missing, retired or inaccessible."""
         row = await self._load(ctx, normalize_id(identifier, _NOUN))
         if retired_reason := row.get("retired"):
             raise ServiceError(
@@ -191,7 +191,7 @@ class Memories(UseCases):
     async def search_rows(
         self, ctx: Context, agent: str, user: str, query: str, threshold: float, top: int
     ) -> Sequence[FoundMemory]:
-        """Search by meaning alone. Somebody whom the caller may not see seems to have no memories."""
+        """Search by embedding similarity only. A person whom the caller may not see has no results."""
         if not ctx.principal.sees(user):
             return []
         try:
@@ -227,17 +227,20 @@ class Memories(UseCases):
         return self._mark_expired(row)
 
     def _mark_expired(self, row: MemoryRow) -> MemoryRow:
-        """Show an expired memory as retired, whether or not the retention worker has come yet."""
+        """Show an expired memory as retired, even if the retention worker has not retired it yet."""
         return row if row.get("retired") or is_current(row, self.ports.clock()) else {**row, "retired": "expired"}
 
     async def _search_present(self, scope: Scope, request: SearchRequest) -> SearchAnswer:
-        """Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories."""
+        """Search the current memories.
+
+        Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories.
+        """
         question = _make_question(request)
         try:
             return await self.ports.search.find(scope, question)
         except (Unavailable, TimeoutError):
             reasons = await self.ports.ready()
-        # The index is only behind. A caller who did not ask for a strict search gets what is indexed so far.
+        # The index only lags. Unless the caller asked for a strict search, search the memories indexed so far.
         if request.strict is None and "search" not in reasons:
             return await self.ports.search.find(scope, replace(question, strict=False))
         detail = reasons.get("search", "the search index has not come to the last change of these memories yet")
@@ -247,7 +250,7 @@ class Memories(UseCases):
         raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
 
     async def _search_past(self, scope: Scope, request: SearchRequest, as_of: str) -> SearchAnswer:
-        """Memories that have been erased since are missing."""
+        """Search the memories as they were at `as_of`, without those that have been erased since."""
         question = _make_question(request)
         try:
             return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
@@ -271,7 +274,7 @@ def _make_question(request: SearchRequest) -> SearchQuestion:
 
 
 def parse_where(where: Json | None) -> Condition | None:
-    """Return the condition on the metadata. Raises ServiceError if it is invalid."""
+    """Parse a metadata filter. Raises ServiceError if it is invalid."""
     try:
         return None if where is None else parse(where)
     except ValueError as error:

@@ -33,7 +33,7 @@ class PersonRef(RequestModel):
 class NewHold(PersonRef):
     """A legal hold. Auditors can read its reason, such as a case number."""
 
-    model_config = ConfigDict(extra="ignore")  # a hold must not fail for a remark beside it
+    model_config = ConfigDict(extra="ignore")  # an extra field must not make a hold fail
     reason: Annotated[str, Field(max_length=1_000)] | None = None
 
 
@@ -132,7 +132,7 @@ class PersonCopy(ResultModel):
 
 
 class LeftCounts(ErasureCounts):
-    """What an erasure has left: what legal holds keep, and the number of conversations in `spoke_in`."""
+    """The data that an erasure has left under legal holds, and the number of conversations in `spoke_in`."""
 
     model_config = ConfigDict(json_schema_serialization_defaults_required=False)
     conversations: int = 0
@@ -158,7 +158,7 @@ SpokeIn = Annotated[
 
 
 class PersonPreview(ResultModel):
-    """What the erasure of a person concerns. Of it, the legal holds of `held` would keep what is `left`."""
+    """The data that a person's erasure would cover. `left` is the part that the legal holds of `held` protect."""
 
     user: str
     found: ErasureCounts
@@ -171,10 +171,10 @@ class PersonPreview(ResultModel):
 
 
 class PersonErased(ResultModel):
-    """What an erasure has hidden. If it is not `done`, the legal holds of `held` keep what is `left` until they end.
+    """The result of a person's erasure. If it is not `done`, the data in `left` stays until the holds of `held` end.
 
-    Without `held`, Kafka's inbox still has records from before; the person's are erased as soon as they arrive.
-    `/audit/erasures/{id}` tells when the bytes are gone.
+    If it is not `done` and `held` is empty, Kafka's inbox still has earlier records; the person's are erased as soon as
+    they arrive. `/audit/erasures/{id}` tells when the bytes are gone.
     """
 
     id: str

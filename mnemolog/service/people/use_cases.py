@@ -1,7 +1,7 @@
 """Use cases about people: list, show, export, hold and erase them.
 
-A person's credential can only see this person. It cannot erase the person, because that also changes others' spaces.
-It sees a legal hold, but not the operator's reason.
+A person's credential sees only that person, and sees a legal hold without the operator's reason. It cannot erase the
+person, because that also changes other people's spaces.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from mnemolog.service.people.models import (
 from mnemolog.service.use_case import UseCases, use_case
 
 _MAX_COMPARED_NAMES = 10_000
-"""The most names that exports and erasures compare with the person's, so that they stay fast in a large tenant."""
+"""The maximum number of names that an export or erasure compares with the person's, to stay fast in a large tenant."""
 _MAX_HINTED_NAMES = 10
 _MAX_SPOKEN_CONVERSATIONS = 1_000
 _NOUN = "person"
@@ -98,7 +98,7 @@ class People(UseCases):
 
     @use_case("program")
     async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
-        """Count what the erasure of a person concerns now."""
+        """Count the data that the erasure of a person would remove now."""
         people = self.ports.people
         user = request.user
         ctx.principal.require_access(user, _NOUN)
@@ -125,13 +125,14 @@ class People(UseCases):
 
     @use_case("program", erases=True)
     async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
-        """Erase all that was acknowledged about a person before this call. A repeat returns the first erasure."""
+        """Erase all data about a person that was acknowledged before this call. A retry returns the first erasure."""
         people = self.ports.people
         user = request.user
         ctx.principal.require_access(user, _NOUN)
         if not user.strip() or len(user) > NAME_LIMIT:
             raise _make_unknown_person_error([])
-        # The name is part of the id: once it is erased, nothing could tell that a key is used for somebody else.
+        # The name is part of the command id: after the erasure, nothing else could detect a key reused for another
+        # person.
         ctx.command_id = command = None if ctx.idempotency_key is None else self.ports.bus.make_id(ctx, user)
         earlier_request = await people.finder.find_request(ctx.tenant, command) if command else None
         identifier, extent = earlier_request or await self._begin_erasure(ctx, user, command)
@@ -152,7 +153,7 @@ class People(UseCases):
 
     @use_case("admin")
     async def hold(self, ctx: Context, request: NewHold) -> Held:
-        """Protect a person's data from deletion."""
+        """Place a legal hold, which protects a person's data from deletion."""
         people = self.ports.people
         user = request.user
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
@@ -163,7 +164,7 @@ class People(UseCases):
 
     @use_case("admin")
     async def release(self, ctx: Context, request: PersonRef) -> None:
-        """End a person's hold, and go on with the erasures that it has delayed."""
+        """Release a person's hold, and resume the erasures that it blocked."""
         people = self.ports.people
         if ctx.principal.user not in {None, request.user} or not await people.holds.release(ctx, request.user):
             raise ServiceError(Reason.NOT_FOUND, "this person is not held")
@@ -182,12 +183,12 @@ class People(UseCases):
             if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
                 raise await self._explain_absence(ctx, user)
         erasure = await people.begin(ctx, user, extent, records, backlog)
-        if self.ports.recorder is not None:  # waits for a write of the usage log, which may run on this loop
+        if self.ports.recorder is not None:  # blocks on a usage log write, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
         return erasure
 
     async def _explain_absence(self, ctx: Context, user: str) -> ServiceError:
-        """Return the error for a person of whom nothing is kept, with the likely cause if there is one."""
+        """Return the not-found error for a person without data, with the likely cause if there is one."""
         error = _make_unknown_person_error((await self._find_similar(ctx, user, _MAX_COMPARED_NAMES))[0])
         # Only a caller without a credential names the tenant, and so can misspell it.
         if ctx.principal.rights == RIGHTS and not await self.ports.people.views.people(ctx.tenant, "", 1, ""):
@@ -201,13 +202,16 @@ class People(UseCases):
         return list(names), compared
 
     async def _find_speech(self, ctx: Context, user: str) -> list[SpokenIn]:
-        """A speaker's name is free text and may be somebody else's, so these messages are only reported."""
+        """Return other users' conversations in which this name is a speaker; `[]` for a restricted caller.
+
+        A speaker's name is free text and may mean somebody else, so these messages are reported but not erased.
+        """
         if ctx.principal.user is not None:
             return []
         return [
             SpokenIn(**speech._asdict())
             for speech in await self.ports.people.finder.find_speech(ctx.tenant, user, _MAX_SPOKEN_CONVERSATIONS)
-            # The index still has what an unfinished erasure hides.
+            # The index still lists conversations that an unfinished erasure has hidden.
             if await self.ports.queries.count_messages(
                 ctx.tenant, Filter(speech.agent, speech.user, group=speech.conversation)
             )

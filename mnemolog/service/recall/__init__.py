@@ -1,1 +1,1 @@
-"""Search conversations, gather the context for a prompt, and tell what an answer was given."""
+"""Search conversations, build the context for a prompt, and report the sources of an answer."""

@@ -1,6 +1,6 @@
-"""What an answer was given, and which answers were given something.
+"""The provenance of answers: the sources in an answer's prompt, and the answers that were given a source.
 
-A record is its writer's statement, and may name any id. So ids are resolved with the reader's rights.
+The `given` record comes from the writer and may name any id, so ids are resolved with the reader's rights.
 """
 
 from __future__ import annotations
@@ -46,7 +46,10 @@ class Answers(UseCases):
 
     @use_case()
     async def given(self, ctx: Context, request: MessageId) -> GivenRecord:
-        """Return what an answer was given, and what has become of it."""
+        """Return the sources that an answer was given, each with its current status.
+
+        Without a record, they are reconstructed by a search as of the answer's timestamp.
+        """
         answer = await Conversations(self.ports).get_row(ctx, request.id)
         if "given" in answer:
             items = await self._resolve_all(ctx, [(source["id"], source["version"]) for source in answer["given"]])
@@ -56,14 +59,14 @@ class Answers(UseCases):
         if query:
             as_of = to_text(answer.get("said", answer["created"]))
             search = SearchRequest(query=query, user=answer["invoker"], agent=answer["agent"], as_of=as_of)
-            # The query is a message's text and not the caller's, so the usage log must not get a copy of it.
+            # The query is a stored message's text, not the caller's, so the usage log must not get a copy.
             hits = await Memories(replace(self.ports, recorder=None)).search(ctx, search)
             self.ports.record_usage(ctx, "audit", len(hits.items), agent=answer["agent"], invoker=answer["invoker"])
             items = await self._resolve_all(ctx, [(hit.id, hit.version) for hit in hits.items])
         return GivenRecord(source="reconstructed", query=query, items=items)
 
     async def _resolve_all(self, ctx: Context, given: Sequence[tuple[str, int]]) -> list[GivenItem]:
-        """Return every item, so that no reader needs pages. Texts beyond the limit are truncated."""
+        """Resolve all items, so that no paging is needed. Beyond `_TEXT_BYTES`, texts are truncated."""
         items = []
         room = _TEXT_BYTES
         for identifier, version in given:

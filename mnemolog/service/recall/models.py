@@ -152,7 +152,7 @@ class TurnContext(ResultModel):
 
 
 class GivenItem(ResultModel):
-    """Something that an answer was given: its `text` then, and now. What the reader may not see looks erased.
+    """A source in an answer's prompt: its `text` then, and now. A source that the reader may not see looks erased.
 
     A message has its `conversation`, the `role` and `name` of its speaker, and the time when it was said, `created`.
     Once the texts of a record exceed 8 MiB, further items are `truncated`: they have only the beginning of their texts.
@@ -174,7 +174,7 @@ class GivenItem(ResultModel):
 
 
 class GivenRecord(ResultModel):
-    """What an answer was given, as its writer has `recorded` it.
+    """The sources in an answer's prompt, as its writer has `recorded` them.
 
     Without a record it is `reconstructed`, a guess: the memories that `query`, the person's last message before the
     answer, would have found then.

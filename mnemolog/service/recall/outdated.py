@@ -1,7 +1,7 @@
-"""Find what has changed since a message was said, so that a context can give the correction with it.
+"""Find outdated messages and their corrections, so that a context can show them together.
 
-1. A person's message is outdated if a memory that cites it was replaced, reworded or retired. A repeat changes nothing.
-2. An answer is outdated if it repeats such a memory's old words and lacks the new ones, or repeats an expired one.
+1. A person's message is outdated if a memory that cites it was replaced, reworded or retired, but not by a duplicate.
+2. An answer is outdated if it repeats such a memory's old words and lacks the new ones, or repeats an expired memory.
 3. A correction is always a current memory, so it is never erased or undone text.
 """
 
@@ -17,12 +17,12 @@ from mnemolog.projections.words.telling import find_telling_words
 from mnemolog.service.ports import Ports
 
 _MAX_RETIRED_MEMORIES = 200
-"""How many of an owner's replaced memories, and of the removed ones, answers are compared with; the newest count."""
+"""Answers are compared with this many of an owner's newest replaced memories, and as many removed ones."""
 _COMPARED_CHARACTERS = 5_000
 
 
 class _Change:
-    """A text that no longer holds, and the memory that holds instead, if there is one."""
+    """A text that is no longer true, and the current memory that replaces it, if any."""
 
     def __init__(self, old_text: str, current: MemoryRow | None, cites: Collection[str] = ()) -> None:
         self.old_text = old_text
@@ -38,7 +38,7 @@ class _Change:
         return _find_words(self.current["content"]) if self.current else set()
 
     def is_missed_by(self, words: set[str]) -> bool:
-        """Tell whether a text has at least half of the words that no longer hold, and not all that replace them."""
+        """Return whether `words` include at least half of the stale words, and not all of the new words."""
         stale = self.old_words - self.new_words
         fresh = self.new_words - self.old_words
         return 0 < len(stale) <= 2 * len(stale & words) and not (fresh and fresh <= words)
@@ -71,13 +71,13 @@ class _CorrectionFinder:
         }
 
     async def _trace(self, memory: MemoryRow) -> _Change | None:
-        """Follow a memory to its last successor. Return None if what it says still holds."""
+        """Follow a memory to its last successor, and return the change. Return None if it is still true, or undone."""
         cites = memory["learned"]["cites"] if "learned" in memory else ()
         latest = memory
         was_replaced = False
         if memory.get("successor"):
             members = await self._read_lineage(memory)
-            # No chain is longer than its lineage, so this also ends if successors form a circle.
+            # No chain is longer than its lineage, so the loop ends even if successors form a cycle.
             for _ in members:
                 if (successor := members.get(latest.get("successor") or "")) is None:
                     break
@@ -120,7 +120,7 @@ class _CorrectionFinder:
         ]
 
     async def _find_rewordings(self, answers: Sequence[MessageRow]) -> list[_Change]:
-        """Return the earlier texts of memories, and the expired ones, as far as these answers were given them."""
+        """Return a change for each memory that these answers were given and that was reworded or has expired since."""
         given = {(source["id"], source["version"]) for row in answers for source in row.get("given", ())}
         rows = await self._ports.provenance.read_memories(self._tenant, {identifier for identifier, _ in given})
         users = {row["invoker"] for row in answers}
@@ -147,7 +147,7 @@ class _CorrectionFinder:
         ]
 
     async def _rests_on(self, answer: MessageRow, words: set[str], change: _Change) -> bool:
-        """Tell whether an answer has its old words from the statement or from a context, and not from its question."""
+        """Return whether an answer got the old words from the cited message or a context, not just its question."""
         question = await self._ports.provenance.find_question(self._tenant, answer)
         if question is not None and question["id"] in change.cites:
             return True

@@ -1,7 +1,7 @@
 """Use cases of sessions and their events. Whoever may see a memory space may see and change its sessions.
 
-A write returns what it wrote, whatever others write meanwhile. Only the repeat of an earlier write is answered from
-the views, so that it shows nothing that has been deleted since.
+A write returns the values that it wrote, regardless of concurrent writes. Only a retry is answered from the views, so
+that it shows nothing that has been deleted since.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Sessions(UseCases):
 
     @use_case()
     async def create(self, ctx: Context, space: str, new: commands.NewSession) -> SessionRow:
-        """Open a session. Without a lifecycle strategy it gets the default one."""
+        """Create a session. Without a lifecycle strategy, the default strategy applies."""
         command = commands.CreateSession(target=await locate_space(self.ports, ctx, space), parts=(new,))
         accepted = await self.ports.bus.send(ctx, command, SPACE)
         fact = accepted.facts[0]
@@ -80,7 +80,7 @@ class Sessions(UseCases):
     async def update(
         self, ctx: Context, ref: SessionRef, change: commands.SessionChange, expected: int | None = None
     ) -> SessionRow:
-        """Change a session, with `expected` only if it has this version. A new strategy may hide it at once."""
+        """Change a session; with `expected`, only if it has that version. A new strategy may hide it at once."""
         target = commands.VersionedSession(**dump_given(await self._locate(ctx, ref)), version=expected)
         before = await self.ports.queries.session(ctx.tenant, *ref)
         accepted = await self.ports.bus.send(ctx, commands.UpdateSession(target=target, parts=(change,)), SESSION)
@@ -95,12 +95,12 @@ class Sessions(UseCases):
 
     @use_case()
     async def delete(self, ctx: Context, ref: SessionRef) -> None:
-        """Hide a session with its events."""
+        """Soft-delete a session with its events."""
         await self.ports.bus.send(ctx, commands.DeleteSession(target=await self._locate(ctx, ref)), SESSION)
 
     @use_case()
     async def append_events(self, ctx: Context, ref: SessionRef, events: Sequence[commands.NewEvent]) -> list[EventRow]:
-        """Append events with consecutive sequence ids. If one is refused, all are."""
+        """Append events atomically, with consecutive sequence ids."""
         command = commands.AppendEvents(target=await self._locate(ctx, ref), parts=tuple(events))
         accepted = await self.ports.bus.send(ctx, command, SESSION)
         if accepted.repeated:
@@ -116,7 +116,7 @@ class Sessions(UseCases):
     async def update_events(
         self, ctx: Context, ref: SessionRef, changes: Sequence[commands.EventChange]
     ) -> list[EventRow]:
-        """Change events. If one change is refused, all are."""
+        """Change events atomically."""
         command = commands.UpdateEvents(target=await self._locate(ctx, ref), parts=tuple(changes))
         sequences = [change.sequence_id for change in changes]
         rows_before = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)
@@ -137,7 +137,7 @@ class Sessions(UseCases):
 
     @use_case()
     async def delete_event(self, ctx: Context, ref: SessionRef, sequence: int) -> None:
-        """Hide an event. Its sequence id is not used again."""
+        """Soft-delete an event. Its sequence id is not reused."""
         target = commands.EventTarget(**dump_given(await self._locate(ctx, ref)), sequence=sequence)
         await self.ports.bus.send(ctx, commands.DeleteEvent(target=target), EVENT)
 
@@ -174,9 +174,10 @@ class Sessions(UseCases):
         return row
 
     async def _replay_session(self, ctx: Context, ref: SessionRef, time: int) -> dict[str, Any]:
-        """Return the changeable fields of a session at the time of a write; none if it was hidden by then.
+        """Replay a session's changeable fields as of a write's timestamp; `{}` if the session was hidden by then.
 
-        Beside other writers only the log knows the version. A later one would let `If-Match` overwrite their changes.
+        With concurrent writers, only the log knows the version that a write produced. Returning a later version would
+        let `If-Match` overwrite their changes.
         """
         state = await self.ports.audits.state(AuditQuestion(ctx.tenant, stream=ref.session), to_text(time))
         return {name: row[name] for row in state["rows"] if row["kind"] == SESSION for name in _SESSION_FIELDS}
@@ -192,5 +193,5 @@ class Sessions(UseCases):
 
 
 def _list_written_events(accepted: Accepted) -> list[tuple[int, int]]:
-    """Return the sequence id and the time of each event. The other facts are those of strategies that became due."""
+    """Return each written event's sequence id and timestamp, skipping the facts of strategies that became due."""
     return [(sequence_of(fact.subject), fact.time) for fact in accepted.facts if fact.subject.startswith("event/")]

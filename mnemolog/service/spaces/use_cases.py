@@ -1,4 +1,4 @@
-"""Use cases of memory spaces. A space is looked up by tenant and user together, so another's seems not to exist."""
+"""Use cases of memory spaces. A space is looked up by tenant and user, so another user's space is not found."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Spaces(UseCases):
 
     @use_case()
     async def create(self, ctx: Context, new: space.NewSpace) -> SpaceRow:
-        """Open a memory space of the caller."""
+        """Create a memory space owned by the caller."""
         user = ctx.principal.speaker
         command = space.CreateSpace(target=space.ByUser(user=user), parts=(new,))
         accepted = await self.ports.bus.send(ctx, command, SPACE)
@@ -47,7 +47,7 @@ class Spaces(UseCases):
 
     @use_case()
     async def update(self, ctx: Context, identifier: str, change: space.SpaceChange) -> SpaceRow:
-        """Change a memory space. The result has the values of this change, whatever others write meanwhile."""
+        """Change a memory space. The result has the values of this change, regardless of concurrent writes."""
         target = await locate_space(self.ports, ctx, identifier)
         before = await self.ports.queries.space(ctx.tenant, target.user, identifier)
         accepted = await self.ports.bus.send(ctx, space.UpdateSpace(target=target, parts=(change,)), SPACE)
@@ -57,12 +57,12 @@ class Spaces(UseCases):
 
     @use_case()
     async def delete(self, ctx: Context, identifier: str) -> None:
-        """Hide a memory space with its sessions and their events."""
+        """Soft-delete a memory space with its sessions and their events."""
         await self.ports.bus.send(ctx, space.DeleteSpace(target=await locate_space(self.ports, ctx, identifier)), SPACE)
 
 
 async def read_space(ports: Ports, ctx: Context, identifier: str) -> SpaceRow:
-    """Return a space. Raises ServiceError if the caller may not see it."""
+    """Return a space. Raises not-found if it is missing or inaccessible."""
     row = await ports.queries.space(ctx.tenant, ctx.principal.user, identifier)
     if row is None:
         raise not_found_error(SPACE)
@@ -70,6 +70,6 @@ async def read_space(ports: Ports, ctx: Context, identifier: str) -> SpaceRow:
 
 
 async def locate_space(ports: Ports, ctx: Context, identifier: str) -> InSpace:
-    """Return a space as the target of a command. The decision refuses a person who names another's space."""
+    """Return a space as a command target. If a person names another's space, the sequencer rejects the command."""
     user = ctx.principal.user
     return InSpace(space=identifier, user=(await read_space(ports, ctx, identifier))["user"] if user is None else user)
