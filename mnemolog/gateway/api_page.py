@@ -77,7 +77,7 @@ def _render_route(route: _Route, schemas: dict[str, Schema]) -> str:
 
 
 def _render_answers(responses: dict[str, Any], schemas: dict[str, Schema]) -> Iterator[str]:
-    """Yield the fields of the answer, then the refusals. All successes of a route have one form, and so do these."""
+    """Yield the HTML for a route's success and error responses. All statuses in each group share one schema."""
     for heading, is_success in (("Answer", True), ("Refusals", False)):
         group = {status: response for status, response in responses.items() if status.startswith("2") == is_success}
         if not group:

@@ -2,7 +2,7 @@
 
 1. Each response, even the framework's own 404, 405 and 500, has a JSON body in the form that the path's clients expect.
 2. There are no redirects. `//v1` and absolute targets, which some proxies send, reach the right route.
-3. Any `Host` is accepted. Only without authentication are requests from other websites' pages refused.
+3. Any `Host` is accepted. Cross-origin requests are rejected only when authentication is off.
 4. An unexpected error is answered with 500. Its type and traceback are logged, without its message.
 """
 
@@ -58,7 +58,7 @@ _NAME_PLACEHOLDER = re.compile("{(name|user)}")
 
 
 class _Name(Convertor[str]):
-    """Matches a caller's own name, line breaks included. Starlette's `path` would lose one at the end of the name."""
+    """Matches a caller-chosen name, including line breaks. Starlette's `path` would drop a trailing one."""
 
     regex = r"[\s\S]*"
 
@@ -73,7 +73,7 @@ class _Name(Convertor[str]):
 
 register_url_convertor("name", _Name())
 IdentifyCaller = Callable[[Gateway, Request, AuthScheme], Awaitable[Principal]]
-"""Returns who sends a request. Raises Problem if the credentials are missing or invalid."""
+"""Returns the principal of a request. Raises Problem if the credentials are missing or invalid."""
 _ANSWERED = "mnemolog.answered"
 """The key in a request's scope that is set when its response begins."""
 
@@ -92,10 +92,10 @@ def create_app(gateway: Gateway) -> Starlette:
 
 
 class _App(Starlette):
-    """Starlette with one handler for its errors: its own would raise them again, and users' text would be logged."""
+    """Starlette with a single error handler. Its default handler re-raises errors, which would log users' text."""
 
     def build_middleware_stack(self) -> ASGIApp:
-        """Return the router in its middleware."""
+        """Return the router, wrapped in the middleware and the error handler."""
         app: ASGIApp = self.router
         for middleware, args, kwargs in reversed(self.user_middleware):
             app = middleware(app, *args, **kwargs)
@@ -106,7 +106,7 @@ class _App(Starlette):
             except HTTPException as error:
                 await _answer_framework_error(scope["path"], error)(scope, receive, send)
             except asyncio.CancelledError:
-                if scope["type"] == "http" and _ANSWERED not in scope:  # Clients would not repeat the server's own 500.
+                if scope["type"] == "http" and _ANSWERED not in scope:  # Clients would not retry the server's own 500.
                     detail = "the server stops, and a write may be stored; repeat it with the same Idempotency-Key"
                     await render_error(ServiceError(Failure.LATE, detail), scope["path"], {})(scope, receive, send)
                 raise
@@ -121,7 +121,7 @@ class _App(Starlette):
 def operations() -> tuple[Operation, ...]:
     """Return the table of all operations, including the routes that describe it."""
 
-    @cache  # made when it is first asked for, which spares every start the work
+    @cache  # built on first use, to keep start-up fast
     def describe_routes() -> dict[str, Any]:
         return openapi.document(table, read_version())
 
@@ -217,7 +217,7 @@ def _build_routes(
 
 
 class _Endpoint:
-    """The operations of a path, as an ASGI app: Starlette wraps functions, which takes time for each request."""
+    """A path's operations as a raw ASGI app, which avoids the per-request cost of Starlette's function wrapper."""
 
     def __init__(
         self,
@@ -271,13 +271,13 @@ class _Endpoint:
         return response
 
     async def _stream_while_valid(self, request: Request, operation: Operation, chunks: Any) -> AsyncIterator[bytes]:
-        """End a live feed before the first chunk that comes after its credential was revoked, or has expired."""
+        """Yield a live feed's chunks, authenticating before each, and stop once the credential is no longer valid."""
         async with aclosing(chunks):
             async for chunk in chunks:
                 try:
                     await self._identify_caller(self._gateway, request, operation.entrance)
                 except (ServiceError, Unavailable):
-                    return  # the client connects again, and learns why
+                    return  # the client reconnects, and gets the error
                 yield chunk
 
 

@@ -1,9 +1,8 @@
-"""`Call`, which every handler receives: the request, who sends it, and the use cases to answer it with.
+"""`Call`, the argument of every handler: the request, its principal, and the use cases.
 
 The runtime provides use cases and settings (`Gateway`); the gateway reads no configuration.
-
 1. A handler returns a response or raises `Problem`. It never builds the body of an error.
-2. `Call.headers` are sent with every response, also with a refusal.
+2. `Call.headers` are sent with every response, including errors.
 """
 
 from __future__ import annotations
@@ -26,11 +25,12 @@ _KEY_BYTES = 32
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewaySettings:
-    """Settings of the HTTP interface. Waits are in seconds, `max_body` in bytes.
+    """Settings of the HTTP interface. `write_wait` and `position_wait` are timeouts in seconds.
 
     `token_key` signs the tokens of `/oauth/token`. With `no_auth`, every caller is `no_auth_user` of `no_auth_tenant`
-    and has all rights; `no_auth_anywhere` also accepts host names that others could have registered.
-    `metrics_token` gives access to `/metrics`. `tenant_rate` is each tenant's requests a second, 0 for no limit.
+    and has all rights; `no_auth_anywhere` also accepts host names that others could have registered. `metrics_token`
+    gives access to `/metrics`. `max_body` is in bytes. `tenant_rate` is each tenant's rate limit in requests per
+    second, 0 for no limit.
     """
 
     token_key: bytes = field(repr=False)
@@ -49,7 +49,7 @@ class GatewaySettings:
     mcp_origins: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
-        """Refuse a key that is too short for HMAC-SHA-256 (RFC 7518 §3.2)."""
+        """Raise ValueError if the token key is too short for HMAC-SHA-256 (RFC 7518 §3.2)."""
         if not self.no_auth and len(self.token_key) < _KEY_BYTES:
             message = f"the token key must have {_KEY_BYTES} bytes or more, not {len(self.token_key)}"
             raise ValueError(message)
@@ -63,7 +63,7 @@ RenderMetrics = Callable[[], Awaitable[bytes]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """What handlers work with. `clock` returns µs since 1970, `entropy` the given number of random bytes."""
+    """The dependencies of handlers. `clock` returns µs since 1970, `entropy` the given number of random bytes."""
 
     services: Services
     settings: GatewaySettings
@@ -88,7 +88,7 @@ class Call:
 
     @property
     def principal(self) -> Principal:
-        """Who sends the request."""
+        """The authenticated caller."""
         return self.context.principal
 
     @property

@@ -1,4 +1,4 @@
-"""What the arguments mean that several of our routes share. A model's own description of a field comes first."""
+"""Default descriptions of the arguments that several routes share. A model's own description takes precedence."""
 
 from __future__ import annotations
 

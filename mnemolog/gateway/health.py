@@ -51,7 +51,7 @@ code {{ font-size: 0.95em }}
 
 
 class Health(TypedDict):
-    """The state of the server: the `reasons` why it is not ready, what is `behind`, and when its data was whole."""
+    """The server's health: the `reasons` why it is not ready, the parts that are `behind`, and its `integrity`."""
 
     status: str
     reasons: NotRequired[dict[str, str]]
@@ -60,7 +60,7 @@ class Health(TypedDict):
 
 
 async def live(call: Call) -> Response:
-    """Answer that the process runs."""
+    """Answer the liveness probe."""
     del call
     return answer({"status": "live"})
 
@@ -81,9 +81,9 @@ async def home(call: Call) -> Response:
 
 
 async def ready(call: Call) -> Response:
-    """Answer whether the server is ready, and if not, why.
+    """Answer the readiness probe: 200, or 503 with the reasons.
 
-    A ready server also reports why writes fail, how far search is behind, and the last comparison of log and views.
+    A ready server also reports why writes fail, how far search lags, and the result of the last integrity check.
     """
     reasons = await call.services.health.find_faults()
     if reasons.keys() - {WRITES}:
@@ -114,7 +114,7 @@ async def metrics(call: Call) -> Response:
 
 
 def has_metrics_token(token: str, authorization: str) -> bool:
-    """Return whether an `Authorization` header has the token for the metrics. Without a token, none has."""
+    """Return whether an `Authorization` header carries the metrics token. Always False if no token is configured."""
     scheme, _, credential = authorization.strip().partition(" ")
     return (
         bool(token) and scheme.lower() == "bearer" and hmac.compare_digest(credential.strip().encode(), token.encode())

@@ -1,4 +1,4 @@
-"""Middleware around the app: measure and trace requests, and refuse them while the gateway is still starting.
+"""ASGI middleware: metrics and tracing, path normalization, and rejecting requests during start-up.
 
 1. A request is reported under its route's template, never its path, because paths contain ids.
 2. If a request is traced, the commands that it sends carry its span, which is a child of the caller's.
@@ -46,7 +46,7 @@ class Watcher(Protocol):
 
 
 class MonitoringMiddleware:
-    """The outermost middleware, so that refused requests are recorded, too."""
+    """Measures and traces requests. It is the outermost middleware, so that rejected requests are recorded too."""
 
     def __init__(self, app: ASGIApp, watcher: Watcher) -> None:
         """Pass requests on to `app`, and report them to `watcher`."""
@@ -118,7 +118,7 @@ _NOT_READY = "this gateway has not reached Kafka yet, so it cannot tell what is 
 
 
 class ReadinessGate:
-    """Middleware that refuses requests until the gateway is ready, because reads could miss data before that."""
+    """Middleware that rejects requests until the gateway is ready, because earlier reads could miss data."""
 
     def __init__(self, app: ASGIApp, opened: Callable[[], bool]) -> None:
         """Pass requests on to `app` once `opened` returns True."""
@@ -126,7 +126,7 @@ class ReadinessGate:
         self._opened = opened
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request on, or refuse it in the form that its path's clients expect."""
+        """Pass a request on, or reject it in the error format that its path's clients expect."""
         app = self._app
         if scope["type"] == "http" and not scope["path"].startswith(_UNGATED_PATHS) and not self._opened():
             app = render_error(Problem(Failure.AWAY, _NOT_READY), scope["path"], {})

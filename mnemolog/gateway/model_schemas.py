@@ -16,23 +16,23 @@ COMPONENTS = "#/components/schemas/"
 
 class _Generator(GenerateJsonSchema):
     def field_title_should_be_set(self, schema: object) -> bool:
-        """Code generators would make a type of each field with a title."""
+        """Omit field titles, because code generators would create a type for each titled field."""
         del schema
         return False
 
     def default_schema(self, schema: WithDefaultSchema) -> Schema:
-        """Leave out a default of null: some code generators take a field with a default for a required one."""
+        """Omit a default of null, because some code generators treat a field with a default as required."""
         return {
             key: value for key, value in super().default_schema(schema).items() if (key, value) != ("default", None)
         }
 
     def tagged_union_schema(self, schema: TaggedUnionSchema) -> Schema:
-        """Leave out the discriminator: it names definitions, and these are written out or renamed."""
+        """Omit the discriminator, because it refers to definitions that are inlined or renamed."""
         return {key: value for key, value in super().tagged_union_schema(schema).items() if key != "discriminator"}
 
 
 def describe_request(model: type[BaseModel], without: Collection[str] = ()) -> Schema:
-    """Return the schema of a request, with the models in it written out."""
+    """Return the schema of a request, with nested models inlined and the fields in `without` omitted."""
     schema = model.model_json_schema(ref_template="{model}", schema_generator=_Generator)
     definitions = schema.pop("$defs", {})
 
@@ -59,7 +59,7 @@ def describe_result(model: type) -> tuple[str, dict[str, Schema]]:
 
 
 def replace_refs(schema: Any, resolve: Callable[[str], Schema]) -> Any:
-    """Return a schema in which each reference is replaced by what `resolve` returns for it."""
+    """Return a copy of a schema with each `$ref` replaced by the result of `resolve`."""
     if isinstance(schema, list):
         return [replace_refs(item, resolve) for item in schema]
     if not isinstance(schema, dict):

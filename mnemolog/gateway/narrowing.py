@@ -1,7 +1,7 @@
-"""Keep a request to one person, on any route: `/for-user/memories` with the header `Mnemolog-User: ann`.
+"""Restrict a request to one person, on any route: `/for-user/memories` with the header `Mnemolog-User: ann`.
 
-The header alone does that too. The prefix makes the request fail where the header would be lost: on an older server,
-or behind a proxy that drops it. The name is not part of the path, because proxies decode slashes and dots there.
+The header alone is enough. The prefix makes the request fail if the header would be lost: on an older server, or behind
+a proxy that drops it. The name is not part of the path, because proxies decode slashes and dots there.
 """
 
 from __future__ import annotations
@@ -20,14 +20,17 @@ _HAD_PREFIX = "mnemolog.for-user"
 
 
 def remove_user_prefix(scope: Scope) -> None:
-    """Leave the path of the route in a request's scope."""
+    """Strip the `/for-user` prefix from a request's path, and record in the scope that it was present."""
     if scope["path"].startswith(f"{USER_PREFIX}/"):
         scope["path"] = scope["path"].removeprefix(USER_PREFIX)
         scope[_HAD_PREFIX] = True
 
 
 def narrow_to_user(ctx: Context, request: Request) -> None:
-    """Keep the call to the person whom its request names, if any. Raises ServiceError."""
+    """Restrict the call to the person in `Mnemolog-User`, if any.
+
+    Raises ServiceError if the header is invalid, not allowed for this credential, or missing despite the path prefix.
+    """
     names = request.headers.getlist(USER_HEADER)
     if not names and _HAD_PREFIX not in request.scope:
         return

@@ -1,6 +1,6 @@
-"""Refuse an argument that was meant to count and would be ignored: `?user_id=ann` would list everybody.
+"""Reject unknown arguments that the caller evidently expects to work: ignoring `?user_id=ann` would list everybody.
 
-Parameters that mean nothing here, such as those of caches and proxies, are ignored.
+Unrelated parameters, such as those of caches and proxies, are ignored.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _SELECTORS = (
         "before",
     ),
 )
-"""What other lists are narrowed or ordered by."""
+"""Filter and sort parameters that are common in other list APIs."""
 _AUDIT_SELECTORS = ("stream", "actor", "command")
 _MODES = ("as_of", "dry_run")
 _TRIALS = {"dryrun", "preview"}
@@ -39,7 +39,7 @@ _MAX_UNKNOWN = 32
 
 
 def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]]) -> None:
-    """Raise ServiceError, with the right name if there is one."""
+    """Raise ServiceError for an unknown query parameter that seems meant to work, suggesting the right name."""
     known_names = [parameter.name for parameter in operation.parameters if parameter.place == "query"]
     if speaks_native(operation.path) and operation.body is not None:
         known_names += operation.body.get("properties", ())
@@ -56,7 +56,7 @@ def refuse_near_misses(operation: Operation, query: Mapping[str, Sequence[str]])
 
 
 def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Sequence[str]) -> None:
-    """Do the same for a body on the routes that ignore unknown fields."""
+    """Raise ServiceError for a likely misspelt body field, on the routes that otherwise ignore unknown fields."""
     if speaks_native(path):
         return
     if not path.endswith("/preview"):
@@ -69,7 +69,7 @@ def refuse_near_fields(path: str, body: Mapping[str, object], known_names: Seque
 
 
 def refuse_trial(arguments: Mapping[str, object], known_names: Sequence[str], place: Literal["query", "body"]) -> None:
-    """Raise ServiceError if the caller only wants to try a change, which the route would carry out."""
+    """Raise ServiceError if the caller asks for a dry run on a route that would really make the change."""
     for name, value in arguments.items():
         if name not in known_names and normalize_name(name) in _TRIALS and value not in (None, False, "false", "0"):
             unknown = describe_unknown("parameter" if place == "query" else "field", name, known_names)

@@ -53,7 +53,7 @@ _STATUS_DESCRIPTIONS = {
 
 
 class Problem(ProblemDetails):
-    """A refusal (RFC 9457). `existing` is the id of what causes a conflict."""
+    """An error (RFC 9457). `existing` is the id of the entity that causes a conflict."""
 
 
 def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:

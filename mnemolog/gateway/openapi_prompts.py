@@ -1,6 +1,6 @@
-"""Schemas for what passes between a turn and a model, written so that generated types fit the models' packages.
+"""Schemas for prompts and model replies, written so that generated types are compatible with the model SDKs.
 
-The models of the service take any part and any reply. Types made from those would need a cast on both ways.
+The service's own models accept any part and any reply. Types generated from them would need a cast in both directions.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _DIALOGUE: Schema = {
     },
 }
 _ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
-"""It names no type, because TypeScript does not take an SDK's interface for an object with arbitrary keys."""
+"""The schema names no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
 _HELD_FIELDS: Schema = {
     "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are understood, too"},
     "content": {"description": "in place of `text`: a text or a list of parts, as model APIs have it"},
@@ -60,7 +60,7 @@ _HELD_FIELDS: Schema = {
 
 
 def adapt_request(schema: Schema) -> Schema:
-    """Return the schema of a request, such that it takes a model's reply or a history as an SDK types it."""
+    """Adapt a request's schema to accept a model's reply or a history with the types of a model SDK."""
     fields = dict(schema.get("properties", {}))
     if "answer" in fields:
         return schema | {"properties": fields | {"answer": _ANSWER}}
@@ -72,7 +72,7 @@ def adapt_request(schema: Schema) -> Schema:
 
 
 def adapt_result(title: str, schema: Schema) -> Schema:
-    """Return the schema of a result's component, such that an SDK takes the prompt in it."""
+    """Adapt a result component's schema so that a model SDK accepts the prompt in it."""
     if title == "BegunTurn":
         return schema | {"properties": schema["properties"] | {"dialogue": _DIALOGUE}}
     return _PROMPT_MESSAGE if title == "PromptMessage" else schema

@@ -1,15 +1,15 @@
 """Read and validate requests: bodies, query strings and ids.
 
-1. A body is only kept up to the limit. The rest of a longer one is read and dropped for a while, so that a client that
-   is still sending gets a response instead of a closed connection.
+1. A body is buffered only up to the limit. Up to `_DRAIN_BYTES` more are read and discarded, so that a client that is
+   still sending gets a response instead of a closed connection.
 2. A missing body is `{}`. Of the `Content-Type`, only the character encoding matters.
-3. Compressed bodies (gzip, deflate) are unpacked up to the same limit. Encodings other than UTF-8 are accepted if they
-   are named or can be detected.
-4. Invalid UTF-8, numbers out of range, lone surrogates and deep nesting are the caller's mistakes, never a 500.
-5. A `Shape` is a model with the names of its fields in JSON. Only these names are translated; a caller's data inside
+3. Compressed bodies (gzip, deflate) are decompressed up to the same limit. Encodings other than UTF-8 are accepted if
+   they are named or can be detected.
+4. Invalid UTF-8, numbers out of range, lone surrogates and deep nesting are client errors, never a 500.
+5. A `Shape` is a model with the JSON names of its fields. Only these names are translated; a caller's data inside
    `body`, `metadata` or `opts` stays unchanged.
-6. Unknown fields at the top level are ignored, as the original services do, unless they are near misses. Inside a
-   strategy they are an error.
+6. Unknown top-level fields are ignored, as in the original services, unless they are near misses. Inside a strategy
+   they are an error.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from mnemolog.service.models import parse_json_object
 
 MAX_MEMBERS = 100
 MAX_CONTAINERS = 250_000
-"""Objects and arrays in a body. An empty one takes twenty times its bytes once it is parsed."""
+"""The maximum number of objects and arrays in a body. Once parsed, an empty one takes twenty times its size."""
 _STRING = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
 _PASTED_NAME = re.compile(r"(?:^|&)(?:user|invokerID)=(?:[^&@]+@[\w-]+\.[\w.-]+|\+[0-9]+)(?=&|$)")
-"""An e-mail address or phone number that nobody has encoded: its plus is no space, which would be another person."""
+"""An e-mail address or phone number that was not URL-encoded. Decoding its `+` as a space would name another person."""
 BODY_FIELDS = "mnemolog.body_fields"
-"""The key in the scope of a request for the fields that its route knows."""
+"""The key in a request's scope under which the known body fields of its route are stored."""
 _DRAIN_BYTES = 16 << 20
 _COMPRESSIONS = {"gzip", "x-gzip", "deflate"}
 _WBITS_WITH_HEADER, _WBITS_RAW = 47, -15
@@ -53,7 +53,10 @@ _MAX_DIGITS = 15
 
 
 async def body(request: Request, limit: int) -> bytes:
-    """Return the body of a request, unpacked and in UTF-8. Raises Problem if it is longer than `limit` bytes."""
+    """Return the body of a request, decompressed and in UTF-8.
+
+    Raises ServiceError if it cannot be decoded, exceeds `limit` bytes, or has too many objects and arrays.
+    """
     raw = await _read_body(request, limit)
     encoding = request.headers.get("content-encoding", "").strip().lower()
     if encoding not in {"", "identity"}:
@@ -72,7 +75,7 @@ def _count_brackets(raw: bytes) -> int:
 
 
 def _decompress_body(raw: bytes, encoding: str, limit: int) -> bytes:
-    """Return the unpacked body. Raises Problem."""
+    """Decompress a body. Raises ServiceError if the encoding is unsupported, or the data corrupt or too large."""
     if encoding not in _COMPRESSIONS:
         detail = f"Content-Encoding {encoding[:_QUOTED_CHARACTERS]!r} is not taken here; send gzip, deflate or none"
         raise Problem(Failure.MEDIA_TYPE, detail)
@@ -100,10 +103,10 @@ def _decompress_body(raw: bytes, encoding: str, limit: int) -> bytes:
 
 
 def _convert_to_utf_8(raw: bytes, content_type: str) -> bytes:
-    """Return a text in UTF-8, converted from the named or detected encoding. Raises Problem."""
+    """Convert a body to UTF-8 from its declared or detected encoding. Raises ServiceError."""
     charset_match = _CHARSET.search(content_type)
     charset = charset_match[1].lower() if charset_match else ""
-    # A null byte at the start shows UTF-16 without a mark, which could otherwise pass for ASCII.
+    # A null byte at the start indicates UTF-16 without a BOM, which could otherwise pass for ASCII.
     is_marked_or_wide = raw.startswith(codecs.BOM_UTF8) or b"\0" in raw[:2]
     if charset in _UTF_8 and not is_marked_or_wide and (raw.isascii() or _is_utf_8(raw)):
         return raw
@@ -130,7 +133,7 @@ def _describe_too_long(limit: int) -> str:
 
 
 async def _read_body(request: Request, limit: int) -> bytes:
-    """Return the body as received."""
+    """Return the raw body. Raises ServiceError if it exceeds `limit` bytes, or if the client disconnects."""
     content_length = request.headers.get("content-length", "")
     if not (content_length.isascii() and content_length.isdigit() and _exceeds(content_length, limit + _DRAIN_BYTES)):
         chunks = bytearray()
@@ -163,9 +166,9 @@ async def parse_body(call: Call, limit: int | None = None) -> dict[str, Any]:
 
 
 async def parse_stray_body(call: Call) -> dict[str, Any]:
-    """Return the JSON object that was sent to a route without a body, `{}` if there is none.
+    """Return the JSON object sent to a route that expects no body, or `{}` if there is none.
 
-    The `Content-Type` is no guide, because `curl -d` calls its JSON a form.
+    The `Content-Type` is ignored, because `curl -d` labels JSON as a form.
     """
     headers = call.request.headers
     if headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers:
@@ -203,7 +206,7 @@ def get_only_value(parameters: dict[str, list[str]], name: str) -> str | None:
 
 
 def parse_int(parameters: dict[str, list[str]], name: str, *, least: int, most: int | None = None) -> int | None:
-    """Return a whole number from the query, or None if it is absent."""
+    """Return an integer query parameter, or None if it is absent. Raises ServiceError if it is invalid."""
     text = get_last_value(parameters, name)
     if text is None:
         return None
@@ -241,7 +244,7 @@ class Shape(Generic[Model]):
 
 
 def _validate_shape(shape: Shape[Model], document: Any, *location: str | int) -> Model | list[FieldError]:
-    """Return the model in a document, or a list of mistakes."""
+    """Validate a document against a shape, and return the model or the list of field errors."""
     if not isinstance(document, dict):
         return [FieldError(type="dict_type", loc=list(location), msg="must be a JSON object")]
     try:
@@ -251,7 +254,7 @@ def _validate_shape(shape: Shape[Model], document: Any, *location: str | int) ->
 
 
 def take(shape: Shape[Model], document: Any, *location: str | int) -> Model:
-    """Return the model in a document. Raises Problem with all mistakes."""
+    """Validate a document against a shape, and return the model. Raises ServiceError with the field errors."""
     outcome = _validate_shape(shape, document, *(location or ("body",)))
     if isinstance(outcome, list):
         raise ServiceError(Reason.INVALID, fields=outcome)
@@ -259,7 +262,7 @@ def take(shape: Shape[Model], document: Any, *location: str | int) -> Model:
 
 
 def take_both(first: Shape[Model], second: Shape[Other], document: Any, *location: str | int) -> tuple[Model, Other]:
-    """Return the two models in a document. Raises Problem with the mistakes in both."""
+    """Validate a document against two shapes, and return both models. Raises ServiceError with the errors of both."""
     location = location or ("body",)
     first_outcome, second_outcome = (
         _validate_shape(first, document, *location),
@@ -275,7 +278,7 @@ def take_both(first: Shape[Model], second: Shape[Other], document: Any, *locatio
 
 
 def take_each(shape: Shape[Model], items: Sequence[Any], *location: str | int) -> tuple[Model, ...]:
-    """Return the models in a list. Raises Problem with the mistakes in all of its items."""
+    """Validate each item against a shape, and return the models. Raises ServiceError with the errors of all items."""
     models = []
     mistakes = []
     for index, item in enumerate(items):

@@ -1,10 +1,10 @@
 """Responses and errors: the status of each problem, and its JSON in the form that the path's clients expect.
 
-1. `/api/v2` never returns 413, 429, 502, 503 or 504, because its SDK repeats such requests ten times, even POST. The
-   exception is a tenant's rate limit, where a repetition after `Retry-After` is correct.
+1. `/api/v2` never returns 413, 429, 502, 503 or 504, because its SDK retries those ten times, even for POST. The
+   exception is a tenant's rate limit, where a retry after `Retry-After` is correct.
 2. Every error has a JSON object as its body: `{"detail": …}` on `/api/v2`, a problem (RFC 9457) on native routes,
    `{"error": {…}}` elsewhere.
-3. An error says what is wrong and where, but never repeats the caller's data.
+3. An error says what is wrong and where, but never quotes the caller's data.
 4. JSON is sent with a `Content-Type` without parameters, which both SDKs can read.
 """
 
@@ -35,7 +35,7 @@ def answer_no_content() -> Response:
 
 _API = "/api/v2"
 _NATIVE = frozenset({"mcp", *(route.path.split("/")[1] for route in ROUTES.values())}) - {"audit"}
-"""The first parts of the paths whose errors are problems. Those of `/audit` were published in the older form."""
+"""The first segments of the paths whose errors follow RFC 9457. `/audit` was released with the older format."""
 PROBLEM = "application/problem+json"
 
 
@@ -47,7 +47,7 @@ _DATAROBOT_STATUS: Mapping[Reason | Failure, int] = {
 
 
 class Problem(ServiceError):
-    """A refusal by the gateway, which may add `headers` to the response and `extra` fields to its body."""
+    """An error raised by the gateway, which may add `headers` to the response and `extra` fields to its body."""
 
     def __init__(
         self,

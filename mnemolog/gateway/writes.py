@@ -1,7 +1,7 @@
-"""The headers that tie reads to earlier writes.
+"""The headers that give read-your-writes consistency.
 
-Every response to a write, even a refusal, has the header `Mnemolog-Command`, and `Mnemolog-Position` once it is known.
-A read that sends such a position waits until the views have reached it.
+Every response to a write, even an error, has the header `Mnemolog-Command`, and `Mnemolog-Position` once the position
+is known. A read that sends such a position waits until the views have reached it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def write_headers(ctx: Context) -> dict[str, str]:
 
 
 async def honour_positions(call: Call) -> None:
-    """Wait until the views have reached the positions in the request. Raises Problem if that takes too long."""
+    """Wait until the views reach the positions in the request. Raises ServiceError on a bad header or a timeout."""
     header = ",".join(call.request.headers.getlist(POSITION))
     if not header.strip():
         return

@@ -1,14 +1,13 @@
-"""Find out who sends a request: by a client's access token, an API token, or a token of the OIDC issuer.
+"""Authenticate a request by a client's access token, an API token, or a token of the OIDC issuer.
 
-Each kind of credential is accepted on all routes. `identity.check` decides what it may do there.
-
+Each kind of credential is accepted on all routes. Its rights decide what it may do there.
 1. The tenant comes from the token alone.
 2. Access tokens of clients are signed here. The client is looked up on each request, so a revocation takes effect at
    once, and a new client with the same id does not inherit the tokens of the old one.
-3. Without authentication, requests from other websites' pages are refused, because a developer's browser would send
-   them. `Origin` names the site that a request comes from; only this server's own is accepted.
-4. `Host` is the name by which the server was addressed. A website can point its own name to this machine (DNS
-   rebinding), so a name is accepted only if nobody can register it, or if the operator allows all names (`any_host`).
+3. Without authentication, cross-origin requests are rejected, because any web page could make a developer's browser
+   send them. Only this server's own `Origin` is accepted.
+4. A website can also point its own name at this machine (DNS rebinding). So without authentication, a `Host` is
+   accepted only if nobody can register that name, or if the operator allows all names (`any_host`).
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _RESERVED_DOMAINS = {"localhost", "local", "internal"}
 
 
 def refuse_foreign(request: Request, *, any_host: bool) -> None:
-    """Raise Problem if a page of another website may have sent this request."""
+    """Raise Problem if `Host` or `Origin` shows that another website's page may have sent this request."""
     host = request.headers.get("host", "")
     labels = labels_of(host)
     if not any_host and (labels is None or (len(labels) > 1 and labels[-1] not in _RESERVED_DOMAINS)):
@@ -58,7 +57,7 @@ AuthScheme = Literal["open", "client", "token", "either"]
 NOBODY = Principal(tenant="", actor="")
 _ALGORITHM = "HS256"
 _MAX_CREDENTIAL_CHARACTERS = 24_000
-"""Characters of a credential. An API token contains its user's name, which may be long."""
+"""The maximum length of a credential. An API token contains its user's name, which may be long."""
 _JWT_DOTS = 2
 """Dots in a JSON Web Token. Our own API tokens have none."""
 _CREDENTIAL_HINT = "send 'Authorization: Bearer …' with a token from /oauth/token or an API token"
@@ -75,7 +74,10 @@ class Token(TypedDict):
 
 
 async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
-    """Return who sends a request. Raises Problem if the credential is missing or invalid, Unavailable if unknown."""
+    """Return the principal of a request.
+
+    Raises Problem if the credential is missing or invalid, and Unavailable if it cannot be checked now.
+    """
     if entrance == "open":
         return NOBODY
     if gateway.settings.no_auth:
@@ -107,7 +109,7 @@ async def authenticate(gateway: Gateway, request: Request, entrance: AuthScheme)
 
 
 def issue(gateway: Gateway, client: ClientRow, tenant: str) -> Token:
-    """Return the body of the answer to a token request."""
+    """Sign an access token for a client and a tenant, and return the body of the token response."""
     now = gateway.clock() // SECOND
     token_id = str(uuid.UUID(bytes=gateway.entropy(16), version=4))
     claims = {
@@ -153,9 +155,9 @@ async def _authenticate_client(gateway: Gateway, credential: str) -> Principal |
 
 
 async def find_client_principal(gateway: Gateway, client: str, claims: dict[str, Any]) -> Principal | None:
-    """Return whom verified claims stand for, unless the client has expired, or was revoked or made anew since."""
+    """Return the principal for verified claims, or None if the client has expired, or was revoked or recreated."""
     row = await gateway.services.logins.find_client(claims["zone"], client)
-    # The time of creation tells this client from an earlier one with the same id.
+    # The creation timestamp distinguishes this client from an earlier one with the same id.
     if row is None or row["created"] != claims["made"] or has_expired(gateway, row):
         return None
     return Principal(claims["tenant"], f"client/{row['id']}", rights=client_rights(row["roles"], admin=row["admin"]))

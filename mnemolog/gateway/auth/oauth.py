@@ -66,7 +66,7 @@ async def _grant_token(call: Call, form: dict[str, list[str]]) -> Response:
         client = await authenticate_client(call.gateway, credentials)
         if client is None:
             continue
-        # The host chooses the tenant, so a request with several `Host` headers is refused.
+        # The host selects the tenant, so a request with several `Host` headers is rejected.
         hosts = call.request.headers.getlist("host")
         tenant = resolve_token_tenant(client, hosts[0] if hosts else "") if len(hosts) <= 1 else None
         if tenant is None:

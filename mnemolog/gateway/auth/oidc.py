@@ -30,10 +30,10 @@ ALGORITHMS: Mapping[str, frozenset[str]] = {
 ROLES: Mapping[str, Right] = {f"mnemolog.{right}": right for right in sorted(RIGHTS - {"person"})}
 """The issuer's roles that give rights here. A user without any of them is a person, with memories of their own."""
 _LEEWAY_SECONDS = 30
-"""Seconds that the issuer's clock may be ahead of ours."""
+"""The allowed clock skew: how many seconds the issuer's clock may be ahead of ours."""
 _REQUIRED = ["iss", "exp", "sub"]
 _QUOTED_CHARACTERS = 200
-"""Characters of a token's content in a reason."""
+"""The maximum length of a token's value when it is quoted in the log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class Keys(Protocol):
 
 
 class Provider(Protocol):
-    """The issuer as a place where people sign in, and what we are registered as there."""
+    """The issuer's sign-in endpoints, and our client registration there."""
 
     @property
     def client(self) -> str:
@@ -77,8 +77,8 @@ class Provider(Protocol):
 class Issuer:
     """The issuer to trust, the audience that tokens must have, and the names of the claims to read.
 
-    A claim inside another is named with dots. `tenants` are those that the issuer may name; all if it is empty. `scope`
-    is what clients ask it for. People can sign in to the console there if we are a client of it (`provider`).
+    A nested claim is named with dots. `tenants` are the tenants that the issuer may name; empty means all. `scope` is
+    the scope that clients request. `provider` is set if we are a client of the issuer, and enables console sign-in.
     """
 
     url: str
@@ -122,7 +122,7 @@ async def verify_token(
         unverified_claims = jwt.decode(credential, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
         return Invalid()
-    if (claimed_issuer := unverified_claims.get("iss")) != issuer.url:  # A foreign token causes no look-up of keys.
+    if (claimed_issuer := unverified_claims.get("iss")) != issuer.url:  # A foreign token must not trigger a key lookup.
         return (
             Invalid()
             if claimed_issuer is None
@@ -163,7 +163,7 @@ async def verify_token(
 
 
 def _explain_untimely(claims: Mapping[str, Any], now: int) -> str:
-    """Return why a token is not valid at this time, by our own clock, which tests can set; nothing if it is."""
+    """Return why a token's `exp` or `nbf` rules it out at `now` (seconds), or "" if they do not."""
     until = claims["exp"]
     since = claims.get("nbf", 0)
     if not _is_number(until) or not _is_number(since):
@@ -233,5 +233,5 @@ def _is_number(value: Any) -> bool:
 
 
 def _shorten_for_log(value: Any) -> str:
-    """Return what a token says as it can stand in a log: in one line, and not too long."""
+    """Format a token's value for the log: escaped to a single line, and truncated."""
     return ascii(value)[:_QUOTED_CHARACTERS]

@@ -1,6 +1,6 @@
-"""Limit the requests of each tenant by token buckets, filled at a rate up to a burst.
+"""Per-tenant rate limiting with token buckets.
 
-1. A request is counted before it is handled. A refused one has changed nothing, so it can be repeated safely.
+1. A request is counted before it is handled. A rejected request has changed nothing, so it is safe to retry.
 2. Each tenant has its own bucket, so tenants do not affect each other.
 3. Each process counts separately: behind two gateways, a tenant gets twice the rate.
 """
@@ -15,7 +15,7 @@ from mnemolog.gateway.responses import Problem
 from mnemolog.service.errors import Failure
 
 _MIN_PRUNED_BUCKETS = 10_000
-"""From this number on, full buckets are deleted, as a new one would be equal."""
+"""From this many buckets on, full buckets are evicted, since they are equivalent to new ones."""
 
 
 @dataclass(slots=True)
@@ -28,10 +28,7 @@ class Limits:
     """The buckets of all tenants of this process."""
 
     def __init__(self, rate: int, burst: int = 0) -> None:
-        """`rate` is requests a second, 0 for no limit.
-
-        `burst` is how many may come at once (twice the rate by default).
-        """
+        """Allow `rate` requests per second (0 for no limit), and bursts of `burst` (twice the rate by default)."""
         self._rate = rate
         self._burst = float(burst or 2 * rate)
         self._buckets: dict[str, _Bucket] = {}
@@ -44,7 +41,7 @@ class Limits:
             raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
 
     def throttle_request(self, tenant: str, now: int) -> int:
-        """Count a request at a time (µs). Return 0 if it may pass, otherwise the seconds to wait before a repeat."""
+        """Count a request at `now` (µs). Return 0 if it may pass, otherwise the seconds to wait before a retry."""
         if not self._rate:
             return 0
         bucket = self._buckets.get(tenant)
@@ -66,5 +63,5 @@ class Limits:
         self._buckets = {
             tenant: bucket for tenant, bucket in self._buckets.items() if self._count_tokens(bucket, now) < self._burst
         }
-        # Waiting for twice as many keeps the cost of a request constant, even if no bucket is full.
+        # Doubling the threshold keeps the amortized cost of a request constant, even if no bucket is full.
         self._prune_at_buckets = max(_MIN_PRUNED_BUCKETS, 2 * len(self._buckets))

@@ -1,9 +1,9 @@
-"""Log refused credentials with the address that sent them: an attack, or a client that missed a change.
+"""Log failed authentications with their client address, which may reveal an attack or a misconfigured client.
 
-1. The first refusal is logged at once. Those of the next minute are logged in one line at its end, so the log cannot be
-   flooded.
-2. A line contains addresses, never credentials. If there are very many addresses, some are counted together.
-3. Reasons are logged where they are known, because the answer does not say them.
+1. The first failure is logged at once. Those of the next minute are summarized in one line at its end, so the log
+   cannot be flooded.
+2. A line contains addresses, never credentials. Beyond `_MAX_COUNTERS` addresses, the rest are counted together.
+3. Known reasons are logged, because the response does not reveal them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _OTHERS = "others"
 
 
 class RefusalLog:
-    """Counts the credentials that this process has refused since the last line."""
+    """A rate-limited log of this process's failed authentications."""
 
     def __init__(self, pause: float = _PAUSE_SECONDS) -> None:
         """`pause` is the number of seconds that one line summarises."""
@@ -33,7 +33,7 @@ class RefusalLog:
         self._summary_timer: asyncio.TimerHandle | None = None
 
     def record_refusal(self, request: Request, reason: str = "") -> None:
-        """Count a refused credential. `reason` is for the log."""
+        """Log a failed authentication, or count it for the next summary. `reason` appears only in the log."""
         address = request.client.host if request.client else "an unknown address"
         if self._summary_timer is None:
             _log.warning("a credential from %s was refused%s", address, f": {reason}" if reason else "")

@@ -1,9 +1,9 @@
-"""Tell the clients of `/mcp` where people sign in (RFC 9728), so that its URL is all that somebody has to add.
+"""Tell the clients of `/mcp` where people sign in (RFC 9728), so that a user needs to configure only the URL.
 
-1. The 401 names the metadata and the scope; the metadata names the issuer. Without a scope, some clients ask for all
-   that it has.
-2. Clients refuse metadata whose `resource` is not the URL that they were given, query included. So it is built from the
-   request, and the query is part of the metadata's own address.
+1. The 401 names the metadata and the scope; the metadata names the issuer. Without a scope, some clients request all of
+   the issuer's scopes.
+2. Clients reject metadata whose `resource` differs from their configured URL, query included. So `resource` is built
+   from the request, and the query is part of the metadata's own URL.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mnemolog.gateway.auth.oidc import Issuer
 RESOURCE = "/mcp"
 METADATA = f"/.well-known/oauth-protected-resource{RESOURCE}"
 _IN_URLS = "%:/?#[]@!$&'()*+,;=~"
-"""What stays as it is in a URL. A quotation mark would end the header's value."""
+"""The characters that are not percent-encoded in a URL. A quotation mark would end the header's value."""
 
 
 def challenge(issuer: Issuer | None, request: Request) -> str:
@@ -41,7 +41,7 @@ class Resource(TypedDict):
 
 
 def describe_resource(issuer: Issuer, request: Request) -> Resource:
-    """Return the metadata of `/mcp`, for the query with which it is asked for."""
+    """Return the metadata of `/mcp`. Its `resource` URL includes the request's query."""
     return {
         "resource": _build_url(request, RESOURCE),
         "authorization_servers": [issuer.url],
@@ -56,10 +56,10 @@ def _format_scope(issuer: Issuer) -> str:
 
 
 def _build_url(request: Request, path: str) -> str:
-    """Return the URL of a path here as the client knows it, with the request's query."""
+    """Return the external URL of a path on this server, with the request's query."""
     base = request.base_url
     query = request.scope["query_string"].decode("latin-1")
-    # Believed from any proxy, because only the sender of the header gets this answer.
+    # Trusted from any sender, because the header affects only that sender's response.
     forwarded_scheme = request.headers.get("x-forwarded-proto", "").partition(",")[0].strip().lower()
     scheme = "https" if forwarded_scheme == "https" else base.scheme
     return quote(f"{scheme}://{base.netloc}{path}{'?' if query else ''}{query}", safe=_IN_URLS)

@@ -1,13 +1,13 @@
-"""Sign in to the console, and accept requests to `/console/api` only from the console itself.
+"""Console sessions, and CSRF protection for `/console/api`.
 
 1. A session is valid only for `/console/api`. It refers to a credential, but does not contain it. The credential is
-   looked up on each request, so a revocation takes effect at once. A session ends after twelve hours, or after one hour
-   without use.
+   looked up on each request, so a revocation takes effect at once. A session ends after twelve hours, or after an idle
+   timeout of one hour.
 2. Browsers send cookies to all ports of a host, and treat them as one site. So a request must come from the console's
    own page: browsers name the page's origin, and pages of other origins cannot send `X-Console`.
 3. A one-time link is for the operator of the server. It gives all rights in the tenant that it was made for.
-4. An OIDC issuer cannot be asked on each request whether somebody may still come in. So these sessions end after an
-   hour, and the page goes to the issuer again.
+4. An OIDC issuer cannot be asked on each request whether a user still has access. So these sessions end after an hour,
+   and the page signs in at the issuer again.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, invalid
 
 _MAX_BODY_BYTES = 64 << 10
-"""Bytes that somebody may send before signing in."""
+"""The maximum body size of a request before sign-in."""
 API = "/console/api"
 OPERATOR = "operator/console"
 _MAX_SESSION_SECONDS = 12 * 3_600
 _IDLE_SECONDS = 3_600
 _ISSUER_SESSION_SECONDS = 3_600
-"""Seconds after which an issuer is asked again."""
+"""The lifetime of a session that was started at an OIDC issuer."""
 _ALGORITHM = "HS256"
 _SAFE_METHODS = frozenset({"GET", "HEAD"})
 _CREDENTIAL_FIELDS = {"once", "token", "client", "secret", "code", "state", "issuer"}
@@ -51,19 +51,19 @@ _INVALID_CREDENTIAL = (
 
 
 class ConsoleAuth:
-    """The sessions of one process. They are signed, so gateways with the same key accept each other's."""
+    """Console sessions in signed cookies. Gateways with the same token key accept each other's sessions."""
 
     def __init__(self, gateway: Gateway) -> None:
         """Credentials are looked up by the ports of `gateway`."""
         self._gateway = gateway
-        # With a key of its own, a session cookie is never valid as an access token, nor the other way round.
+        # With a separate key, a session cookie is never valid as an access token, nor the other way round.
         self._key = hmac.digest(gateway.settings.token_key, b"mnemolog console session", "sha256")
         self._login = IssuerLogin(gateway)
         self._signed_out = SpentIds()
         """The ids of sessions that were signed out here."""
 
     async def identify_caller(self, gateway: Gateway, request: Request, entrance: AuthScheme) -> Principal:
-        """Return who sends a request. Raises Problem if it does not come from the console, or nobody is signed in."""
+        """Return a request's principal. Raises Problem if it is not from the console, or nobody is signed in."""
         _refuse_others(request)
         if gateway.settings.no_auth:
             return replace(await authenticate(gateway, request, entrance), inspecting=True)
@@ -119,7 +119,7 @@ class ConsoleAuth:
         return self._renew_session(call.request, response, claims)
 
     async def sign_in(self, call: Call) -> Response:
-        """Start a session, given a one-time link, a token, a client's id and secret, or what an OIDC issuer sent."""
+        """Start a session from a one-time link, a token, a client's id and secret, or an OIDC authorization code."""
         body = await parsing.parse_body(call, _MAX_BODY_BYTES)
         credentials = {name: body.get(name) for name in _CREDENTIAL_FIELDS}
         if any(not isinstance(value, str) for value in credentials.values() if value is not None):
@@ -136,7 +136,7 @@ class ConsoleAuth:
         return response
 
     async def begin(self, call: Call) -> Response:
-        """Return where to sign in at the OIDC issuer. The issuer sends the browser back to the page."""
+        """Start an OIDC sign-in, and return the issuer's URL. The issuer redirects the browser back to the page."""
         page = (await parsing.parse_body(call, _MAX_BODY_BYTES)).get("page")
         login = await self._login.begin(page, call.request.headers.get("origin"))
         response = answer({"url": login.url})
@@ -144,7 +144,7 @@ class ConsoleAuth:
         return response
 
     async def sign_out(self, call: Call) -> Response:
-        """End the session, if there is one. Return where to sign out at the issuer, if it was begun there."""
+        """End the session, if there is one. For an OIDC session, return the issuer's sign-out URL if it has one."""
         claims = self._read_claims(call.request)
         if claims is not None:
             self._signed_out.add(claims["id"], _compute_session_end(claims), self._read_clock())
@@ -192,7 +192,7 @@ class ConsoleAuth:
         return {"by": "client", "client": row["id"], "zone": row["tenant"], "made": row["created"], "tenant": tenant}
 
     async def _find_principal(self, claims: dict[str, Any]) -> Principal | None:
-        """Return who a session belongs to, or None if the credential is no longer valid. Raises Unavailable."""
+        """Return a session's principal, or None if its credential is no longer valid. Raises Unavailable."""
         if claims["by"] == "link":
             return Principal(claims["tenant"], OPERATOR, rights=RIGHTS)
         if claims["by"] == "issuer":
@@ -208,7 +208,7 @@ class ConsoleAuth:
         return await find_client_principal(self._gateway, claims["client"], claims)
 
     def _find_issuer_principal(self, claims: dict[str, Any]) -> Principal | None:
-        """Return whom an issuer let in, or None if the settings no longer trust it, or not with this tenant."""
+        """Return an OIDC session's principal, or None if the settings no longer trust its issuer or tenant."""
         issuer = self._gateway.issuer
         tenant = claims["tenant"]
         if issuer is None or issuer.url != claims["issuer"] or (issuer.tenants and tenant not in issuer.tenants):
@@ -234,7 +234,7 @@ class ConsoleAuth:
         return None if has_ended else claims
 
     def _renew_session(self, request: Request, response: Response, claims: dict[str, Any]) -> Response:
-        """Send the session to the browser, marked as used now."""
+        """Set the session cookie on a response, which restarts the idle timeout."""
         text = jwt.encode({**claims, "seen": self._read_clock()}, self._key, _ALGORITHM)
         _set_cookie(request, response, "", text)
         return response
@@ -268,7 +268,7 @@ def _describe_principal(principal: Principal) -> dict[str, Any]:
 
 
 def _compute_session_end(claims: dict[str, Any]) -> int:
-    """Return when a session ends in any case, in seconds."""
+    """Return a session's absolute expiry, in seconds since 1970."""
     return int(claims["began"]) + (_ISSUER_SESSION_SECONDS if claims["by"] == "issuer" else _MAX_SESSION_SECONDS)
 
 

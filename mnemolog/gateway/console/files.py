@@ -1,9 +1,9 @@
 """Serve the console's page, styles and scripts from the package: no build step, nothing loaded from elsewhere.
 
-The files contain no data. The page loads it from `/console/api`, for the person who is signed in.
+The files contain no data. The page loads the signed-in user's data from `/console/api`.
 
-Browsers ask for the page each time, and for its files only once: their addresses contain a hash of all of them. During
-an update, another gateway may get such a request, so each answers every hash.
+Browsers revalidate the page each time, but cache the other files, whose URLs contain a hash of all files. During a
+rolling upgrade, a request can reach a gateway with another hash, so each gateway answers for any hash.
 """
 
 from __future__ import annotations

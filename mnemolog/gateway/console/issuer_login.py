@@ -1,11 +1,11 @@
-"""Sign people in to the console at the OIDC issuer: authorization code with PKCE, state and nonce.
+"""Console sign-in at the OIDC issuer: the authorization code flow with PKCE, state and nonce.
 
-1. The issuer sends the browser back to the console's page, which lets the gateway finish. So all cookies stay
-   `SameSite=Strict`, and no route of the gateway redirects anywhere.
-2. The cookie proves that the same browser began. The PKCE verifier and the nonce are computed from its state and never
-   leave the gateway, so gateways with the same key can finish what another began.
-3. The access token decides about tenant, user and rights, as on all other routes. If it is not made for them, the ID
-   token does: some issuers give access tokens only for services of their own.
+1. The issuer redirects the browser to the console's page, which passes the code to the gateway. So all cookies stay
+   `SameSite=Strict`, and the gateway itself never redirects during a sign-in.
+2. A cookie proves that the same browser started the sign-in. The PKCE verifier and the nonce are derived from its state
+   and the gateway's key, so any gateway with that key can finish the sign-in.
+3. The access token determines tenant, user and rights, as on all other routes. If it is not meant for this server, the
+   ID token does: some issuers give access tokens only for their own services.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mnemolog.service.context import Principal
 from mnemolog.service.errors import Failure, ServiceError, invalid
 
 LOGIN_SECONDS = 600
-"""Seconds that signing in may take."""
+"""The timeout of a sign-in, in seconds."""
 _log = logging.getLogger("mnemolog.gateway")
 _ALGORITHM = "HS256"
 _PAGE = re.compile(r"(?P<origin>https?://[^/?#\s]+)(/[^?#\s]*)?/console")
@@ -50,7 +50,7 @@ _MIN_PRUNED_IDS = 10_000
 
 
 class SpentIds:
-    """Ids that are not accepted again by this process, until they would have expired anyway."""
+    """An in-process deny list of ids. An id may be evicted once it has expired anyway."""
 
     def __init__(self) -> None:
         """Start without any."""
@@ -58,10 +58,10 @@ class SpentIds:
         self._prune_at_ids = _MIN_PRUNED_IDS
 
     def add(self, identifier: str, ends: int, now: int) -> None:
-        """Refuse an id from now on. Both times are in seconds."""
+        """Deny an id until at least `ends`. Both timestamps are in seconds."""
         if len(self._ends) >= self._prune_at_ids:
             self._ends = {name: until for name, until in self._ends.items() if until > now}
-            # Waiting for twice as many keeps the cost of a call constant, even if none has expired.
+            # Doubling the threshold keeps the amortized cost of a call constant, even if no id has expired.
             self._prune_at_ids = max(_MIN_PRUNED_IDS, 2 * len(self._ends))
         self._ends[identifier] = ends
 
@@ -93,7 +93,7 @@ class IssuerLogin:
         return issuer, issuer.provider
 
     async def begin(self, page: Any, origin: str | None) -> PendingLogin:
-        """Begin for the console at the URL `page`, which the browser knows best. Raises Problem."""
+        """Start a sign-in that returns to `page`, the console's URL as the browser sees it. Raises ServiceError."""
         issuer, provider = self._require_issuer()
         page_match = _PAGE.fullmatch(page) if isinstance(page, str) else None
         if page_match is None or origin not in {None, page_match["origin"]}:
@@ -120,7 +120,10 @@ class IssuerLogin:
         return PendingLogin(f"{address}{'&' if '?' in address else '?'}{urlencode(parameters)}", cookie)
 
     async def finish(self, cookie: str, state: str, code: str, sender: str | None) -> Principal:
-        """Return who has signed in. `sender` is the issuer that the answer names, if it names one. Raises Problem."""
+        """Redeem an authorization code, and return the principal. Raises Problem if the sign-in fails.
+
+        `sender` is the issuer named in the authorization response, if any.
+        """
         issuer, provider = self._require_issuer()
         page = self._find_start_page(cookie, state)
         if page is None or state in self._spent:
@@ -128,7 +131,7 @@ class IssuerLogin:
         if sender not in {None, issuer.url}:  # RFC 9207
             reason = f"the answer is from the issuer {ascii(sender)[:_QUOTED_CHARACTERS]}, not {issuer.url!r}"
             raise _refuse_answer(reason)
-        # The state is spent before the first wait, so a second request with it is refused meanwhile.
+        # The state is marked as spent before the first await, so a concurrent request with it is rejected.
         self._spent.add(state, self._read_clock() + LOGIN_SECONDS, self._read_clock())
         verifier = self._derive_secret("verifier", state)
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": page, "code_verifier": verifier}
@@ -147,7 +150,7 @@ class IssuerLogin:
             raise Problem(Failure.AWAY, _ISSUER_UNREACHABLE) from None
 
     def _find_start_page(self, cookie: str, state: str) -> str | None:
-        """Return where the sign-in with this state began, or None if this cookie does not belong to it or is old."""
+        """Return the page where a sign-in began, or None if the cookie is invalid, expired or for another state."""
         try:
             claims = jwt.decode(cookie, self._key, [_ALGORITHM])
         except (jwt.PyJWTError, ValueError, RecursionError):
@@ -158,7 +161,7 @@ class IssuerLogin:
     async def _verify_login(
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
-        """Verify the ID token, which proves who signed in here, and return what the person may do."""
+        """Verify the ID token, and return the principal from the access token, or else from the ID token."""
         now = self._gateway.clock()
         id_claims = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(id_claims, oidc.Invalid):
@@ -201,7 +204,11 @@ class IssuerLogin:
 
 
 def _is_same_person(access: Mapping[str, Any], identity: Mapping[str, Any]) -> bool:
-    """Okta's access token has the ID token's subject as `uid`. Entra ID has a subject for each app, but one `oid`."""
+    """Return whether an access token and an ID token belong to the same person.
+
+    Okta's access token has the ID token's subject as `uid`. Entra ID has a different subject for each app, but one
+    `oid`.
+    """
     if identity["sub"] in (access["sub"], access.get("uid")):
         return True
     return bool(identity.get("oid")) and all(access.get(name) == identity.get(name) for name in ("oid", "tid"))
@@ -212,7 +219,7 @@ def _encode_base64(raw: bytes) -> str:
 
 
 def _refuse_answer(reason: str) -> ServiceError:
-    """Log why an answer of the issuer lets nobody in, and return the error to raise."""
+    """Log why the issuer's response is rejected, and return the error to raise."""
     _log.warning("somebody could not sign in at the issuer: %s", reason)
     return Problem(Failure.UNAUTHENTICATED, _INVALID_ANSWER)
 

@@ -1,4 +1,4 @@
-"""What the routes below `/api/v2` share, and `version/`.
+"""Helpers shared by the routes below `/api/v2`, and the `version/` route.
 
 Fields named here are in camel case; a caller's own JSON is passed on unchanged. Lists are returned in pages of at most
 100.
@@ -60,7 +60,7 @@ def session_ref(call: Call) -> SessionRef:
 
 
 def conflict(problem: ServiceError, name: str, key: str | None, url: str) -> ServiceError:
-    """Return the problem of a deduplication key that is taken in the form that the SDKs expect; others unchanged.
+    """Convert a key-taken error into the SDKs' deduplication conflict. Other errors are returned unchanged.
 
     `name` is `Session` or `MemorySpace`, `url` the collection's path; the existing resource's id is appended.
     """

@@ -1,8 +1,8 @@
-"""`…/sessions/{session}/events/`: append, change, hide and list events, singly or in batches.
+"""`…/sessions/{session}/events/`: append, change, soft-delete and list events, singly or in batches.
 
-1. Requests have `type` and a nested `emitter`; answers have `eventType`, `emitterType` and `emitterId`.
-2. `createdAt` also serves as an event's version: an update with a different one is refused.
-3. A batch is one command: it is accepted or refused as a whole.
+1. Requests have `type` and a nested `emitter`; responses have `eventType`, `emitterType` and `emitterId`.
+2. `createdAt` also serves as an event's version: an update with a different value is rejected.
+3. A batch is one command, so it is atomic.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ async def append(call: Call) -> Response:
 
 
 async def append_batch(call: Call) -> Response:
-    """Append up to 200 events with consecutive sequence ids. If one is refused, all are."""
+    """Append up to 200 events atomically, with consecutive sequence ids."""
     events = take_each(NEW_EVENT, await _parse_batch(call), "body", "events")
     rows = await call.services.sessions.append_events(call.context, session_ref(call), events)
     return answer(formats.EventBatch(items=[event_of(row) for row in rows]), 201)
@@ -61,7 +61,7 @@ async def update(call: Call) -> Response:
 
 
 async def update_batch(call: Call) -> Response:
-    """Change up to 200 events. If one change is refused, all are."""
+    """Change up to 200 events atomically."""
     items = await _parse_batch(call)
     changes = take_each(EVENT_CHANGE, items, "body", "events")
     sequence_ids: set[int] = set()
@@ -77,7 +77,7 @@ async def update_batch(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Hide an event. Its sequence id is not used again."""
+    """Soft-delete an event. Its sequence id is not reused."""
     await call.services.sessions.delete_event(call.context, session_ref(call), _parse_sequence(call))
     return answer_no_content()
 

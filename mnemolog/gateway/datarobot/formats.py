@@ -82,6 +82,6 @@ class Version(TypedDict):
 
 
 class Detail(TypedDict):
-    """A refusal: a text, or the mistakes in the request."""
+    """An error: a message, or a list of validation errors."""
 
     detail: str | list[dict[str, Any]]

@@ -27,7 +27,7 @@ _SHORTEST_SEARCH = 3
 
 
 async def create(call: Call) -> Response:
-    """Open a session; without a lifecycle strategy it is soft-deleted after 180 days."""
+    """Create a session; without a lifecycle strategy it is soft-deleted after 180 days."""
     space = space_id(call)
     new_session = take(NEW_SESSION, await parsing.parse_body(call))
     try:
@@ -71,7 +71,7 @@ async def update(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Hide a session with its events."""
+    """Soft-delete a session with its events."""
     await call.services.sessions.delete(call.context, session_ref(call))
     return answer_no_content()
 

@@ -26,7 +26,7 @@ SPACE_CHANGE = Shape(space.SpaceChange, _TEXTS)
 
 
 async def create(call: Call) -> Response:
-    """Open a memory space. The body is optional."""
+    """Create a memory space. The body is optional."""
     new_space = take(NEW_SPACE, await parsing.parse_body(call))
     try:
         row = await call.services.spaces.create(call.context, new_space)
@@ -63,7 +63,7 @@ async def update(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Hide a memory space with its sessions and their events."""
+    """Soft-delete a memory space with its sessions and their events."""
     await call.services.spaces.delete(call.context, space_id(call))
     return answer_no_content()
 

@@ -1,4 +1,4 @@
-"""Arguments that a tool does not have. The library would drop them, and a model would believe that they counted."""
+"""Report unknown tool arguments. The MCP library would drop them silently, and a model would assume they worked."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _CONNECTION = ("user", "agent")
 
 
 class CarefulServer(MCPServer[Any]):
-    """Runs a call that has unknown arguments, and names them as `ignored` in its result.
+    """An MCP server that runs a tool call despite unknown arguments, and lists them as `ignored` in the result.
 
-    A change that the caller only wanted to try is refused instead.
+    If an unknown argument asks for a dry run of a tool that writes, the call is rejected instead.
     """
 
     async def call_tool(
@@ -45,7 +45,7 @@ class CarefulServer(MCPServer[Any]):
 
 
 def _find_unknown(arguments: Mapping[str, Any], parameters: Sequence[str]) -> list[str]:
-    """Return the names of unknown arguments. Empty ones do not count: clients send them for what they leave out."""
+    """Return the names of unknown arguments. Empty values are skipped, since clients send them for omitted ones."""
     return [name for name, value in arguments.items() if name not in parameters and value not in (None, "", [], {})]
 
 

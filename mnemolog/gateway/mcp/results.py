@@ -1,4 +1,4 @@
-"""What the tools return, cut to a size that clients accept."""
+"""The results of the tools, truncated to a size that clients accept."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from pydantic import BaseModel, Field
 from pydantic_core import to_json
 
 MAX_BYTES = 40_000
-"""Of one result as JSON. Claude Code takes 25,000 tokens; bytes follow tokens across scripts better than characters."""
+"""The maximum size of a result as JSON.
+
+Claude Code accepts 25,000 tokens. Across writing systems, bytes predict tokens better than characters do.
+"""
 MAX_ITEMS = 50
 _ENVELOPE_BYTES = 500
 
@@ -24,7 +27,7 @@ class Excerpt(BaseModel, from_attributes=True):
     truncated: str | None = Field(None, exclude_if=lambda note: note is None)
 
     def cut(self, length: int, start: int, sizes: dict[str, int]) -> Self:
-        """Return it with `length` characters of text, and without the fields whose `sizes` are above that."""
+        """Return a copy with `length` characters of text from `start`, and without fields whose `sizes` exceed it."""
         dropped = {name: type(self).model_fields[name].default for name, size in sizes.items() if size > length}
         notes = [f"{name} is too long to show" for name in dropped]
         if (end := start + length) < len(self.text):
@@ -36,7 +39,7 @@ E = TypeVar("E", bound=Excerpt)
 
 
 def fit_results(kind: type[E], sources: Iterable[object], start: int = 0) -> list[E]:
-    """Return all that was found within `MAX_BYTES`. The longest are cut to one length, so short ones stay whole."""
+    """Convert sources to excerpts that fit in `MAX_BYTES` together. Only the longest are cut, to a common length."""
     excerpts = [kind.model_validate(source) for source in sources]
     sizes = [
         {name: len(to_json(value)) for name, value in excerpt if name in {"key", "metadata"}} for excerpt in excerpts

@@ -1,10 +1,10 @@
 """`/mcp`: the tools over streamable HTTP, for all revisions of the protocol.
 
 1. There are no sessions, so any gateway can answer a request, even after a restart.
-2. Credentials, rights and rate limits are the same as on other routes. A person's credential means its own user. With a
-   program's, the URL names the user, as in `/mcp?user=ann`, so the person who configures the connection decides, not
-   the model.
-3. The tools call the use cases of the native routes, so they do the same and refuse the same.
+2. Credentials, rights and rate limits are the same as on other routes. A person's credential implies its own user. With
+   a program's credential, the URL names the user, as in `/mcp?user=ann`. So whoever configures the connection chooses
+   the user, and the model cannot.
+3. The tools call the same use cases as the native routes, with the same results and errors.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class _Owner(RequestModel):
 
 
 async def answer_message(call: Call) -> Response:
-    """Answer a message of the protocol."""
+    """Handle one MCP message for the user and the agent that the URL or the credential names."""
     _check_origin(call)
     query = parsing.query(call.request)
     user = parsing.get_only_value(query, "user")
@@ -67,7 +67,7 @@ async def answer_message(call: Call) -> Response:
     if retire not in {None, "true", "false"}:
         raise Problem(Reason.INVALID, "retire: must be true or false")
     try:
-        server = await asyncio.to_thread(_create_server, retire=retire == "true")  # the first call imports much
+        server = await asyncio.to_thread(_create_server, retire=retire == "true")  # the first import is slow
     except ModuleNotFoundError:
         raise Problem(Failure.AWAY, "this server has no MCP: pip install '.[mcp]' in its checkout") from None
     from mnemolog.gateway.mcp.tools import Connection
@@ -76,7 +76,7 @@ async def answer_message(call: Call) -> Response:
     fixed_headers = _REQUIRED_HEADERS | {
         b"content-length": b"%d" % len(body),
         b"content-encoding": b"identity",
-    }  # it is decoded by now
+    }  # the body is already decompressed
     headers = [(name, value.strip()) for name, value in call.request.scope["headers"] if name not in fixed_headers]
     scope = {
         **call.request.scope,
@@ -87,7 +87,7 @@ async def answer_message(call: Call) -> Response:
 
 
 def _check_origin(call: Call) -> None:
-    """Refuse the pages of other sites, as the protocol demands. Programs send no `Origin`."""
+    """Raise Problem for an `Origin` that is not allowed, as the protocol requires. Programs send no `Origin`."""
     origin, host = (call.request.headers.get(name, "").lower() for name in ("origin", "host"))
     allowed = {f"http://{host}", f"https://{host}", *call.gateway.settings.mcp_origins}
     # Without authentication the origin is the only guard, so `*` does not count then.
@@ -113,10 +113,10 @@ def _find_connection(context: ToolContext[Any, Request]) -> Connection:
 
 
 async def _run_protocol(server: MCPServer[Any], scope: Scope, body: bytes) -> Response:
-    """Return the answer of the protocol's library: a JSON object, or an empty body for a notification."""
+    """Pass a request to the MCP library, and return its response: JSON, or an empty body for a notification."""
     from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
-    # Its public app needs a lifespan, which a mounted app does not get. So each request has a manager of its own.
+    # The library's own app needs a lifespan, which a mounted app does not get. So each request has its own manager.
     manager = StreamableHTTPSessionManager(
         server.session_manager.app,
         json_response=True,

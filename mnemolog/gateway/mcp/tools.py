@@ -1,9 +1,9 @@
 """The MCP tools for agents.
 
-1. The user and the agent are set by the `Connection`, never by an argument. So a text that a model has read
-   cannot make it reach another person's memories.
+1. The user and the agent are set by the `Connection`, never by an argument. So a prompt injection cannot reach another
+   person's memories.
 2. The ids of other people's or agents' memories are treated as unknown.
-3. A refusal is returned as a result that the model can read.
+3. An error is returned as a result that the model can read.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class MemoryCalls(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """The connected caller: whose memories (None: the credential's own user), and which agent's."""
+    """An MCP connection: the client that runs calls, the user (None for the credential's own), and the agent."""
 
     memory: MemoryCalls
     user: str | None
@@ -83,7 +83,7 @@ class Connection:
 
     async def require_own(self, identifier: str) -> None:
         """Raise ToolError if a memory does not belong to this caller."""
-        if self.user is None:  # Only a person's token may name nobody. This read refuses a program's.
+        if self.user is None:  # Only a person's token may omit the user. This read fails for a program's.
             await self.send(requests.messages(self.agent, self.owner, last=1))
         if identifier.strip():
             entry = await self.send(requests.get(identifier))
@@ -94,7 +94,7 @@ class Connection:
 
 
 def _default_if_empty(default: object) -> BeforeValidator:
-    """Clients and models send null, "" or 0 for an argument that they mean to leave out."""
+    """Return a validator that maps null, "" and 0 to `default`: clients and models send them for omitted arguments."""
     return BeforeValidator(lambda value: default if value in (None, "", 0) else value)
 
 
@@ -106,7 +106,7 @@ def _drop_default(schema: dict[str, Any]) -> None:
     schema.pop("default", None)
 
 
-# Each has one plain type in its schema: Gemini refuses a request with `anyOf` and no `type`.
+# Each argument has one plain type in its schema, because Gemini rejects a request with `anyOf` and no `type`.
 Text = Annotated[str, Field(min_length=1, description="One fact, in a sentence that makes sense by itself")]
 Key = Annotated[
     str, _default_if_empty(""), Field(description="Your own name for it; a memory of the same key is replaced")
@@ -128,7 +128,10 @@ Limit = Annotated[int, Field(ge=1, le=MAX_ITEMS)]
 
 
 def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bool = False) -> MCPServer[Any]:
-    """Return a server with the tools. `find_caller` returns the connected caller; `retire` is instead of erasing."""
+    """Return an MCP server with the tools.
+
+    `find_caller` returns a call's connection. With `retire`, `delete_memory` retires instead of erasing.
+    """
     with _keep_logging():
         mcp_server = CarefulServer(
             "mnemolog", title="Memory", instructions=_INSTRUCTIONS, version=read_version(), subscriptions=False
@@ -155,7 +158,7 @@ def server(find_caller: Callable[[Context[Any, Any]], Connection], *, retire: bo
             recalled = Recalled(text=(await caller.send(recall.get_context(query, budget=budget, **caller.owner))).text)
             if len(recalled.model_dump_json(indent=2).encode()) <= MAX_BYTES:
                 return recalled
-            budget //= 2  # A cut could part an outdated line from its correction.
+            budget //= 2  # Truncating could separate an outdated line from its correction.
 
     @mcp_server.tool(title="Search memories", annotations=_READS)
     async def search_memories(

@@ -31,7 +31,7 @@ _WAIT = re.compile(r'(?:^|[,;\s])wait(?:\s*=\s*"?([0-9]{1,6})"?)?\s*(?=$|[,;])',
 
 
 class Receipt(TypedDict):
-    """Where the command of an event lies in the log; with its `outcome`, as on its topic, if that is known."""
+    """The position of an event's command in the log, and its `outcome`, as on the outcome topic, if known."""
 
     id: str
     command: str
@@ -97,7 +97,7 @@ async def _parse_documents(call: Call, *, batch: bool) -> Sequence[Any]:
 
 
 def _parse_preferred_wait(call: Call) -> float:
-    """Return the seconds to wait for outcomes: as `Prefer` says (RFC 7240 §4.3), up to the write wait; 0 without it."""
+    """Return the seconds to wait for outcomes: from `Prefer` (RFC 7240 §4.3), at most `write_wait`, or else 0."""
     match = _WAIT.search(",".join(call.request.headers.getlist("prefer")))
     if match is None:
         return 0.0

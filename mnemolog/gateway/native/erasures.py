@@ -38,7 +38,7 @@ async def preview_erasure(call: Call) -> Response:
 
 
 async def erase(call: Call) -> Response:
-    """Hide data at once and erase it, now or in steps."""
+    """Hide data immediately, for the eraser to remove. A tenant's erasure may need several calls."""
     request = take(ERASURE, await parsing.parse_body(call))
     erasure = await call.services.erasures.erase(call.context, request, seconds=_TENANT_SECONDS)
     return answer(erasure.model_dump(by_alias=True, exclude_unset=True), 202)

@@ -94,7 +94,7 @@ def make_operation(name: str, route: Route) -> Operation:
 
 
 def _simplify_schema(schema: Schema) -> Schema:
-    """Return the schema of a field in a query, where there is no null, and a number is text already."""
+    """Reduce a field's schema for use in a query: drop nulls, and keep only the first alternative of `anyOf`."""
     rest = {key: value for key, value in schema.items() if key != "anyOf" and value is not None}
     return _simplify_schema(schema["anyOf"][0]) | rest if "anyOf" in schema else rest
 
@@ -109,7 +109,7 @@ def _make_parameter(name: str, schema: Schema, *, required: bool) -> Parameter:
 
 
 def _parse_value(query: dict[str, list[str]], name: str, schema: Schema) -> Any:
-    """Return the value of a query parameter as JSON would have it. Raises ServiceError."""
+    """Parse a query parameter into the JSON type of its schema. Raises ServiceError."""
     text = parsing.get_only_value(query, name) or ""
     kind = schema.get("type")
     if kind == "integer" and "minimum" in schema:

@@ -1,10 +1,10 @@
-"""The answers that come in parts, for clients that accept their media type.
+"""Streaming responses, for clients that accept their media type.
 
 1. `application/x-ndjson`: lines `{"progress": …}` while the client waits. The last line is `{"result": …}`, or
-   `{"error": …}` if the call is refused.
+   `{"error": …}` if the call fails.
 2. `text/event-stream`: the changes as server-sent events. Each id is a cursor: after a lost connection, the client
-   sends the last one in `Last-Event-ID`, as browsers do by themselves, and misses nothing. The response ends after a
-   minute, and the client reconnects. It ends at once if the credential is revoked.
+   sends the last id in `Last-Event-ID`, as browsers do automatically, and misses nothing. The response ends after a
+   minute, and the client reconnects. It ends early if the credential is revoked.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _KEEP_ALIVE_SECONDS = 15.0
 
 
 async def _answer_with_progress(call: Call, operation: str, arguments: Mapping[str, Any]) -> Response:
-    parse_request(find_signature(operation).request, arguments)  # A mistake still gets its own status.
+    parse_request(find_signature(operation).request, arguments)  # Validate first, to send the right status.
     return StreamingResponse(_stream_progress(call, operation, arguments), media_type=PROGRESS)
 
 
@@ -45,7 +45,7 @@ async def _stream_progress(call: Call, operation: str, arguments: Mapping[str, A
     reports = asyncio.Queue[Json | None]()
 
     def report_progress(step: str, completed: int, total: int) -> None:
-        if step != "embedding" and total:  # The number of facts would reveal other tenants'.
+        if step != "embedding" and total:  # A count of facts would reveal other tenants' activity.
             completed = 100 * completed // total
             total = 100
         # Progress may be reported from any thread, and the queue is not thread-safe.
@@ -64,7 +64,7 @@ async def _stream_progress(call: Call, operation: str, arguments: Mapping[str, A
         except ServiceError as error:
             yield canonical_json.dumps({"error": {"code": str(STATUS[error.reason]), "message": error.detail}}) + b"\n"
     finally:
-        # If the client has gone, nobody waits for the result any more.
+        # If the client has disconnected, the result is no longer needed.
         task.cancel()
 
 
@@ -106,4 +106,4 @@ STREAMS: Mapping[str, Callable[[Call, str, Mapping[str, Any]], Awaitable[Respons
     PROGRESS: _answer_with_progress,
     EVENTS: _answer_with_events,
 }
-"""By media type, the function that answers the call of a use case with its arguments."""
+"""The streaming handler for each media type."""

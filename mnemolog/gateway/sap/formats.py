@@ -46,6 +46,6 @@ Messages = TypedDict("Messages", {"@odata.count": NotRequired[int], "value": lis
 
 
 class Error(TypedDict):
-    """A refusal, with the status as its `code`, and a `message`."""
+    """An error, with the status as its `code`, and a `message`."""
 
     error: dict[str, Any]

@@ -40,7 +40,7 @@ class FilterToken(NamedTuple):
 
 
 def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]) -> Slice:
-    """Read the query options of a list. Raises Problem."""
+    """Parse the query options of a list. Raises ServiceError if one is invalid or unsupported."""
     for name, values in parameters.items():
         if name.startswith("$") and name not in _OPTIONS:
             message = f"this query option is not supported; use {', '.join(_OPTIONS)}"
@@ -59,7 +59,7 @@ def parse_listing(parameters: Mapping[str, list[str]], fields: Mapping[str, str]
 
 
 def parse_filter(text: str, fields: Mapping[str, str]) -> Filter | None:
-    """Parse a filter. `fields` maps names in JSON to names in rows. Raises Problem."""
+    """Parse a filter; None if no row can match. `fields` maps JSON names to row names. Raises ServiceError."""
     tokens = list(_tokenize(text))
     equal: dict[str, Any] = {}
     contains: list[Match] = []
