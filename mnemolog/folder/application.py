@@ -54,17 +54,17 @@ if TYPE_CHECKING:
 
 
 class EmbeddedApplication:
-    """The parts, started and stopped by `with`. Within it, `services` and `app` answer."""
+    """The parts of an embedded deployment. `with` starts and stops them; `services` and `app` work inside the block."""
 
     def __init__(self, settings: Settings, folder: FolderFiles, signatory: Signatory) -> None:
         """Open the folder. Raises Unavailable or Corrupt.
 
-        A command names no `model`. Then only the log runs: nothing is indexed, checked, or deleted by its age.
+        For a CLI command, `settings.model` is empty. Then only the log runs, without indexing, self-check or retention.
         """
         self.settings = settings = apply_kept(settings)
-        """With the values that the folder keeps now."""
+        """The given settings, with the values that are stored in the folder applied."""
         self._watch = watch = Instrumentation(create_tracing("embedded"))
-        # Also if the usage log is off here, because a guest may ask for its own reads to be recorded.
+        # Created even if the usage log is off here, because a guest may ask for its own reads to be recorded.
         recorder = Recorder(
             now, secrets.token_bytes, counts=settings.usage != "off", queries=settings.usage == "queries"
         )
@@ -163,12 +163,12 @@ class EmbeddedApplication:
         return HostedThread("mnemolog-retention", loop)
 
     def _stop_retention(self) -> None:
-        """Stop the thread that runs now: new settings replace it."""
+        """Stop the current retention thread. It is looked up late, because a change of settings replaces it."""
         if self._retention is not None:
             self._retention.stop()
 
     def apply_kept_settings(self) -> None:
-        """Go on under the settings that the folder keeps now. Raises Corrupt, Unavailable."""
+        """Reload the folder's stored settings; apply changes to the log and retention. Raises Corrupt, Unavailable."""
         settings = apply_kept(self.settings)
         if settings == self.settings:
             return
@@ -206,7 +206,7 @@ class EmbeddedApplication:
             self._recorder.mark_written()
 
     def on_failure(self, end: Callable[[], None]) -> None:
-        """Set what to call if a part fails: the others cannot continue without it."""
+        """Set the callback for the failure of any part. The other parts cannot continue without the failed part."""
         for part in self._parts:
             part.on_failure = end
 
@@ -216,14 +216,14 @@ class EmbeddedApplication:
         return any(part.failed is not None for part in self._parts)
 
     def finish_erasures(self, *, indexing: bool = True) -> None:
-        """Block until no file has a trace of what was erased, or say on stderr why not. Any thread may call it."""
+        """Block until erased data is gone from all files, or print the obstacle to stderr. Thread-safe."""
         if self.failed or self.core.trouble or self.interrupted:
             return
         with report_failure(self._folder):
             self.purge_erased(indexing=indexing)
 
     def purge_erased(self, *, indexing: bool = True) -> None:
-        """Do the same, but raise what prevents it: a guest does not see this process's stderr."""
+        """Like `finish_erasures`, but raise on failure, because a guest does not see this process's stderr."""
         if trouble := self.core.trouble:
             raise Unavailable(trouble)
         run_blocking(self._people.resume_erasures())
@@ -231,7 +231,7 @@ class EmbeddedApplication:
         run_blocking(scrub_vectors(self._folder, end, self.index.loading if indexing else None))
 
     def __enter__(self) -> Self:
-        """Start all parts, and wait until everything in the log is decided. Raises what prevents it."""
+        """Start all parts, and wait until every command in the log is decided. Startup errors propagate."""
         with ExitStack() as stack:  # stops all parts in reverse order, even after another interrupt
             stack.callback(self._watch.tracing.close)
             stack.callback(self.core.stop)
@@ -245,7 +245,7 @@ class EmbeddedApplication:
                 stack.callback(stop)
             stack.callback(self._stop_retention)
             self.core.start()
-            with report_failure(self._folder):  # before any call, so that none sees or changes what is to be erased
+            with report_failure(self._folder):  # first, so that no call sees or changes data that awaits erasure
                 run_blocking(self._people.resume_erasures())
             last_work.callback(self.finish_erasures, indexing=False)
             if self.settings.model:

@@ -1,10 +1,10 @@
-"""Copy a data folder while its server runs.
+"""Back up a data folder while its server runs.
 
-1. A backup has the state of one moment: its pages are copied within one read transaction. Writers continue meanwhile.
-2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, the settings that the folder keeps, and a
-   manifest. The manifest is written last, so a folder without one is incomplete.
-3. It contains no search index, which can be made from the log, and no keys. So a person who reads a backup cannot sign
-   access tokens or heads.
+1. A backup is a consistent snapshot: its pages are copied within one read transaction. Writers continue meanwhile.
+2. It is a folder, or a `.tar` file, with `mnemolog.db`, the list of erasures, the folder's stored settings, and a
+   manifest. The manifest is written last, so a folder without a manifest is incomplete.
+3. It contains no search index, which can be rebuilt from the log, and no keys. So a person who reads a backup cannot
+   sign access tokens or heads.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def create_backup(settings: Settings, target: Path, on_written: Callable[[], Non
 
 
 def _move_into_place(work: Path, target: Path) -> None:
-    """Move a finished backup to its place in one step."""
+    """Move a finished backup to `target` atomically, packing it first if `target` is a tar file."""
     if target.suffix != TAR:
         with suppress(FileNotFoundError):
             target.rmdir()  # Windows does not replace an empty folder
@@ -104,7 +104,7 @@ def _move_into_place(work: Path, target: Path) -> None:
 
 
 def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) -> tuple[BackupManifest, int, str]:
-    """Fill a folder. Return the manifest, the length of the list, and what is inconsistent in the log, if anything."""
+    """Write a backup into `folder`. Return the manifest, the number of erasures, and the log's inconsistency or ""."""
     database = folder / DATABASE
     created = _copy(source, database, on_progress)
     with suppress(FileNotFoundError):
@@ -124,7 +124,7 @@ def _write_backup(source: FolderFiles, folder: Path, on_progress: OnProgress) ->
 
 
 async def _find_inconsistency(log: Facts, on_progress: OnProgress) -> str:
-    """Check the hash chains, since SQLite's own check does not notice a changed byte in a fact."""
+    """Return the error in the log's hash chains, or "". SQLite's own check misses a changed byte in a fact."""
     try:
         await verify_extent(log, 1, on_progress)
     except Corrupt as error:
@@ -133,10 +133,10 @@ async def _find_inconsistency(log: Facts, on_progress: OnProgress) -> str:
 
 
 def _copy(source: FolderFiles, target: Path, on_progress: OnProgress) -> str:
-    """Copy the database as it is at one moment, and return the time. Raises Corrupt if the copy is damaged."""
+    """Copy a snapshot of the database, and return its timestamp. Raises Corrupt if the copy is damaged."""
     with closing(source.connection()) as database, closing(sqlite3.connect(target)) as copy:
         database.execute("BEGIN")
-        database.execute("SELECT count(*) FROM sqlite_master").fetchone()  # the first read fixes the moment
+        database.execute("SELECT count(*) FROM sqlite_master").fetchone()  # the first read starts the snapshot
         created = to_text(now())
 
         def step(_: int, pages_left: int, page_count: int) -> None:

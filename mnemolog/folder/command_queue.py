@@ -28,7 +28,7 @@ class CommandQueue:
         self._require_running = require_running
 
     async def submit(self, envelope: Envelope) -> Outcome:
-        """Publish a command and return its outcome once reads show it."""
+        """Publish a command and return its outcome once the views include it. Raises Unavailable on a timeout."""
         command = self._prepare(envelope)
         self._inbox.put(command)
         try:
@@ -39,9 +39,10 @@ class CommandQueue:
             raise Unavailable(message) from None
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        """Publish a worker's proposals; return their outcomes in order, once reads show them.
+        """Publish a worker's proposals; return their outcomes in order, once the views include them.
 
-        Users' commands go first. Each round takes only a few proposals, so that new commands do not wait long.
+        Users' commands go first. Each round takes only a few proposals, so that new commands do not wait long. Raises
+        Unavailable on a timeout.
         """
         commands = [self._prepare(envelope) for envelope in envelopes]
         self._inbox.propose(commands)
@@ -73,7 +74,7 @@ class CommandQueue:
                     command.outcome.exception()  # marks it as retrieved, or asyncio logs a warning
 
     async def decide_records(self, records: Sequence[CommandRecord]) -> Sequence[Outcome]:
-        """Append encoded commands, and return their outcomes however long that takes. Raises Unavailable."""
+        """Append encoded commands, and wait for their outcomes without a timeout. Raises Unavailable."""
         self._require_running()
         loop = asyncio.get_running_loop()
         commands = [PendingCommand(record, loop, None, loop.create_future()) for record in records]

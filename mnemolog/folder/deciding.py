@@ -1,4 +1,4 @@
-"""Decide all commands of a folder that has no holder: one that is being restored, imported or repaired."""
+"""Decide all commands of a folder that has no holder, during a restore, an import or a repair."""
 
 from __future__ import annotations
 

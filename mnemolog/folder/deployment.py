@@ -38,7 +38,7 @@ class FolderDeployment:
     partitions = 1
 
     def __init__(self, settings: Settings, held: FolderFiles | None = None) -> None:
-        """A holder passes the folder as it has opened it, so that no usage is written beside a deleted log."""
+        """A holder passes its open folder as `held`, so that no usage is written beside a deleted log."""
         self._settings = settings
         self._held = held
 
@@ -63,7 +63,7 @@ class FolderDeployment:
 
     @asynccontextmanager
     async def import_log(self) -> AsyncIterator[Log]:
-        """Open the log, created if necessary, with the lock that a server would need."""
+        """Open or create the log under the sequencing lock, so that no server can run meanwhile."""
         folder = FolderFiles(self._settings.data)
         with SequencingLock(folder):
             log = folder.log()
@@ -98,11 +98,11 @@ class FolderDeployment:
 
     @property
     def indexed_kinds(self) -> Collection[PointKind]:
-        """The vectors of messages are in their rows, and not in the index."""
+        """The kinds of vectors in the index: only memories. The vectors of messages are stored in their rows."""
         return ["memory"]
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
-        """Return the index, and those that migrations have made beside it."""
+        """Return an opener for the vector index, and for each pending index of a migration."""
         from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
         from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
@@ -146,7 +146,7 @@ class FolderDeployment:
             return [next_offset(database, "commands")]
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
-        """Return what log, commands and files have of an erasure."""
+        """Return the remains of an erasure in the log, the commands and the files."""
         return await asyncio.to_thread(find_remains, self._settings, found, commands)
 
     async def find_unpurged(self) -> Sequence[NotPurged]:
@@ -165,7 +165,7 @@ class FolderDeployment:
             await log.close()
 
     async def rebuild_views(self, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
-        """Replace the views. No server may run. Unless `accept`, an inconsistent log is refused. Raises Corrupt."""
+        """Rebuild the views from the log. No server may run. An inconsistent log raises Corrupt, unless `accept`."""
         del jobs
         folder = require_folder(self._settings)
         with SequencingLock(folder):
@@ -176,7 +176,7 @@ class FolderDeployment:
         return 0
 
     async def _require_consistent_log(self, bar: ProgressBar) -> None:
-        """The views may have the only intact copy of what a damaged log has lost."""
+        """Raise Corrupt if the log is inconsistent: the views may have the only intact copy of the lost data."""
         async with self.log() as log:
             differences = Differences()
             await continue_check(log, ChainCheck(0, 1, differences), bar.update)

@@ -1,4 +1,4 @@
-"""What a data folder still has of an erasure, why, and until when."""
+"""Report which erased data is still in a data folder, why, and until when."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SELECT id, headers FROM commands WHERE key IN (SELECT CAST(value AS TEXT) FROM j
 
 
 def find_remains(settings: Settings, footprint: Footprint, commands: int | None) -> Sequence[Remainder]:
-    """Return what log, commands and files have."""
+    """Return the remains of an erasure in the log, the commands and the files. Counts `commands` if that is None."""
     folder = require_folder(settings)
     with closing(folder.connection()) as database:
         commands = _count_commands(database, footprint) if commands is None else commands
@@ -44,7 +44,7 @@ def find_remains(settings: Settings, footprint: Footprint, commands: int | None)
 
 
 def _count_commands(database: sqlite3.Connection, footprint: Footprint) -> int:
-    """Count the commands in an erasure's slots that have a text or a name, but no fact. Earlier versions kept such."""
+    """Count the commands in an erasure's slots that have a text or a name, but no fact, as earlier releases left."""
     slots = canonical_json.text(sorted(range(SLOTS) if footprint.slots is None else footprint.slots))
     rows = database.execute(_WITH_CONTENT, (slots, footprint.time))
     factless = [

@@ -1,9 +1,9 @@
-"""The first API token, which `mnemolog serve` prints, and the server's address, which it leaves in the data folder.
+"""The first API token, which `mnemolog serve` prints, and the server's address, which it stores in the data folder.
 
-1. If the log is empty, an API token is created and printed once. The same is done on a folder that only programs have
-   written to, as `Memory` does without a server. It is not done if users can log in otherwise.
-2. While the server runs, its address is in a file of the data folder, so that other commands can print it. The file is
-   locked; without the lock, it was left by a killed server and is ignored.
+1. If the log is empty, an API token is created and printed once. The same happens on a folder that only programs have
+   written to, as `Memory` does without a server. No token is created if users can log in another way.
+2. While the server runs, its address is in a locked file of the data folder, so that other commands can print it. An
+   unlocked file was left by a killed server, and is ignored.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ async def lacks_credentials(
         return False
     log = folder.log()
     try:
-        if await log.stream(name_singleton(tenant, "access")):  # there was one, and somebody revoked it
+        if await log.stream(name_singleton(tenant, "access")):  # a credential existed, and was revoked
             return False
     finally:
         await log.close()
@@ -117,7 +117,7 @@ def _uses_powershell() -> bool:
 
 def _format_first_program() -> str:
     """Return a shell command for the first program, with the Python that has this package installed."""
-    if _uses_powershell():  # Its version 5 drops double quotes within an argument.
+    if _uses_powershell():  # PowerShell 5 drops double quotes within an argument.
         quoted_python, program = sys.executable.replace("'", "''"), _PROGRAM.replace('"', "'")
         return f"& '{quoted_python}' -c \"{program}\""
     python = Path(sys.executable)

@@ -1,4 +1,4 @@
-"""Takes the place of `LogLoop` for a closed folder on a full or read-only disk. It reads, and refuses every write."""
+"""A read-only substitute for `LogLoop`, for a closed folder on a full or read-only disk. It rejects every write."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class FrozenLog:
     failed: BaseException | None = None
 
     def __init__(self, folder: FolderFiles) -> None:
-        """Raises Unavailable if the views would have to be made anew."""
+        """Open the views. Raises Unavailable if they need a rebuild."""
         run_blocking(renew_views(folder))
         self.store = SqliteStore(folder.connection)
         self.commands = CommandQueue(PendingQueue(), encode_command, 0, refuse_write)

@@ -1,4 +1,4 @@
-"""What the log's thread does between rounds: save the state, delete old commands, and scrub erased data."""
+"""Maintenance on the log's thread between rounds: save the state, expire old commands, and scrub erased data."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from mnemolog.server.data_folder import FolderFiles
 from mnemolog.workers.log.sqlite import SqliteLog
 
 _FLUSH_SECONDS = 5.0
-"""After so long, even a busy server removes the remains of erased data from the write-ahead log."""
+"""The interval at which even a busy server removes the remains of erased data from the write-ahead log."""
 _TIDY_SECONDS = 60.0
 _EXPIRY_STEP_SECONDS = 0.01
-"""How long old commands are deleted at a time, while writes wait."""
+"""The time slice for deleting old commands, during which writes wait."""
 _OUTCOME_DAYS = 1
 
 
@@ -40,7 +40,7 @@ class Housekeeping:
         """Without `upkeep`, old commands stay, and the file is only rewritten on request."""
         self.command_days = command_days
         self.unscrubbed_since: int | None = now()
-        """The time of the oldest erasure in the write-ahead log. At the start, a killed process may have left one."""
+        """The timestamp of the oldest erasure in the write-ahead log. Set at startup, as a crash may have left one."""
         self._folder = folder
         self._log = log
         self._pipeline = pipeline
@@ -66,7 +66,7 @@ class Housekeeping:
         self.unscrubbed_since = self.unscrubbed_since or now()
 
     async def step(self, *, busy: bool) -> None:
-        """Do what is due. While the log is `busy`, most of it waits."""
+        """Run the maintenance that is due. While the log is `busy`, flush and tidy at most every five seconds."""
         if not busy or time.monotonic() - self._flushed_at > _FLUSH_SECONDS:
             await self._flush()
             if self._is_tidying_due():
@@ -94,13 +94,13 @@ class Housekeeping:
             await self._rewrite.step()
 
     def request_scrub(self) -> Future[int]:
-        """Return a future for the end of the facts, set once the database has no trace of what was erased."""
+        """Return a future for the log's end offset, resolved once erased data is gone from the database."""
         request: Future[int] = Future()
         self._scrub_requests.append(request)
         return request
 
     async def scrub(self) -> None:
-        """Answer the requests. The eraser must be done."""
+        """Scrub the database, and resolve the futures of `request_scrub`. The eraser must have finished."""
         self._pipeline.sequencer.save()
         while self._scrub_requests:
             request = self._scrub_requests.popleft()

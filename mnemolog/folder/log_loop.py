@@ -1,14 +1,14 @@
 """The thread that writes a data folder's log.
 
-Each round takes all commands that have arrived since the last one (group commit):
+Each round takes all commands that have arrived since the previous round (group commit):
 
 1. append them to the log;
 2. decide them, commit the facts durably, update the views and answer the callers (`Pipeline`);
 3. let the eraser propose its next step;
-4. do what else is due (`Housekeeping`).
+4. run the maintenance that is due (`Housekeeping`).
 
-If the disk fails, only the round ends: callers get an error, and the state is rebuilt from the facts. If the log
-contradicts itself, or the folder's files are removed, the thread ends.
+A disk error aborts only the round: callers get an error, and the state is rebuilt from the facts. If the log is
+inconsistent, or the folder's files are removed, the thread exits.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _log = logging.getLogger("mnemolog.runtime.embedded.log_loop")
 _ERASING_WAIT_SECONDS = 0.001
 _WAIT_SECONDS = 0.05
 _RESTING_WAIT_SECONDS = 0.5
-"""How often an idle loop checks the file. The command line of earlier releases appends to it without waking us."""
+"""The poll interval of an idle loop. The CLI of earlier releases appends to the file without waking this thread."""
 _DISK_RETRY_SECONDS = 1.0
 _CACHED_KINDS = ("token", "client")
 _STOPPED = "the server has stopped on an error of its log"
@@ -77,8 +77,8 @@ class LogLoop:
     ) -> None:
         """Open the folder. The caller must hold its sequencing lock. `recorder` is told which counts to delete.
 
-        `encode` also signs commands. Given a time, `night` returns the last night before it: work that blocks writes
-        for long is done at night. Without `upkeep`, as for a command, old commands stay, there is no nightly
+        `encode` also signs commands. `night` maps a timestamp to the last nightly run before it: work that blocks
+        writes for long is done at night. Without `upkeep`, as for a CLI command, old commands stay, there is no nightly
         work, and the eraser waits for the first write.
         """
         run_blocking(renew_views(folder))
@@ -116,7 +116,7 @@ class LogLoop:
     # ---- for other threads -------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the loop, and wait until everything in the log is decided and projected. Raises what prevents it."""
+        """Start the loop, and wait until the whole log is decided and projected. Startup errors propagate."""
         self._thread.start()
         self._started.wait()
         if self.failed is not None:
@@ -132,14 +132,14 @@ class LogLoop:
             run_blocking(self.store.close())  # only now, because other threads read it until they are stopped
 
     def change_policy(self, rules: Rules, command_days: int) -> None:
-        """Decide later commands under other rules, and keep commands for another time."""
+        """Set the rules for later commands, and the number of days for which commands are retained."""
         self._pipeline.sequencer.change_rules(rules)
         self._housekeeping.command_days = command_days
 
     def finish_erasures(self) -> int:
-        """Block until the eraser is done and the database has no trace of what it took. Raises Unavailable.
+        """Block until the eraser is done and erased data is gone from the database; return the log's end offset.
 
-        Returns the end of the facts at that moment.
+        Raises Unavailable.
         """
         request = self._housekeeping.request_scrub()
         self._inbox.wake()
@@ -154,7 +154,7 @@ class LogLoop:
 
     @property
     def trouble(self) -> str:
-        """Why writes are refused; empty if they are not."""
+        """The reason why writes are rejected; empty while they are accepted."""
         if self.failed is not None:
             return "stopped on an error"
         if self._folder.is_removed():
@@ -209,7 +209,7 @@ class LogLoop:
         await self._close()
 
     async def _work_or_rest(self, arrived: Sequence[PendingCommand]) -> bool:
-        """Run a round if there is anything to do; return whether there was nothing."""
+        """Run a round if there is work; return True if the loop was idle."""
         needed = bool(arrived) or self._pipeline.may_have_work() or self._housekeeping.has_work
         if not self._runs_eraser and (arrived or self._housekeeping.has_scrub_requests):
             self._runs_eraser = needed = True
@@ -246,7 +246,7 @@ class LogLoop:
             self._housekeeping.note_erasure()
 
     async def _step_eraser(self) -> None:
-        """Erase in large steps if somebody waits for it, and in small ones while users write."""
+        """Propose the next batch of erasures: a large batch if a caller waits for it, a small one while users write."""
         if self._runs_eraser:
             unhurried = BESIDE if self._inbox.users_write else FACTS
             most_facts = ERASE_LIMIT if self._housekeeping.has_scrub_requests else unhurried
@@ -257,7 +257,7 @@ class LogLoop:
         await self._step_eraser()
 
     async def _wait_for_disk(self, error: Exception, arrived: Sequence[PendingCommand]) -> None:
-        """Tell all callers what is wrong with the disk, then start again from the facts."""
+        """Fail all waiting callers with the disk error, then retry recovery every second until it works or we stop."""
         _log.error("%s: %s", UNWRITABLE, error)
         reason = f"{UNWRITABLE} ({error}); the command may not have been kept, send it again"
         self._is_disk_failing = True
@@ -294,7 +294,7 @@ class LogLoop:
         await self._log.close()
 
     async def _abandon(self) -> None:
-        """Close the files after a failure, so that the next opening in this process does not share stale ones."""
+        """Close the files after a failure, so that reopening the folder in this process shares no stale handles."""
         with suppress(sqlite3.Error, OSError):
             if self._folder.has_lost_only_log():
                 await self._log.checkpoint()  # the acknowledged writes are still readable through our descriptor

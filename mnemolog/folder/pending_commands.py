@@ -24,11 +24,11 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord
 
 Settled = tuple[asyncio.AbstractEventLoop, "asyncio.Future[Any]", object]
-"""A future, its event loop, and its result. If that is Unavailable, it is raised there."""
+"""An event loop, a future on it, and the future's result. An Unavailable is set as the exception instead."""
 
 
 class PendingCommand(NamedTuple):
-    """A command, and the futures of those who wait for its offset and its outcome."""
+    """A command, with the futures for its offset and its outcome."""
 
     record: CommandRecord
     loop: asyncio.AbstractEventLoop
@@ -69,7 +69,7 @@ def _resolve_futures(settlements: Iterable[Settled]) -> None:
 
 
 class PendingCallers:
-    """The callers whose commands are in the log, until they have their outcomes."""
+    """The callers whose commands are in the log and have no outcome yet."""
 
     def __init__(self) -> None:
         """Nobody waits yet."""
@@ -104,14 +104,14 @@ class PendingCallers:
 
 _BATCH_COMMANDS = 500
 _PROPOSALS_ALONE, BESIDE = 50, 3
-"""Proposals in a round: without and with users who write. With 15 instead of 3, users waited three times as long."""
+"""Proposals per round, without and with active writers. With 15 instead of 3, users waited three times as long."""
 _WRITING_SECONDS = 1.0
 """Seconds after a user's last command during which users count as writing."""
 _CROWD_COMMANDS, _PAUSE_SECONDS = 4, 0.001
 
 
 class PendingQueue:
-    """Any thread may add commands; only one takes them out."""
+    """The queue of commands and proposals for the log's thread: many producers, one consumer."""
 
     def __init__(self) -> None:
         """Start empty."""
@@ -139,7 +139,7 @@ class PendingQueue:
         return time.monotonic() - self._last_write_at < _WRITING_SECONDS
 
     def take(self, seconds: float) -> list[PendingCommand]:
-        """Wait up to `seconds` for a command, then return all that are there, and some proposals."""
+        """Wait up to `seconds` for a command, then return a batch of the queued commands and some proposals."""
         batch: list[PendingCommand] = []
         with suppress(queue.Empty):
             if not self._proposals:
@@ -161,7 +161,7 @@ class PendingQueue:
             time.sleep(_PAUSE_SECONDS)
 
     def take_all(self) -> Iterator[PendingCommand]:
-        """Take out all proposals, while other threads may add more."""
+        """Remove and yield all proposals, while other threads may add more. Users' commands stay queued."""
         while self._proposals:
             yield self._proposals.popleft()
 

@@ -41,7 +41,7 @@ class Pipeline:
         recorder: Recorder | None,
         on_decided: Callable[[Transaction], None],
     ) -> None:
-        """`recorder` is told which counts to delete. `on_decided` gets each transaction once reads show it."""
+        """`recorder` is told which counts to delete. `on_decided` gets each transaction once the views include it."""
         self.sequencing = PartitionHealth(0)
         self.projecting = PartitionHealth(0)
         self.projected = Watermark()
@@ -67,11 +67,11 @@ class Pipeline:
 
     @property
     def is_erasing(self) -> bool:
-        """Whether something is hidden, and waits for the eraser."""
+        """Whether soft-deleted data is waiting for the eraser."""
         return bool(self.sequencer.state.erasing)
 
     async def recover(self) -> None:
-        """Make the state from the facts, then decide and project all that is left."""
+        """Rebuild the state from the snapshot and the facts, then decide and project the backlog."""
         replayed = await self.sequencer.start()
         _log.log(logging.INFO if replayed else logging.DEBUG, "replayed %d facts after the snapshot", replayed)
         await self.usage_eraser.step()  # before the eraser deletes the names that this needs
@@ -79,17 +79,17 @@ class Pipeline:
         self.sequencer.save()
 
     async def drain(self, until: int | None = None) -> bool:
-        """Decide and project up to this command offset, or everything; return whether there was anything.
+        """Decide and project up to the command offset `until`, or everything; return whether there was any work.
 
-        Commands that callers did not send are only handled without `until`. Looking for them after each round would
-        take a tenth of the time of an append.
+        Commands that no caller queued are only handled without `until`. Polling for them after each round would cost a
+        tenth of the time of an append.
         """
         worked = False
         while until is None or self.sequencer.state.position.offset < until:
             transaction = await self.sequencer.step()
             if transaction is None:
                 break
-            self._folder.require_in_place()  # after the commit, before anybody hears of it
+            self._folder.require_in_place()  # after the commit, before it is acknowledged
             worked = True
             await self.usage_eraser.take(transaction.facts)
             wakes_index = any(map(_is_memory_fact, transaction.facts))
@@ -112,7 +112,7 @@ class Pipeline:
             applied += count
             if until is None:
                 self.checkpoints.record_commit(count)
-        if wakes_index:  # the vector index also looks regularly, and when somebody searches
+        if wakes_index:  # the vector index also polls, and catches up on a search
             self.projected.advance(self._projector.checkpoint.offset)
         self.usage_eraser.advance_to(self._projector.checkpoint.offset)
         return applied
@@ -123,7 +123,7 @@ class Pipeline:
             await self._log.append(0, commands)
 
     def may_have_work(self) -> bool:
-        """Return whether the state is unsaved, or the file has changed since the last call, by whichever process."""
+        """Return whether the state is unsaved, or another connection has changed the file since the last call."""
         (version,) = self._snapshot_connection.execute("PRAGMA data_version").fetchone()
         previous_version = self._data_version
         self._data_version = version
@@ -139,7 +139,7 @@ class Pipeline:
         self.projecting.report_caught_up()
 
     async def close(self) -> None:
-        """Close its own connections."""
+        """Close the pipeline's connections to the usage log and the snapshot."""
         await self._usage.close()
         self._snapshot_connection.close()
 

@@ -20,9 +20,9 @@ class LazyReceipts:
         return self._make()
 
     async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
-        """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
+        """Return the number of remaining rows, the remains in each place, and the places that could not be read."""
         return await self._receipts.find_remains(tenant, identifier)
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the receipt of what has this id, None if nothing of it was erased."""
+        """Return the erasure receipt for an id; None if nothing with that id was erased."""
         return await self._receipts.receipt(tenant, identifier)

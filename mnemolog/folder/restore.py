@@ -54,9 +54,9 @@ _LIST_NEEDED = (
 def restore_backup(
     settings: Settings, backup: Path, erasures: Erasures | None, *, force: bool, named: Mapping[str, Any] | None = None
 ) -> tuple[BackupManifest, Reapplied]:
-    """Restore into a new or empty data folder. Return the manifest, and what the list has changed.
+    """Restore into a new or empty data folder. Return the manifest, and the changes made by the list of erasures.
 
-    The folder keeps the settings of the backup, unless the list has newer ones, or the caller has `named` others.
+    The folder gets the backup's settings, unless the list has newer settings, or the caller passes others in `named`.
     """
     if erasures is None and not force:
         raise NoNewerList(_LIST_NEEDED)
@@ -123,7 +123,7 @@ def _extract_member(tar: tarfile.TarFile, name: str, target: Path) -> None:
 
 
 def _is_newer(erasures: Erasures, manifest: BackupManifest) -> bool:
-    """The list of a longer log is newer, whatever the clock said."""
+    """Return whether the list is newer than the backup. A longer log counts as newer, whatever the timestamps say."""
     return erasures.end > manifest.facts or from_text(erasures.created) > from_text(manifest.created)
 
 
@@ -161,7 +161,7 @@ async def _apply_erasures(
 
         reapplied = Reapplied()
         if erasures is not None:
-            await decide([])  # a command that was waiting during the backup may store what was erased later
+            await decide([])  # a command that was pending during the backup may store data that was erased later
             reapplied = await apply(AuditLog(log, 1), decide, store, erasures, on_progress, force=force)
             await PeopleUpkeep(decide, store).resume_erasures()
         await log.scrub()

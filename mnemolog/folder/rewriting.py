@@ -1,4 +1,4 @@
-"""Decide when to rewrite a data folder's database without the remains of erased rows. Writes have to wait for it."""
+"""Decide when to rewrite a folder's database, which removes the remains of erased rows but blocks writes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class NightlyRewrite:
     """Rewrites a small file soon after an erasure, a large one at night."""
 
     def __init__(self, log: SqliteLog, database: Path, night: Callable[[int], int]) -> None:
-        """Given a time, `night` returns the last night before it."""
+        """`night` maps a timestamp to the last nightly run before it."""
         self._log = log
         self._path = database
         self._night = night
@@ -37,7 +37,7 @@ class NightlyRewrite:
         # A last night in the future means that the clock was set back, which must not put the rewrite off.
         if not (self._log.small or night > last_night or last_night > now()):
             return False
-        self._last_rewrite.write(night)  # even if it fails: the next night is early enough to try again
+        self._last_rewrite.write(night)  # even if the rewrite fails: the retry can wait for the next night
         started_at = time.monotonic()
         try:
             await self._log.rewrite()

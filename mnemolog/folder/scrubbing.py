@@ -1,7 +1,7 @@
 """Remove the last traces of erased facts from a folder now, instead of waiting for the background work.
 
-A running server leaves the costly steps for later: rewriting the database, and the vector engine's log. A program or a
-command may never run again, so it does them before it ends. If nothing was erased since, they cost one query each.
+A running server defers the costly steps: rewriting the database, and purging the vector engine's log. A program or a
+CLI command may never run again, so it does both before it exits. Without new erasures, each step costs one query.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from mnemolog.workers.log import sqlite_scrub
 from mnemolog.workers.log.sqlite import SqliteLog
 
 LONG_WAIT_SECONDS = 2.0
-"""Seconds of waiting that are worth a message."""
+"""A wait longer than this is announced on stderr."""
 _PATIENCE_SECONDS = 5.0
-"""Seconds to wait for a reader of the write-ahead log, or for whoever is just closing the index."""
+"""The timeout for a reader to release the write-ahead log, or for another opener to close the index."""
 _PAUSE_SECONDS = 0.02
 
 
 def announce_wait(folder: FolderFiles, activity: str) -> None:
-    """Say why a program or a command does not end yet."""
+    """Print to stderr why a program or a CLI command has not exited yet."""
     sys.stderr.write(
         f"mnemolog: {activity} in {folder.path}; if this is interrupted, the next opening goes on with it\n"
     )
@@ -37,7 +37,7 @@ def announce_wait(folder: FolderFiles, activity: str) -> None:
 
 @contextmanager
 def report_failure(folder: FolderFiles) -> Iterator[None]:
-    """Say on stderr that erased data remains, instead of raising: the folder must be closed nevertheless."""
+    """Catch a disk or mnemolog error, and print that erased data may remain. The folder must still be closed."""
     try:
         yield
     except (*DISK_ERRORS, MnemologError) as error:
@@ -45,14 +45,14 @@ def report_failure(folder: FolderFiles) -> Iterator[None]:
 
 
 def is_dirty(folder: FolderFiles) -> bool:
-    """Tell whether facts were erased since the database or the vectors were last scrubbed."""
+    """Return whether facts were erased since the database or the vectors were last scrubbed."""
     with closing(folder.connection()) as database:
         places = (sqlite_scrub.DATABASE, sqlite_scrub.VECTORS)
         return any(sqlite_scrub.list_unscrubbed(database, place, 1) for place in places)
 
 
 def is_quick(folder: FolderFiles) -> bool:
-    """Tell whether the database can be rewritten without a long pause of writes."""
+    """Return whether rewriting the database is estimated to block writes for at most `LONG_WAIT_SECONDS`."""
     return sqlite_scrub.estimate_rewrite_seconds(folder.database) <= LONG_WAIT_SECONDS
 
 
@@ -86,7 +86,7 @@ async def scrub_vectors(folder: FolderFiles, end: int, own_index: LazyIndex | No
         if erased_ids := sorted(own_id(stream) for stream in streams if kind_of(stream) == "memory"):
             from mnemolog.projections.qdrant_edge_index.migration import list_pending_indexes
 
-            # If the model arrives meanwhile, its thread must wait, or it would take us for another process.
+            # If the model finishes loading meanwhile, its thread must wait, or it would mistake us for another process.
             with own_index.opening if own_index else nullcontext():
                 await _purge_index(folder.vectors, erased_ids, own_index)
             for path in list_pending_indexes(folder.vectors):

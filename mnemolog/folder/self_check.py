@@ -1,11 +1,11 @@
 """While a server runs, compare its views with its log in small steps, and report when both were last intact.
 
 1. A round checks each stream with its rows, then each row's checksum, then each index's size.
-2. A step takes some milliseconds. The pauses are so long that the check uses at most half a percent of a core. A
-   million facts take some hours, a small folder a moment. Then it waits for a minute, and until the file has changed.
-3. A step reads one state of the file in which the views include the whole log. Others can write at the same time.
-4. Everybody may read the result, so it has only numbers; the process's log names the places. Damaged views are rebuilt
-   at the next start.
+2. A step takes some milliseconds. Sleeps between steps throttle the check to half a percent of a core, so a million
+   facts take some hours. The next round starts after a minute, if the file changed or had faults, else after a day.
+3. A step reads a snapshot in which the views include the whole log. Writers continue meanwhile.
+4. The result is public, so it has only counts; the process's log names the damaged places. Damaged views are rebuilt at
+   the next start.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class SelfCheck:
         share: float = SHARE,
         between: float = 60.0,
     ) -> None:
-        """`kept` is the file for the time of the last success; `share` and `between` determine the pauses."""
+        """`kept` stores the timestamp of the last success. `share` limits CPU use; rounds are `between` s apart."""
         self._connect = connect
         self._store = store
         self._last_success = LastRunFile(kept)
@@ -77,11 +77,11 @@ class SelfCheck:
         self._intact_at = self._last_success.read()
 
     async def integrity(self) -> Integrity:
-        """Return when everything was last intact, and what differs now."""
+        """Return the timestamp of the last clean check, and the current numbers of differences in views and log."""
         return Integrity(self._intact_at, len(self._views) or len(self._store.altered), len(self._facts), _REMEDY)
 
     async def run(self) -> None:
-        """Check again and again until stopped. If the file cannot be read, try again later."""
+        """Run rounds until stopped. If the file cannot be read, retry after the usual interval."""
         await run_until_stopped(self._run_forever(), self._stopping)
 
     async def stop(self) -> None:
@@ -152,7 +152,7 @@ class SelfCheck:
 
 
 Found = tuple[Mapping[str, str], Sequence[str]]
-"""What a step has found: differences in the views, by place, and in the log."""
+"""The differences that a step has found: in the views, by place, and in the log."""
 
 
 async def _check_in_steps(database: sqlite3.Connection) -> AsyncIterator[Found]:
@@ -240,7 +240,7 @@ def _select_facts(database: sqlite3.Connection, names: Sequence[str], offset: in
 
 
 async def _begin_caught_up(database: sqlite3.Connection, views: SqliteDump) -> None:
-    """Start a read transaction at a moment when the views include the whole log."""
+    """Wait until the views include the whole log, and start a read transaction on that snapshot."""
     while True:
         database.execute("BEGIN")
         checkpoint = await views.checkpoint(0)

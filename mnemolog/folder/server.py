@@ -26,7 +26,8 @@ from mnemolog.settings.settings import Settings
 def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> int:
     """Run the embedded server until it is stopped; return the exit code.
 
-    With `on_start`, which gets its URL, it is temporary: it makes no token, and ends when another server starts.
+    With `on_start`, which is called with the URL, the server is temporary: it creates no token, and stops when another
+    server starts.
     """
     folder = FolderFiles(settings.data)
     signatory = Signatory(settings)
@@ -61,12 +62,12 @@ def serve(settings: Settings, on_start: Callable[[str], None] | None = None) -> 
 def _print_access(
     settings: Settings, folder: FolderFiles, parts: EmbeddedApplication, url: str, *, first: bool
 ) -> None:
-    """Print a link to the console, and a token if nobody could come in otherwise."""
+    """Print a link to the console, and a first token if there is no other way to log in."""
     queries = StoreQueries(parts.core.store)
     tenant = choose_tenant(folder, DEFAULT)
     needs_token = first or asyncio.run(lacks_credentials(settings, queries, folder, tenant))
     if needs_token:
         print_first_token(parts.core.commands, url, tenant)
-    # Others may read a log, so it gets a link only together with the first token.
+    # Others may read redirected output, so a link goes there only together with the first token.
     if settings.console == "on" and not settings.no_auth and (needs_token or sys.stdout.isatty()):
         print_link(folder.path, url, queries, tenant)

@@ -14,7 +14,7 @@ from mnemolog.workers.log.sqlite_packing import REMEDY
 
 
 async def open_views(folder: FolderFiles) -> SqliteStore:
-    """Return views that include the whole log; a running server keeps them so itself. Raises Unavailable."""
+    """Open the views, and rebuild or catch them up unless a running holder does that. Raises Unavailable."""
     with closing(folder.connection()) as database:
         outdated = has_other_version(database)
     lock = SequencingLock(folder)
@@ -47,7 +47,7 @@ async def renew_views(folder: FolderFiles) -> None:
 
 
 async def replace_views(folder: FolderFiles, on_progress: OnProgress = ignore_progress) -> int:
-    """Make the views anew in one transaction, and return the end of the log. Raises Corrupt, Unavailable.
+    """Rebuild the views in one transaction, and return the log's end offset. Raises Corrupt, Unavailable.
 
     The caller must hold the sequencing lock.
     """

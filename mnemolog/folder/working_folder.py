@@ -1,4 +1,4 @@
-"""A working folder, in which a backup or a restore is built before it is moved to its place in one step."""
+"""A working folder, in which a backup or a restore is built before it is moved into place atomically."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ _NAME = re.compile(rf"{re.escape(_PREFIX)}[0-9a-f]{{16}}")
 def create_working_folder(target: Path) -> Iterator[Path]:
     """Provide a new folder beside a target, and delete it at the end.
 
-    After a kill, such a folder would stay, with a copy of all data. So earlier ones are deleted, too, unless they are
-    in use. They are known by a name that nobody else chooses.
+    A killed process would leave its working folder behind, with a copy of all data. So earlier working folders are
+    deleted, too, unless they are locked. They are recognised by a name pattern that nobody else uses.
     """
     parent = target.absolute().parent
     make_private_folder(parent)
@@ -50,5 +50,5 @@ def _delete_unless_locked(folder: Path) -> None:
 
 
 def _get_lock(folder: Path) -> FileLock:
-    """Return the lock of a working folder. It lies beside it: Windows cannot rename a folder with an open file."""
+    """Return a working folder's lock. It is a sibling file, as Windows cannot rename a folder with an open file."""
     return FileLock(folder.with_name(f"{folder.name}.lock"))

@@ -1,1 +1,1 @@
-"""Copy all that is readable in a damaged data folder into a new one. `folder.py` has the steps."""
+"""Copy the readable data of a damaged data folder into a new folder. `folder.py` has the steps."""

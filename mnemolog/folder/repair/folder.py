@@ -1,9 +1,9 @@
-"""Repair a data folder into a new one. The original is only read.
+"""Repair a data folder by building a new folder. The original is only read.
 
-1. Read every record that the database's pages still have (`pages`), and keep the intact ones (`salvage`).
-2. Decide the commands of lost facts again (`replay`).
-3. Make up for the facts that are still lost from the views, and close the gaps (`mending`).
-4. Write the facts to a new log, check it, and make views and state from it.
+1. Read every record that the database's pages still have (`pages`), and keep the intact records (`salvage`).
+2. Replay the commands of lost facts (`replay`).
+3. Reconstruct the facts that are still lost from the views, and close the gaps (`mending`).
+4. Write the facts to a new log, verify it, and rebuild the views and the state from it.
 
 The new folder is built under another name, and moved into place when it is complete.
 """
@@ -55,7 +55,7 @@ class RepairReport:
     replayed_facts: int = 0
     streams: list[StreamLoss] = field(default_factory=list)
     unnamed_facts: int = 0
-    """Lost facts of which not even the stream is known."""
+    """The number of lost facts whose stream is unknown."""
     end_unknown: bool = False
     """Whether the newest facts may be gone without a trace."""
     lost_usage_records: int = 0
@@ -104,7 +104,7 @@ def _lock_out_writers(source: Path) -> Iterator[None]:
 
 @contextmanager
 def _build_folder(target: Path) -> Iterator[Path]:
-    """Provide a working folder that becomes `target`. One that a killed repair has left is replaced."""
+    """Provide a working folder that becomes `target` on success. The leftover of a killed repair is deleted first."""
     target = target.absolute()
     work = target.with_name(f".{target.name}.repairing")
     lock = FileLock(target.with_name(f"{work.name}.lock"))
@@ -130,7 +130,7 @@ def _build_folder(target: Path) -> Iterator[Path]:
 
 
 def _copy_small_files(source: Path, work: Path) -> list[str]:
-    """Copy the key, the choice of a tenant and the settings; return the names of those that are damaged."""
+    """Copy the token key, the tenant file and the settings; return the names of the damaged files."""
     damaged = []
     for name in (*_FILE_BYTES, KEPT_FILE):
         try:
@@ -176,7 +176,7 @@ def _recover_facts(settings: Settings, salvage: Salvage, report: RepairReport) -
     views_intact = not (salvage.altered_rows or report.damaged_frames or tables & {"view_rows", SCHEMA})
     unnamed = sum(salvage.count_empty_ordinals().values())
     mender = Mender(salvage, settings.rules(), now(), views_intact=views_intact)
-    # Without the index, the last facts of any stream may be gone. After a lost frame, its rows may be the older ones.
+    # Without the index, the last facts of any stream may be gone. After a lost frame, the views' rows may be stale.
     doubtful = mender.list_viewed_streams() if index_damaged and not report.damaged_frames else set()
     report.streams = mender.mend(salvage.find_missing_versions(), doubtful.union(replayed))
     report.unnamed_facts = max(0, unnamed - sum(len(loss.versions) or 1 for loss in report.streams))

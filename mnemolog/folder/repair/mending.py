@@ -1,8 +1,8 @@
-"""Make a consistent log of streams that have lost facts.
+"""Make a consistent log from streams that have lost facts.
 
-1. Things that have lost their first fact get a stand-in from the views, at the place that the fact had.
-2. What else the views show differently is appended as a change.
-3. Each such stream is numbered and chained anew. Other streams keep their bytes.
+1. An entity that has lost its first fact gets a stand-in from the views, at the lost fact's position.
+2. Every other difference from the views is appended as a change.
+3. Each such stream is renumbered, and its hash chain recomputed. Other streams keep their bytes.
 4. In each slot, one `Erased` by `ACTOR` accounts for the ordinals that stay empty. It is the log's record of the loss.
 """
 
@@ -36,7 +36,7 @@ from mnemolog.projections.views import keys
 ACTOR = "operator/repair"
 _NO_COMMAND = Command(target=Target(), parts=())
 _TEMPORARY_VERSIONS = 1 << 40
-"""Stand-ins have their ordinal plus this as their version, until their stream is numbered anew."""
+"""A stand-in's version is its ordinal plus this number, until its stream is renumbered."""
 _STREAMS_AT_ONCE = 100_000
 Outcome = Literal["recovered", "incomplete", "lost", "erased"]
 
@@ -90,7 +90,7 @@ class Mender:
         return losses
 
     def close_gaps(self) -> None:
-        """Account for the ordinals that no fact has."""
+        """Append erasure facts that account for each slot's missing ordinals."""
         self._ordinals.clear()
         for slot in self._salvage.count_empty_ordinals():
             used_ordinals = self._salvage.list_ordinals(slot)
@@ -152,7 +152,7 @@ class Mender:
                 yield stream, key, row
 
     def _find_orphaned_streams(self) -> set[str]:
-        """Return the streams of rows that no fact explains, for the case that the log's index is damaged, too."""
+        """Return the streams that have view rows without facts. This works even if the log's index is damaged."""
         return {
             stream
             for stream, key, _ in self._locate_rows()
@@ -170,7 +170,7 @@ class Mender:
     # ---- places in a slot --------------------------------------------------------------------------------------------
 
     def _insert(self, opening: Opening) -> None:
-        """Store an opening at its own ordinal, or else at the first free one after the facts that are older."""
+        """Store a creating fact at its original ordinal, or else at the first free ordinal after all older facts."""
         slot = find_slot(opening.draft.stream)
         database = self._salvage.database
         ordinal = opening.ordinal
@@ -212,7 +212,7 @@ class Mender:
 
 
 def _drop_unopened(stream: str, records: list[FactRecord]) -> list[FactRecord]:
-    """Leave out the facts about things whose first fact is gone for good. Records of erasures stay."""
+    """Drop the facts about entities whose creating fact is lost for good. Erasure facts stay."""
     if kind_of(stream) in SINGLETONS:
         return records
     facts = [decode_fact(record) for record in records]
@@ -227,7 +227,7 @@ def _drop_unopened(stream: str, records: list[FactRecord]) -> list[FactRecord]:
 
 
 def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
-    """Return a stream's records with versions that have no gaps, times that rise, and a chain over them."""
+    """Return a stream's records with consecutive versions, rising timestamps, and a recomputed hash chain."""
     facts = {fact.ordinal: (fact, record) for record in records for fact in [decode_fact(record)]}
     erasures = [fact.payload for fact, _ in facts.values() if isinstance(fact.payload, Erased)]
     links = {erased.ordinal: bytes.fromhex(erased.link) for erasure in erasures for erased in erasure.took}
@@ -253,7 +253,7 @@ def _renumber(stream: str, records: list[FactRecord]) -> list[FactRecord]:
 
 
 def _correct_erasure(value: bytes, versions: Mapping[int, int], messages: int) -> bytes:
-    """Return an erasure with the new versions of what it took, and the number of messages that are left."""
+    """Return an erasure's value, updated with the new versions of the erased facts and the live message count."""
     parsed: dict[str, Any] = canonical_json.reread(value)
     for erased in parsed["body"]["took"]:
         erased["version"] = versions[erased["ordinal"]]

@@ -27,7 +27,7 @@ SCHEMA = "sqlite_master"
 
 
 class Record(NamedTuple):
-    """A row of a table with its row number, or with None an entry of an index or of a table without row numbers."""
+    """A table row with its rowid. `rowid` is None for an entry of an index or of a WITHOUT ROWID table."""
 
     rowid: int | None
     values: tuple[Any, ...]
@@ -69,7 +69,7 @@ class PageFile:
         return page
 
     def _index_log(self) -> None:
-        """Find the committed frames. SQLite drops all after a damaged one; here only that frame's page is lost."""
+        """Index the committed WAL frames. SQLite drops all frames after a damaged one; here only its page is lost."""
         header = _read_at(self._log, 0, _WAL_HEADER_BYTES).ljust(_WAL_HEADER_BYTES, b"\0")
         order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
         salts = header[16:24]
@@ -163,7 +163,7 @@ class RecordReader:
 
 
 class _TreePage:
-    """A page of a b-tree. Raises ValueError or struct.error if it is none."""
+    """A page of a b-tree. The constructor raises ValueError or struct.error for any other page."""
 
     def __init__(self, file: PageFile, number: int) -> None:
         self._file = file
@@ -205,7 +205,7 @@ class _TreePage:
         local_bytes = local_bytes if local_bytes <= max_local else min_local
         payload = bytearray(self._page[start : start + local_bytes])
         (next_page,) = struct.unpack_from(">I", self._page, start + local_bytes)
-        # A damaged chain may lead in a circle.
+        # A damaged chain may contain a cycle.
         visited: set[int] = set()
         while len(payload) < size and next_page not in visited:
             visited.add(next_page)
@@ -227,7 +227,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
         length = _INTEGER_BYTES.get(kind, 8) if kind < _FIRST_BLOB_TYPE else (kind - _FIRST_BLOB_TYPE) // 2
         raw = payload[start : start + length]
         start += length
-        if kind < _FIRST_BLOB_TYPE:  # no table of ours has fractions
+        if kind < _FIRST_BLOB_TYPE:  # our tables have no floats
             values.append(int.from_bytes(raw, signed=True))
         else:
             values.append(raw.decode() if kind % 2 else raw)
@@ -238,7 +238,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
 
 
 def _read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """Return a number, and where it ends. None of ours needs the ninth byte."""
+    """Return a varint and the offset after it. Raises ValueError for nine bytes, which our numbers never need."""
     number = 0
     for position in range(start, start + 8):
         number = number << 7 | data[position] & 0x7F
@@ -257,7 +257,7 @@ def _compute_checksum(data: bytes, previous_checksum: bytes, order: str) -> byte
 
 
 def _read_at(file: BinaryIO, start: int, size: int) -> bytes:
-    """Return bytes of a file; none if the disk cannot read them."""
+    """Read up to `size` bytes at `start`; return empty bytes on a read error."""
     try:
         file.seek(start)
         return file.read(size)

@@ -1,7 +1,7 @@
-"""Bring lost facts back by deciding their commands again. A folder keeps its commands for some days.
+"""Recover lost facts by deciding their commands again. A folder retains its commands for some days.
 
-The same command on the same state gives the same bytes, so chains and signed heads still hold. A result is taken only
-if it fits into the gap. Nothing erased can come back this way, because an erasure empties the command, too.
+The same command on the same state gives the same bytes, so hash chains and signed heads stay valid. A result is used
+only if it fits into the gap. Erased data cannot come back this way, because an erasure empties the command, too.
 """
 
 from __future__ import annotations
@@ -27,9 +27,10 @@ _Version = tuple[str, int]
 
 
 def replay_commands(salvage: Salvage, rules: Sequence[Rules], *, index_damaged: bool) -> list[str]:
-    """Store the missing facts that commands give again; return the stream of each. `rules[0]` are the folder's.
+    """Replay commands, store the missing facts that they produce, and return the stream of each such fact.
 
-    If the log's index is damaged, too, any command may have lost its facts without a trace.
+    `rules[0]` are the folder's own rules. If the log's index is damaged, too, any command may have lost its facts
+    without a trace.
     """
     by_slot: dict[int, dict[_Version, int]] = {slot: {} for slot in salvage.list_command_slots() if index_damaged}
     for stream, versions in salvage.find_missing_versions().items():
@@ -106,7 +107,7 @@ class _SlotReplay:
         return recovered
 
     def _decide(self, command: CommandRecord, source: Position, readable_facts: Sequence[Fact]) -> Sealed:
-        """Return the facts of a command if they are its readable ones, and missing ones at free places."""
+        """Decide a command again; return its facts only if each is a readable fact or fills a gap, else none."""
         counters = self._state.slot(self._slot)
         ordinal = readable_facts[0].ordinal - readable_facts[0].nth if readable_facts else counters.ordinal
         while not readable_facts and ordinal in self._erased_ordinals:
@@ -127,7 +128,7 @@ class _SlotReplay:
         return sealed if readable_facts or self._is_next(new_facts[0]) else []
 
     def _fits(self, fact: Fact) -> bool:
-        # The true record of an erasure names facts that are gone, so no decision can give it again.
+        # The original erasure fact names facts that are gone, so no replay can reproduce it.
         if fact.ordinal in self._used_ordinals or isinstance(fact.payload, Erased):
             return False
         if (fact.stream, fact.version) in self._missing:
@@ -135,7 +136,7 @@ class _SlotReplay:
         return self._index_damaged and not self._salvage.is_known(fact.stream, fact.version)
 
     def _is_next(self, fact: Fact) -> bool:
-        """Return whether no other missing fact lies between the last folded one and this; it would need the ordinal."""
+        """Return whether `fact` is the first missing fact after the last folded one. Only that may take the ordinal."""
         last = self._salvage.find_offset(self._last_fact.stream, self._last_fact.version) if self._last_fact else None
         between = range(0 if last is None else last + 1, self._missing.get((fact.stream, fact.version), 0))
         return not any(offset in between for offset in self._missing.values())

@@ -1,8 +1,8 @@
-"""What could be read of a damaged folder, sorted into a working database, and what is known to be missing.
+"""A working database of the records that could be read from a damaged folder, with queries for the missing ones.
 
 A record is recognised by its shape, because a page that is cut off from its tree does not name its table. A fact is
-kept only if it continues its stream's hash chain and no erasure names it; a view's row only if its checksum is right,
-or if it is of the first release, which had none.
+kept only if it continues its stream's hash chain and no erasure names it. A view's row is kept only if its checksum is
+right, or if it comes from the first release, which had no checksums.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ CREATE TABLE view_rows (key PRIMARY KEY, fields);
 CREATE TABLE usage (key PRIMARY KEY, value);
 """
 _LISTED, _TOMBSTONE, _READ = "listed", "tombstone", "read"
-"""What is known of a record of the log: only its entry in the index, that it erases a fact, or the fact itself."""
+"""How much of a log record was found: only its index entry, a tombstone, or the fact itself."""
 _STREAM_ENDS = (rf"(?:{'|'.join(get_args(StreamKind))})/[0-9a-f-]{{36}}", *SINGLETONS)
 _FACT_KEY = re.compile(rf"(.+/(?:{'|'.join(_STREAM_ENDS)}))@([0-9]{{1,9}})")
 _UNREADABLE = (MnemologError, ValueError, KeyError, TypeError, AttributeError, OverflowError)
@@ -75,7 +75,7 @@ class Salvage:
     # ---- filling it --------------------------------------------------------------------------------------------------
 
     def take(self, record: Record) -> None:
-        """Keep a record if it is of use, and intact as far as it shows by itself."""
+        """Store a record if the repair needs it and it decodes; ignore it otherwise."""
         with suppress(*_UNREADABLE):
             if record.rowid is None:
                 self._take_entry(record.values)
@@ -132,7 +132,7 @@ class Salvage:
 
     def _note_record(self, offset: int, key: str, state: str) -> None:
         if match := _FACT_KEY.fullmatch(key):
-            # Records come in any order, and a mere listing must not replace what the row itself has shown.
+            # Records come in any order, and an index entry must not overwrite the state learned from the row itself.
             conflict = "IGNORE" if state == _LISTED else "REPLACE"
             row = (offset, match[1], int(match[2]), state)
             self.database.execute(f"INSERT OR {conflict} INTO records VALUES (?, ?, ?, ?)", row)  # noqa: S608
@@ -141,7 +141,7 @@ class Salvage:
         self.decided = max(self.decided, position)
 
     def put_fact(self, record: FactRecord) -> Fact:
-        """Store a fact, and what it keeps of those that it has erased. Raises Malformed."""
+        """Store a fact; for an erasure, also store its traces of the erased facts. Raises Malformed."""
         fact = decode_fact(record)
         place = (fact.stream, fact.version, fact.slot, fact.ordinal, fact.time, fact.source.packed, fact.subject)
         row = (*place, link_of(record), json.dumps(dict(record.headers)), record.value)
@@ -153,7 +153,7 @@ class Salvage:
         return fact
 
     def remove_stream(self, stream: str) -> None:
-        """Forget the facts of a stream, so that it can be stored anew."""
+        """Delete a stream's facts and erasure traces, so that the stream can be stored again."""
         self.database.execute("DELETE FROM facts WHERE stream = ?", (stream,))
         self.database.execute("DELETE FROM erased WHERE stream = ?", (stream,))
 
@@ -168,9 +168,10 @@ class Salvage:
             self.remove_facts(stream, {fact_key(stream, version)})
 
     def remove_facts(self, stream: str, keys: Container[str]) -> None:
-        """Forget some facts of a stream.
+        """Delete the facts with these keys from a stream.
 
-        An erasing fact has also put rows into `erased`, which do not name it. So the stream is stored anew without it.
+        An erasure fact has also put rows into `erased`, which do not refer back to it. So the whole stream is stored
+        again.
         """
         remaining = [record for record in self.read_stream(stream) if record.key not in keys]
         self.remove_stream(stream)
@@ -201,7 +202,7 @@ class Salvage:
     # ---- what is missing ---------------------------------------------------------------------------------------------
 
     def find_missing_versions(self) -> dict[str, set[int]]:
-        """Return, by stream, the versions that the log had, and that are neither readable nor known as erased."""
+        """Return, by stream, the versions that the log had, and that are neither readable nor known to be erased."""
         missing: dict[str, set[int]] = defaultdict(set)
         for stream, version in self.database.execute(
             f"SELECT stream, version FROM records EXCEPT SELECT * FROM ({_PRESENT})"  # noqa: S608 -- ours
@@ -221,7 +222,10 @@ class Salvage:
         return (last or 0) + 2 < self.projected or bool(self.count_empty_ordinals() or self.find_missing_versions())
 
     def find_erased_versions(self, stream: str) -> set[int]:
-        """Return the versions whose null records show, also in the index alone: they come after a later version."""
+        """Return the versions of a stream that have a tombstone.
+
+        If only its index entry is left, a tombstone is recognised by its place after a later version.
+        """
         sql = """SELECT version FROM records AS this WHERE stream = ? AND (state = ? OR EXISTS
             (SELECT 1 FROM records WHERE stream = this.stream AND version > this.version
                 AND "offset" < this."offset"))"""
@@ -245,12 +249,12 @@ class Salvage:
         ]
 
     def is_projected(self, stream: str) -> bool:
-        """Return whether the views had seen all of a stream. Otherwise they may show what was changed or erased."""
+        """Return whether the views include all facts of a stream. Otherwise they may show outdated or erased data."""
         (last,) = self.database.execute('SELECT max("offset") FROM records WHERE stream = ?', (stream,)).fetchone()
         return (last or 0) < self.projected
 
     def list_ordinals(self, slot: int) -> set[int]:
-        """Return the ordinals of a slot that a fact, or an erased one, has."""
+        """Return the ordinals in a slot that belong to a readable or an erased fact."""
         sql = "SELECT ordinal FROM facts WHERE slot = ?1 UNION SELECT ordinal FROM erased WHERE slot = ?1"
         return {ordinal for (ordinal,) in self.database.execute(sql, (slot,))}
 
@@ -259,7 +263,7 @@ class Salvage:
         return {ordinal for (ordinal,) in self.database.execute("SELECT ordinal FROM erased WHERE slot = ?", (slot,))}
 
     def count_empty_ordinals(self) -> dict[int, int]:
-        """Return the slots in which ordinals are missing, each with their number."""
+        """Return the number of missing ordinals for each slot that has any."""
         sql = """SELECT slot, max(ordinal) + 1 - count(*) FROM
             (SELECT slot, ordinal FROM facts UNION SELECT slot, ordinal FROM erased)
             GROUP BY slot HAVING max(ordinal) >= count(*)"""
@@ -280,7 +284,7 @@ class Salvage:
         return self._select_facts("ORDER BY source, slot, ordinal")
 
     def read_first_messages(self) -> Iterator[FactRecord]:
-        """Yield a fact of each conversation that adds a message to it."""
+        """Yield one `MessageAdded` fact of each conversation, not necessarily its first."""
         added = "json_extract(headers, '$.ce_type') = ?"
         return self._select_facts(f"WHERE subject LIKE 'message/%' AND {added} GROUP BY stream", MessageAdded.TYPE)
 
@@ -312,7 +316,7 @@ class Salvage:
             yield decode_usage(key, value)
 
     def count_lost_usage(self) -> int:
-        """Return how many records of the usage log only its index still names."""
+        """Return the number of usage records that are known to exist, but could not be read."""
         return int(self.database.execute("SELECT count(*) FROM usage WHERE value IS NULL").fetchone()[0])
 
     def has_subject(self, stream: str, subject: str) -> bool:

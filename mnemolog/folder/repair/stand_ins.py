@@ -1,6 +1,6 @@
 """Make facts from the rows of the views, to stand in for lost ones. These functions are pure.
 
-A row has the present state of a thing, so a stand-in brings that back, but not the lost steps of its history.
+A row has the current state of an entity, so a stand-in restores that state, but not the lost history.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _REVOCATIONS: dict[str, type[Payload]] = {
 
 
 class Opening(NamedTuple):
-    """The fact that creates a thing. Some rows remember its `ordinal` and packed `source`."""
+    """The fact that creates an entity. Some rows store its `ordinal` and packed `source`."""
 
     draft: Draft
     time: int
@@ -57,12 +57,12 @@ class Opening(NamedTuple):
 
 
 def list_opened(facts: Iterable[Fact]) -> dict[str, int]:
-    """Return the subjects that these facts create, each with its time."""
+    """Return the subjects that these facts create, each with its timestamp."""
     return {fact.subject: fact.time for fact in facts if isinstance(fact.payload, _OPENING)}
 
 
 def make_openings(stream: str, opened: Mapping[str, int], rows: Rows) -> list[Opening]:
-    """Return the openings of a stream's things that have a row, but are not among the `opened` subjects."""
+    """Return creating facts for a stream's entities that have a row, but are not among the `opened` subjects."""
     openings = []
     for key, row in rows.items():
         subject = find_subject(stream, key)
@@ -74,7 +74,10 @@ def make_openings(stream: str, opened: Mapping[str, int], rows: Rows) -> list[Op
 
 
 def _order_events(stream: str, openings: list[Opening], opened: Mapping[str, int]) -> list[Opening]:
-    """An updated event's row has the time of the update, but the event must be appended before the next one."""
+    """Return a session's openings with timestamps that follow the order of its events.
+
+    An updated event's row has the timestamp of the update, but the event must be appended before the next event.
+    """
     times = {**opened, **{opening.draft.subject: opening.time for opening in openings}}
     order = sorted(times, key=lambda subject: -1 if subject == own_id(stream) else session.sequence_of(subject))
     late = set()
@@ -117,7 +120,7 @@ def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
 
 
 def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Draft]:
-    """Yield the facts after which a stream gives these rows. A credential without a row is revoked."""
+    """Yield the facts that bring a stream's projection in line with `rows`. A credential without a row is revoked."""
     projected = _project_rows(facts)
     kind = kind_of(stream)
     for key, present in projected.items():
@@ -200,7 +203,7 @@ def _project_rows(facts: Iterable[Fact]) -> dict[str, dict[str, Any]]:
 
 
 def _make_payload(kind: type[Payload], row: Row) -> Payload:
-    """Return a fact with the fields that a row has under the same names."""
+    """Build a fact's payload from the row's fields of the same names."""
     return kind.model_validate({name: row[name] for name in kind.model_fields if row.get(name) is not None})
 
 

@@ -1,7 +1,7 @@
-"""What the operator's commands and a holder send each other.
+"""The serialization of calls between the operator's CLI commands and a holder.
 
-A program gets the answers of a server. The operator gets whole results and the real cause of an error, and may also
-append commands that are encoded and signed already.
+A program gets the same responses as from a server. The operator gets complete results and the real cause of an error,
+and may also append commands that are already encoded and signed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _ERRORS: dict[str, type[MnemologError]] = {"configuration": BadConfiguration, "c
 
 
 def dump_error(error: MnemologError) -> Reply:
-    """Return the reply from which `require_result` raises an equal error."""
+    """Serialize an error as a reply, from which `require_result` raises an equal error."""
     if isinstance(error, ServiceError):
         document = {"reason": error.reason.value, "detail": error.detail, "fields": error.fields}
         return Reply(STATUS[error.reason], json.dumps(document).encode())
@@ -34,7 +34,7 @@ def dump_error(error: MnemologError) -> Reply:
 
 
 def require_result(reply: Reply) -> bytes:
-    """Return the body of a reply. Raises the error that it has instead."""
+    """Return the body of a successful reply, or raise the error that the reply contains."""
     if reply.status == HTTPStatus.OK:
         return reply.body
     try:
@@ -54,7 +54,7 @@ def dump_commands(records: Sequence[CommandRecord]) -> bytes:
 
 
 def parse_commands(body: bytes) -> list[CommandRecord]:
-    """Read what `dump_commands` has written."""
+    """Parse the output of `dump_commands`."""
     return [CommandRecord(key, headers, value.encode()) for key, headers, value in json.loads(body)]
 
 
@@ -64,7 +64,7 @@ def dump_outcomes(outcomes: Sequence[Outcome]) -> bytes:
 
 
 def parse_outcomes(body: bytes) -> list[Outcome]:
-    """Read what `dump_outcomes` has written."""
+    """Parse the output of `dump_outcomes`."""
     return [decode_outcome(OutcomeRecord(key, value.encode())) for key, value in json.loads(body)]
 
 
@@ -74,7 +74,7 @@ def dump_reads(records: Sequence[UsageRecord]) -> bytes:
 
 
 def parse_reads(body: bytes) -> list[UsageRecord]:
-    """Read what `dump_reads` has written. The operator's reads have no queries."""
+    """Parse the output of `dump_reads`. The operator's reads have no queries."""
     return [
         UsageRecord(key, tenant, actor, action, UsageScope(*scope), first, last, calls, row_count)
         for key, tenant, actor, action, scope, first, last, calls, row_count, *_ in json.loads(body or b"[]")

@@ -1,4 +1,4 @@
-"""A command's access to a data folder: as a guest of its holder, or else as a holder without an embedding model."""
+"""A CLI command's access to a data folder: as a guest of its holder, or else as a holder without an embedding model."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class CommandGuest:
         self.close(interrupted=kind is not None and not issubclass(kind, Exception))
 
     def close(self, *, interrupted: bool = False) -> None:
-        """Leave the folder. Unless the command was `interrupted`, first have erased data removed from the files."""
+        """Release the folder. Unless the command was `interrupted`, first scrub erased data from the files."""
         try:
             if interrupted:
                 self._lease.interrupt()
@@ -63,7 +63,7 @@ class CommandGuest:
         key: str | None = None,
         on_progress: OnProgress | None = None,
     ) -> BaseModel | None:
-        """Run a use case. It always gets a key, because it is repeated if its holder ends."""
+        """Run a use case. It always gets an idempotency key, because the call is retried if the holder exits."""
         from mnemolog.service.services import find_signature
 
         try:
@@ -78,11 +78,11 @@ class CommandGuest:
         return None if model is None else model.model_validate_json(result)
 
     async def propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:
-        """Send commands and return their outcomes in order, once reads show them. Raises Unavailable."""
+        """Send commands and return their outcomes in order, once the views include them. Raises Unavailable."""
         self._lease.has_erased = True  # these are the commands of a list of erasures
         call = Call(APPEND, arguments=dump_commands([self._encode(envelope) for envelope in envelopes]))
         return parse_outcomes(require_result(await self._lease.asend(call)))
 
     def append(self, records: Sequence[CommandRecord]) -> Sequence[Outcome]:
-        """Do the same with encoded commands, and block meanwhile."""
+        """Send encoded commands, block until they are decided, and return their outcomes in order."""
         return parse_outcomes(require_result(self._lease.send(Call(APPEND, arguments=dump_commands(records)))))

@@ -1,4 +1,4 @@
-"""A guest's end of the channel. It needs no thread, and nothing of the service."""
+"""A guest's end of the channel. It needs no thread, and imports nothing of the service."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ from mnemolog.folder.sharing.protocol import (
 from mnemolog.server.lingering import dismiss_lingering
 
 MAX_SILENCE_SECONDS = 15.0
-"""Seconds without a heartbeat after which a holder counts as suspended."""
+"""The heartbeat timeout, after which a holder counts as suspended."""
 MIN_PATIENCE_SECONDS = 3.0
 ANY_MODEL = "*"
-"""The model of a guest that searches with whichever its holder has."""
+"""The `model` of a guest that accepts any embedding model of its holder."""
 _POLL_SECONDS = 0.05
 
 
 class Guest:
-    """Calls whoever holds a folder. Thread-safe; keeps one connection for each simultaneous call."""
+    """Sends calls to a folder's current holder. Thread-safe; pools one connection per concurrent call."""
 
     def __init__(self, folder: Path, model: str | None, *, exclusive: bool = False, endpoint: str = "") -> None:
         """The operator's commands do not search, and have no `model`."""
         self.lock = FileLock(folder / "sequencing.lock")
-        """The holder's lock, to look at."""
+        """The holder's lock. A guest only inspects it."""
         self._folder = folder
         self._model = model
         self._exclusive = exclusive
@@ -93,7 +93,10 @@ class Guest:
             connection.close()
 
     def pause(self, since: float, patience: float) -> None:
-        """Wait a moment for a holder that starts or ends. Raises FolderInUse if waiting longer is of no use."""
+        """Sleep before the next attempt to reach a holder that is starting or stopping.
+
+        Raises FolderInUse `patience` seconds after `since`, or sooner if the holder's release cannot share a folder.
+        """
         waited = time.monotonic() - since
         if waited > MIN_PATIENCE_SECONDS and self._is_held_by_first_version():
             reason = "runs an earlier mnemolog that cannot share a folder: restart it with this version"
@@ -157,7 +160,7 @@ class Guest:
         raise self._refuse_holder(reason)
 
     def _refuse_holder(self, reason: str) -> Exception:
-        """Return the error for a holder that cannot serve this guest. One that only lingers is ended instead."""
+        """Return the error for a holder that cannot serve this guest; stop a lingering one and return HolderGone."""
         return HolderGone() if dismiss_lingering(self.lock) else self._explain(reason)
 
 
@@ -174,14 +177,14 @@ def _make_call(connection: Connection, call: Call) -> Reply:
 
 
 def _is_same_model(model: str, other_model: str) -> bool:
-    """Return whether two names are equal, but for a revision that only one of them has."""
+    """Return whether two model names are equal, ignoring an `@revision` that only one of them has."""
     shorter, longer = sorted((model, other_model), key=len)
     return f"{longer}@".startswith(f"{shorter}@")
 
 
 @contextmanager
 def _close_on_error(connection: Connection) -> Iterator[Connection]:
-    """Close an interrupted connection: its next reply would be that of an earlier call."""
+    """Close the connection if the block raises. Otherwise a later call would receive the interrupted call's reply."""
     try:
         yield connection
     except BaseException:

@@ -1,4 +1,4 @@
-"""A child process that holds a folder for a program that cannot, and ends with it; or that lingers after it.
+"""A child process that holds a folder for a program, and either exits with the program or lingers after it.
 
 The parent writes the settings as one line, and keeps the pipe open. The child answers with one line: null, or an error.
 """
@@ -21,7 +21,7 @@ from mnemolog.settings.settings import Settings
 
 
 class HelperProcess:
-    """The parent's side."""
+    """The parent's handle on the helper process."""
 
     def __init__(self, *, lingers: bool = False) -> None:
         """Start the process. Raises OSError."""
@@ -30,7 +30,7 @@ class HelperProcess:
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL if lingers else None,  # whoever reads the parent's would wait for its end
+            stderr=subprocess.DEVNULL if lingers else None,  # a reader of the parent's stderr would wait for EOF
             env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
             start_new_session=True,  # Ctrl-C is for the program, which may still use its memory then
         )
@@ -49,7 +49,7 @@ class HelperProcess:
             raise (Corrupt if error.get("corrupt") else Unavailable)(error["message"])
 
     def stop(self) -> None:
-        """Close the pipes. In a forked process, this closes only its copies."""
+        """Close the pipes, which stops a helper that does not linger. In a fork, this closes only the fork's copies."""
         for pipe in filter(None, (self._process.stdin, self._process.stdout)):
             pipe.close()
 
@@ -58,14 +58,14 @@ class HelperProcess:
         self._process.wait()
 
     def leave_running(self) -> None:
-        """Let the process go on by itself. A parent that outlives it is left no zombie."""
+        """Detach from the process, and reap it in a background thread so that it leaves no zombie."""
         self.stop()
-        with suppress(RuntimeError):  # Python is ending
+        with suppress(RuntimeError):  # interpreter shutdown
             threading.Thread(target=self.join, name="mnemolog-lingering", daemon=True).start()
 
 
 def main() -> None:
-    """Hold the folder, unless another process has been faster."""
+    """Open and hold the folder, unless another process has taken its lock first."""
     from mnemolog.server.data_folder import FolderFiles, SequencingLock
 
     request = json.loads(sys.stdin.readline())
@@ -109,7 +109,7 @@ def _has_channel(folder: Path) -> bool:
 
 
 def _leave_working_folder(settings: Settings) -> None:
-    """Keep no disk busy that the person wants to unmount, unless the settings name something there."""
+    """Change to the root directory, so that no mount stays busy, unless the settings have relative model paths."""
     paths = [settings.models, settings.model if Path(settings.model).is_dir() else ""]
     if all(Path(path).is_absolute() for path in paths if path):
         os.chdir(settings.data.anchor)
@@ -122,4 +122,4 @@ def _report(error: dict[str, object] | None) -> None:
 
 if __name__ == "__main__":
     main()
-    os._exit(0)  # a model may still be loading, which Python's own end would crash
+    os._exit(0)  # a model may still be loading, and normal interpreter shutdown would then crash

@@ -67,7 +67,7 @@ class Dispatcher:
         hand_over: Callable[[], None] | None,
         reserved_for: int | None = None,
     ) -> None:
-        """`hand_over` makes way for a server; a server itself has none."""
+        """`hand_over` releases the folder to another process. It is None for a server, which never hands over."""
         self._greeting = Greeting(get_version(), settings.model, reserved_for, settings.describe_embedding_endpoint())
         self._settings = settings
         self._folder = folder
@@ -86,7 +86,7 @@ class Dispatcher:
     async def __aenter__(self) -> Self:
         self._loop = asyncio.get_running_loop()
         self._endless.add(asyncio.create_task(self._keep_up()))
-        if self._folder.opened_frozen:  # every program reads it by itself
+        if self._folder.opened_frozen:  # on a frozen folder, every program reads the files itself
             return self
         try:
             listener = Listener(self._folder.path, self._greeting, self.submit)
@@ -97,17 +97,17 @@ class Dispatcher:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Refuse new calls, and finish those that have begun."""
+        """Reject new calls, cancel the cancellable calls, and wait for the rest."""
         with self._lock:
             self._loop = None
         with self._stack:
-            await asyncio.sleep(0)  # lets the last submitted ones become tasks
+            await asyncio.sleep(0)  # lets the last submitted calls become tasks
             for task in self._endless:
                 task.cancel()
             await asyncio.gather(*self._tasks, *self._endless, return_exceptions=True)
 
     def submit(self, call: Call) -> Future[Reply]:
-        """Begin a call; see `_ends_with_caller` for cancelling. This, or the future, may raise HolderGone."""
+        """Start a call; see `_ends_with_caller` for cancellation. This method, or the future, may raise HolderGone."""
         pending: Future[Reply] = Future()
         if not _ends_with_caller(call):
             # A running future cannot be cancelled, so this call is finished even if its caller leaves.
@@ -120,7 +120,7 @@ class Dispatcher:
         return pending
 
     def measure_idle_seconds(self) -> float:
-        """Return how long no call has been in flight, from any thread."""
+        """Return the seconds since the last call ended, or 0 while a call is in flight. Thread-safe."""
         return 0.0 if self._calls_in_flight else time.monotonic() - self._answered_at
 
     def _end_call(self, _: object) -> None:
@@ -139,10 +139,10 @@ class Dispatcher:
             pending.add_done_callback(lambda _: _cancel_from_any_thread(task))
 
     async def _keep_up(self) -> None:
-        """Notice settings that were kept without a call, and forget programs that have ended."""
+        """Periodically reload the folder's stored settings, and evict unused programs."""
         while True:
             await asyncio.sleep(_UPKEEP_SECONDS)
-            with suppress(MnemologError):  # the present values go on holding, and the next opening reports it
+            with suppress(MnemologError):  # the current values stay in force, and the next opening reports the error
                 self._parts.apply_kept_settings()
             self._programs = {
                 settings_json: program for settings_json, program in self._programs.items() if not program.is_unused()
@@ -198,7 +198,10 @@ class Dispatcher:
         return Reply(*reply, erased=not refused and find_signature(call.operation).erases)
 
     async def _finish_erasures(self, call: Call) -> Reply:
-        """Scrub the files. That pauses all writes, which no caller may ask of a server for long, nor a command."""
+        """Scrub erased data from the files, or reply with a conflict if that would block others' writes for long.
+
+        A long rewrite is not done in a server, nor for a CLI command while a program holds the folder.
+        """
         spared = self._hand_over is None or (call.actor == OPERATOR and bool(self._settings.model))
         if spared and not is_quick(self._folder):
             remains = self._parts.core.sequencing.erasing or is_dirty(self._folder)
@@ -214,9 +217,9 @@ class Dispatcher:
 
 
 def _ends_with_caller(call: Call) -> bool:
-    """Tell whether a call is cancelled when its caller or its holder ends.
+    """Return whether a call is cancelled when its caller or its holder exits.
 
-    An operator's erasure may take long, and can be interrupted and repeated at any point.
+    That applies to idle learning, and to an operator's erasure, which may take long and is safe to interrupt and retry.
     """
     if call.actor == OPERATOR:
         with suppress(ServiceError):  # the holder's own operations are no use cases
@@ -248,7 +251,7 @@ class HolderThread(threading.Thread):
         super().__init__(name="mnemolog-memory", daemon=True)
         self.folder = folder
         self.dispatcher: Future[Dispatcher] = Future()
-        """Done once the folder is open, or with the reason why it is not."""
+        """Resolved once the folder is open, or failed with the error that prevented it."""
         self._settings = settings
         self._lock = lock
         self._reserved_for = reserved_for
@@ -265,7 +268,7 @@ class HolderThread(threading.Thread):
         """Open the folder, answer calls, and close it."""
         try:
             signatory = Signatory(self._settings)
-            # A command may only read, and says so itself if it cannot sign.
+            # A CLI command may only be reading, and reports by itself if it cannot sign.
             if self._settings.model and not self.folder.opened_frozen:
                 check_clock(self.folder)
                 self.folder.token_key()  # marks the folder as used, so that the loss of its database is noticed
@@ -294,7 +297,7 @@ class HolderThread(threading.Thread):
 
 @contextmanager
 def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
-    """Take the sequencing lock. A program that has it becomes a guest. Raises FolderInUse, Unavailable."""
+    """Hold the sequencing lock, asking a program that has it to hand over. Raises FolderInUse, Unavailable."""
     folder.require_descriptors()
     lock = SequencingLock(folder)
     precedence = FileLock(folder.path / HANDOVER_LOCK)
@@ -319,7 +322,7 @@ def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
 
 
 def create_event_loop() -> asyncio.AbstractEventLoop:
-    """Return the fastest event loop that this system has."""
+    """Return a uvloop event loop if uvloop is installed, otherwise a standard loop."""
     try:
         import uvloop
     except ImportError:

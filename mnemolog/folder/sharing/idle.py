@@ -1,7 +1,7 @@
 """A program's request that the holder learns from its idle conversations.
 
-The request is a call that never returns. The holder learns while its connection lasts, so learning ends with the
-program, however that ends. If the holder ends first, the call is made to the next one.
+The request is a call that never returns. The holder learns while the connection lasts, so learning stops when the
+program exits or crashes. If the holder exits first, the call is retried with the next holder.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class IdleLearningRequest(threading.Thread):
         self._guest.abort()
 
     def run(self) -> None:
-        """Make the call again whenever it ends."""
+        """Make the call, and retry it whenever it ends, until stopped."""
         with suppress(MemoryClosed):
             while not self._stopping.is_set():
                 try:

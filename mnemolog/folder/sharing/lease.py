@@ -1,11 +1,11 @@
 """Open a data folder within a program: as its holder if it has none, else as a guest.
 
-1. Leases of one process with the same embedding model share their way to the folder. The last one closes it.
-2. A holder is looked for when a call needs one, so an idle guest costs nothing.
-3. A command holds a folder without an embedding model, and so makes way as soon as a program or a server comes.
-4. Three kinds of process cannot run the service, and start a helper instead: one whose threads are greenlets, one that
-   is ending, and a fork of a holder, which has copies of SQLite's and the model's state without their threads.
-5. With the setting `linger`, a program starts a helper in any case, and leaves it running for the next program.
+1. Leases of one process with the same embedding model share a `_SharedFolder`. Releasing the last lease closes it.
+2. The holder is looked up only when a call needs it, so an idle guest costs nothing.
+3. A CLI command holds a folder without an embedding model, so it hands over as soon as a program or a server comes.
+4. Three kinds of process cannot run the service, and start a helper instead: a process whose threads are greenlets, a
+   process that is exiting, and a fork of a holder, which has SQLite's and the model's state without their threads.
+5. With the setting `linger`, a program always starts a helper, and leaves it running for the next program.
 """
 
 from __future__ import annotations
@@ -64,14 +64,14 @@ _log = logging.getLogger("mnemolog.runtime.sharing.lease")
 _THREADS = 16
 _FINALIZER_WAIT_SECONDS = 3.0
 _YIELD_SECONDS = 1.0
-"""How long a command that has made way for a program leaves the folder to it."""
+"""How long a CLI command that has handed over waits for the program to take the folder."""
 _STARTING_LOCK = "starting.lock"
 _CLOSED = "this memory has been closed; open it again"
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who uses a lease: the settings that it has `named`, its tenant if it names one, and its actor in the log."""
+    """The user of a lease: its explicit settings (`named`), its tenant if it has chosen one, and its actor."""
 
     named: Mapping[str, Any]
     tenant: str | None = None
@@ -79,7 +79,7 @@ class Caller:
 
 
 def open_for_program(path: Path | None, caller: Caller, patience: float, *, exclusive: bool) -> FolderLease:
-    """Open a folder for a program. Without a `path` it is a temporary one, which ends with the lease."""
+    """Open a folder for a program. Without a `path`, the folder is temporary and is deleted with the lease."""
     data = (path.expanduser() if path else Path(tempfile.mkdtemp(prefix="mnemolog-"))).resolve()
     embedding = {name: value for name, value in caller.named.items() if name in OF_EMBEDDING}
     linger = caller.named.get("linger", 0) if path and not exclusive else 0
@@ -111,7 +111,7 @@ class FolderLease:
             self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
         try:
             self._folder.add(self)
-            keep_settings(self._path, caller.named)  # first, or a holder could erase something under the former values
+            keep_settings(self._path, caller.named)  # first, or a holder could erase data under the old settings
             reply = self._folder.call(Call(OPEN, caller.tenant or "", actor=self._actor), self._patience, create=True)
             self._tenant = _require_success(reply).decode()
             self._records_reads = program_settings.get("usage", "off") != "off"
@@ -121,11 +121,11 @@ class FolderLease:
             raise
 
     def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
-        """Run a use case for the caller's tenant. Raises FolderInUse, MemoryClosed, and what opening raises."""
+        """Run a use case for the caller's tenant. Raises FolderInUse, MemoryClosed, and the errors of opening."""
         return self.send(Call(operation, self._tenant, key, arguments))
 
     async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
-        """Do the same without blocking the event loop."""
+        """Like `call`, without blocking the event loop."""
         return await self.asend(Call(operation, self._tenant, key, arguments))
 
     def send(self, call: Call) -> Reply:
@@ -133,11 +133,11 @@ class FolderLease:
         return self._note_erasure(self._folder.call(self._prepare(call), self._patience))
 
     async def asend(self, call: Call) -> Reply:
-        """Do the same without blocking the event loop."""
+        """Like `call`, without blocking the event loop."""
         return self._note_erasure(await self._folder.acall(self._prepare(call), self._patience))
 
     def interrupt(self) -> None:
-        """Give up the calls in flight, and all that `release` would wait for."""
+        """Abort the calls in flight if no other lease shares the folder, and skip the cleanup in `release`."""
         self.has_erased = self._records_reads = False
         self._folder.interrupt(self)
 
@@ -148,16 +148,17 @@ class FolderLease:
             self._idle_learning.stop()
 
     def require_erasures_finished(self) -> None:
-        """Wait until what this lease has erased is in no file, whoever holds the folder. Raises Unavailable."""
+        """Wait until this lease's erasures are scrubbed from all files, by whichever holder. Raises Unavailable."""
         erased = self.has_erased
         self.has_erased = False
         if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
             _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
 
     def finish(self, *, closing: bool = False) -> None:
-        """End idle learning, have this lease's reads recorded, and its erasures finished or the reason logged.
+        """Stop idle learning, flush this lease's usage records, and finish its erasures or log why that failed.
 
-        If this process is `closing` the folder as its holder, that does the last two, and needs no new thread for them.
+        If this process is `closing` the folder as its holder, the last two steps are skipped: closing does them, and
+        needs no new thread for that.
         """
         self._stop_idle_learning()
         if closing:
@@ -172,7 +173,7 @@ class FolderLease:
                 _log.warning("erased data may stay in the folder's files for now: %s", error)
 
     def release(self) -> None:
-        """End the access."""
+        """Finish this lease's pending work, release the lease, and delete a temporary folder."""
         try:
             self.finish()
         finally:
@@ -185,7 +186,10 @@ class FolderLease:
             shutil.rmtree(self._path, ignore_errors=True)
 
     def abandon(self) -> None:
-        """Release the lease from a finalizer, which may interrupt a thread that has a lock which closing needs."""
+        """Release the lease on a new thread, and wait for that with a timeout. For finalizers.
+
+        A finalizer may interrupt a thread that holds a lock which closing needs.
+        """
         finished = _thread.allocate_lock()
         finished.acquire()
 
@@ -195,7 +199,7 @@ class FolderLease:
             finally:
                 finished.release()
 
-        with suppress(RuntimeError):  # Python is ending, which closes all folders
+        with suppress(RuntimeError):  # interpreter shutdown, which closes all folders
             _thread.start_new_thread(release, ())  # unlike `Thread.start`, this takes no lock
             finished.acquire(timeout=_FINALIZER_WAIT_SECONDS)
 
@@ -211,10 +215,10 @@ class FolderLease:
         return reply
 
     def _request_idle_learning(self) -> None:
-        """Start the request unless it runs. A forked process has lost its thread."""
+        """Start the thread that requests idle learning, if it is wanted and not running, as after a fork."""
         if not self._learns_when_idle:
             return
-        with _process.lock, suppress(RuntimeError):  # Python is ending
+        with _process.lock, suppress(RuntimeError):  # interpreter shutdown
             if self._idle_learning is None or not self._idle_learning.is_alive():
                 find_holder = partial(self._folder.call, Call(OPEN, self._tenant), self._patience)
                 self._idle_learning = IdleLearningRequest(self._folder.make_guest(), self._program, find_holder)
@@ -228,7 +232,7 @@ def _require_success(reply: Reply) -> bytes:
 
 
 class _SharedFolder:
-    """A process's way to the holder of a folder, which may be one of its own threads."""
+    """A process's connection to the holder of a folder, shared by its leases. The holder may be a local thread."""
 
     def __init__(self, settings: Settings, *, exclusive: bool) -> None:
         self.leases: set[FolderLease] = set()
@@ -258,19 +262,19 @@ class _SharedFolder:
         return (self._settings.data / "mnemolog.db").exists()
 
     def add(self, lease: FolderLease) -> None:
-        """Add a lease, after the closing by an earlier one has ended."""
+        """Add a lease. Blocks while an earlier lease is closing the folder."""
         with self._lock:
             self.leases.add(lease)
 
     def remove(self, lease: FolderLease) -> None:
-        """Remove a lease, and let go of the folder if it was the last."""
+        """Remove a lease, and release the folder if no lease is left."""
         with self._lock:
             self.leases.discard(lease)
             if not self.leases:
                 self.let_go()
 
     def is_closed_with(self, lease: FolderLease) -> bool:
-        """Return whether a command holds the folder here, and releasing this lease closes it."""
+        """Return whether this process holds the folder for a CLI command, and releasing this lease closes it."""
         return not self._settings.model and self.is_held_here() and self.leases == {lease}
 
     def is_held_here(self) -> bool:
@@ -279,7 +283,7 @@ class _SharedFolder:
         return holder is not None and holder.is_alive()
 
     def interrupt(self, lease: FolderLease) -> None:
-        """If this lease is the only one, end its calls for good, and have the folder closed without more work."""
+        """If this is the only lease, abort its calls for good, and make the holder skip its cleanup when it closes."""
         if self.leases == {lease}:
             self.leases.clear()
             if self._holder is not None:
@@ -289,7 +293,7 @@ class _SharedFolder:
             guest.disconnect()
 
     def tell_holder(self, call: Call) -> None:
-        """Make a call that is not worth a wait, or a new holder. An error in the reply is logged."""
+        """Make a best-effort call: short timeout, no retry and no takeover. An error reply is logged."""
         with suppress(HolderGone, MnemologError):
             pending = self.submit_here(call)
             reply = pending.result() if pending else self._guest.call(call, MIN_PATIENCE_SECONDS)
@@ -307,20 +311,23 @@ class _SharedFolder:
             self._holder = self._helper = None
 
     def submit_here(self, call: Call) -> Future[Reply] | None:
-        """Begin a call if this process is the holder. Raises HolderGone if it has just ceased to be."""
+        """Start a call if this process is the holder, else return None. Raises HolderGone if it has just stopped."""
         holder = self._holder
         if holder is None or not holder.dispatcher.done() or not holder.is_alive():
             return None
         return holder.dispatcher.result().submit(call)
 
     def call(self, call: Call, patience: float, *, create: bool = False) -> Reply:
-        """Repeat a call until a holder answers it."""
+        """Send a call, and retry until a holder answers, taking the folder over if it has no holder.
+
+        `patience` is the timeout for finding a holder. Raises FolderInUse, MemoryClosed, and the errors of opening.
+        """
         since = None
         while True:
             with suppress(HolderGone):
                 pending = self.submit_here(call)
                 return pending.result() if pending else self._guest.call(call, min(patience, MAX_SILENCE_SECONDS))
-            # The first attempt to take over comes at once. Only later ones pause, and count against the patience.
+            # The first takeover attempt is immediate. Only retries are delayed, and count against the timeout.
             if since is None:
                 since = time.monotonic()
             else:
@@ -339,7 +346,7 @@ class _SharedFolder:
                 raise MemoryClosed(message) from error
 
     async def acall(self, call: Call, patience: float) -> Reply:
-        """Do the same without blocking the event loop."""
+        """Like `send`, without blocking the event loop."""
         with suppress(HolderGone):
             if pending := self.submit_here(call):
                 return await asyncio.wrap_future(pending)
@@ -350,7 +357,7 @@ class _SharedFolder:
         return await asyncio.wrap_future(pending)
 
     def _take_over(self, *, create: bool) -> None:
-        """Become the holder, unless there is one, or a server is about to be it."""
+        """Become the holder or start a helper, unless the folder has a holder or a server is about to take it."""
         path = self._settings.data
         if not self.leases:
             raise MemoryClosed(_CLOSED)
@@ -440,7 +447,7 @@ class _ProcessState:
 _process = _ProcessState()
 _folders: weakref.WeakValueDictionary[tuple[Settings, bool], _SharedFolder] = weakref.WeakValueDictionary()
 _inherited: list[object] = []
-"""The parent's objects. Freeing them would close its files."""
+"""The parent's objects, kept alive in a fork. Freeing them would close the parent's files."""
 
 
 def _let_go_of_all() -> None:
@@ -473,5 +480,5 @@ atexit.register(_close_at_exit)
 try:
     # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
     threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001
-except (RuntimeError, AttributeError):  # Python is ending, or no longer has this private hook
+except (RuntimeError, AttributeError):  # interpreter shutdown, or this private hook is gone
     _process.needs_helper = True

@@ -31,7 +31,7 @@ from mnemolog.folder.sharing.protocol import (
 
 _HANDSHAKE_SECONDS = 10.0
 _MOST_STRANGERS = 64
-"""Connections that have not proved themselves yet. Further ones are closed; a guest tries again."""
+"""The limit on unauthenticated connections. Further connections are closed, and their guests retry."""
 
 
 class Listener:
@@ -59,7 +59,7 @@ class Listener:
         self._thread.start()
 
     def close(self, *, remove_files: bool = True) -> None:
-        """Disconnect all guests. One that misses its reply repeats the call with the next holder."""
+        """Disconnect all guests. A guest that misses its reply retries the call with the next holder."""
         self._wake.send(b".")
         self._thread.join()
         self._sockets.close()
@@ -90,7 +90,7 @@ class Listener:
         self._connections[connection] = threading.Thread(target=self._serve, args=[connection], name="mnemolog-guest")
         try:
             self._connections[connection].start()
-        except RuntimeError:  # the system has no more threads, or Python is ending
+        except RuntimeError:  # the system has no more threads, or the interpreter is shutting down
             del self._connections[connection]
             self._strangers.release()
             connection.close()
@@ -133,7 +133,10 @@ class Listener:
 
 
 def _listen(channel: Path) -> socket.socket:
-    """Return a listening socket. Python has no Unix sockets on Windows, and some file systems and paths allow none."""
+    """Return a listening Unix socket, or else a TCP socket on loopback.
+
+    Python has no Unix sockets on Windows, and some file systems and paths do not allow them.
+    """
     if hasattr(socket, "AF_UNIX"):
         with suppress(OSError), locate_socket(channel) as path:
             return socket.create_server(path, family=socket.AF_UNIX)

@@ -1,4 +1,4 @@
-"""What a holder does differently for each program: its language model, its idle learning, the record of its reads.
+"""A holder's per-program state: the language model, idle learning, and whether reads are recorded.
 
 A program sends these settings with each call, so they work with any holder, and are never stored.
 """
@@ -21,11 +21,11 @@ from mnemolog.service.services import Services
 from mnemolog.settings.settings import Settings
 
 _UNUSED_SECONDS = 600.0
-"""After this time without a call, a program's settings and key are dropped."""
+"""After this time without a call, a program's settings and API key are evicted."""
 
 
 class Program:
-    """All callers with the same settings. They share one learner, so that none pays for what another is learning."""
+    """All callers with the same settings. They share one learner, so that nothing is learned and paid for twice."""
 
     def __init__(self, parts: EmbeddedApplication, settings_json: str, default_usage: str | None) -> None:
         """`settings_json` has the program's settings as JSON. Without a `default_usage`, that of the server applies."""

@@ -34,7 +34,7 @@ FINISH_ERASURES = "folder.finish_erasures"
 HAND_OVER = "folder.hand_over"
 DESCRIBE_MODEL = "folder.describe_model"
 EXPLAIN_MODEL_FAILURE = "folder.explain_model_failure"
-"""Return why the embedding model or its index cannot be loaded; nothing if it is, or may still be."""
+"""Return why the embedding model or its index failed to load; empty if it is loaded or still loading."""
 LEARN_WHEN_IDLE = "folder.learn_when_idle"
 APPEND = "folder.append"
 """Decide commands that the operator has encoded."""
@@ -51,7 +51,7 @@ _sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
 
 class HolderGone(Exception):
-    """No holder has answered. The call may have been made, and can be repeated with the next one."""
+    """No holder has answered. The call may have been executed, and can be retried with the next holder."""
 
 
 class Call(NamedTuple):
@@ -80,9 +80,9 @@ class Reply(NamedTuple):
 
 
 class Greeting(NamedTuple):
-    """What a holder tells each guest. `reserved_for` is the process that asked to be alone.
+    """The holder's first message to each guest. `reserved_for` is the pid that asked for exclusive access.
 
-    A command has no `model`. `endpoint` is where the holder sends texts to be embedded, if its `model` runs elsewhere.
+    A CLI command has no `model`. `endpoint` is where the holder sends texts to be embedded, if its `model` is remote.
     """
 
     version: str
@@ -117,7 +117,7 @@ class Connection:
         self.socket.sendall(_SIZES.pack(len(encoded), len(body)) + encoded + body)
 
     def receive(self) -> tuple[dict[str, Any], bytes]:
-        """Return the next frame that is no heartbeat."""
+        """Return the header and body of the next frame, skipping heartbeats."""
         while True:
             header_size, body_size = _SIZES.unpack(self._read(_SIZES.size))
             frame = self._read(header_size + body_size)
@@ -149,13 +149,13 @@ class Connection:
 
 
 def get_version() -> str:
-    """Return what a holder and its guests must agree on."""
+    """Return the package and protocol version, on which a holder and its guests must agree."""
     return f"{read_version()} (channel {_PROTOCOL})"
 
 
 @contextmanager
 def locate_socket(channel: Path) -> Iterator[str]:
-    """Provide a path to the channel's socket. It may have about 100 bytes; Linux offers a short way to any folder."""
+    """Provide a path to the channel's socket. The limit is about 100 bytes, so Linux gets a short path via /proc."""
     if len(os.fsencode(channel / SOCKET)) > _MAX_PATH_BYTES and sys.platform == "linux":
         descriptor = os.open(channel, os.O_RDONLY)
         try:
@@ -167,7 +167,7 @@ def locate_socket(channel: Path) -> Iterator[str]:
 
 
 def close_in_forks(stream: socket.socket) -> socket.socket:
-    """Return the socket. A forked process closes its copy, which would hide this one's death from the other end."""
+    """Register a socket to be closed in forks, and return it. A fork's copy would hide this process's death."""
     _sockets.add(stream)
     return stream
 

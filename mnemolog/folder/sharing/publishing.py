@@ -36,7 +36,7 @@ class _QueuedCommand:
         return Placed(self.record.headers["ce_id"], COMMANDS, 0, self.offset or 0, int(self.record.key))
 
     def settled(self, seconds: float) -> bool:
-        """Send the command, which returns only with its outcome."""
+        """Send the command if necessary, and return True. Sending blocks until the outcome, so `seconds` is unused."""
         del seconds
         self.placed()
         return True
@@ -71,7 +71,7 @@ class FolderPublishing:
         return receipt
 
     def flush(self) -> Sequence[Receipt]:
-        """Have the batch decided. None is given up silently, so the returned list is empty. Raises Away."""
+        """Send the batch and wait for its outcomes. Return an empty list, as no command is dropped. Raises Away."""
         batch = self._batch
         self._batch = []
         self._batch_bytes = 0
@@ -85,7 +85,7 @@ class FolderPublishing:
         return []
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
-        """Send the batch, if one of these commands is in it."""
+        """Send the batch if any of these receipts has no outcome yet."""
         del deadline
         if any(not receipt.heard for receipt in receipts):
             self.flush()
