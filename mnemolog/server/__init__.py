@@ -1,1 +1,1 @@
-"""What both runtimes share: the wiring of the use cases, the HTTP server, and the loops that work beside it."""
+"""Code that both runtimes share: the wiring of the use cases, the HTTP server, and the background loops."""

@@ -30,7 +30,7 @@ from mnemolog.settings.settings import Settings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backend:
-    """What differs between the runtimes."""
+    """The dependencies that differ between the runtimes."""
 
     settings: Settings
     deployment: Deployment
@@ -83,7 +83,7 @@ def build_services(backend: Backend) -> Services:
         rules=settings.rules,
         sweeps=DeploymentSweeps(settings, deployment, due, backend.propose),
         command_ends=deployment.command_ends,
-        # On Kafka, looking for them means reading the whole topic.
+        # On Kafka, looking for stored search texts means reading the whole topic.
         search_texts=settings.runtime != "kafka" or settings.usage == "queries" or isinstance(backend.search, NoIndex),
         prove_erasure=backend.prove_erasure,
         open_usage=deployment.usage,
@@ -92,7 +92,7 @@ def build_services(backend: Backend) -> Services:
 
 
 class NoIndex:
-    """Takes the place of the search index and its model, which belong to the server. Every method refuses."""
+    """A stub for the search index and its model, which only the server has. Every method raises Unavailable."""
 
     model = ""
     dimension = 0

@@ -34,7 +34,7 @@ NO_AUTHORITY = (
 
 
 class IssuedGrant(NamedTuple):
-    """A grant as text, and its end."""
+    """A grant as text, and its expiry timestamp."""
 
     grant: str
     ends: str
@@ -53,7 +53,7 @@ class Signatory:
         self._grants: dict[tuple[str, str], tuple[str, int]] = {}
 
     def ready(self) -> None:
-        """Check that this process can sign if it must. Raises BadConfiguration."""
+        """Raise BadConfiguration if commands must be signed and this process has no authority key."""
         if self._rules.signers and self._authority is None:
             message = f"MNEMOLOG_SIGNED_TENANTS wants commands signed, those of this process too: {NO_AUTHORITY}"
             raise BadConfiguration(message)

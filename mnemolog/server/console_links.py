@@ -26,7 +26,7 @@ _VALID_MINUTES = 10
 
 
 class Links:
-    """The unused links of one data folder."""
+    """The unused console links of one data folder."""
 
     def __init__(self, folder: Path, clock: Callable[[], int] = now) -> None:
         """`clock` returns µs."""
@@ -50,7 +50,7 @@ class Links:
         return f"{url}/console#once={code}"
 
     def take(self, code: str) -> str | None:
-        """Return the tenant of a code, and make the code invalid; None if it was not valid."""
+        """Redeem a one-time code and return its tenant; None if the code is unknown, expired or already used."""
         file = self._locate_link(code)
         tenant = self._read(file)
         try:

@@ -1,14 +1,14 @@
-"""The HTTP server of all runtimes, based on uvicorn: its address, its limits for requests, its start and end.
+"""The uvicorn-based HTTP server of all runtimes: binding, request limits, startup and shutdown.
 
 `Heads` corrects uvicorn's parser:
 
-1. A head without an end would fill the memory before a client is authenticated, so its size is limited. Bodies are
+1. An endless request head would fill the memory before the client is authenticated, so its size is limited. Bodies are
    limited where they are read (`gateway.parsing`).
-2. Some clients, such as Java's, offer HTTP/2 with each request (`Upgrade: h2c`). The server may ignore that
-   (RFC 9110 §7.8). But the parser then takes the body for the other protocol and reads it as the next request. So such
-   a request is parsed again without the offer.
-3. The rest of a request must come in time: a head within `HEAD_SECONDS`, a body within `BODY_SECONDS`.
-4. The parser cannot handle an address of more than 64 KiB, which a filter may have. So the query is kept separately.
+2. Some clients, such as Java's, offer HTTP/2 with each request (`Upgrade: h2c`). The server may ignore that (RFC 9110
+   §7.8), but the parser then treats the body as the other protocol and reads it as the next request. So such a request
+   is parsed again without the header.
+3. Requests have timeouts: `HEAD_SECONDS` for the head, `BODY_SECONDS` for the body.
+4. The parser cannot handle a URL of more than 64 KiB, which a filter may need. So the query is split off first.
 """
 
 from __future__ import annotations
@@ -40,35 +40,36 @@ from mnemolog.settings.settings import Settings
 
 _log = logging.getLogger(__name__)
 MAX_HEAD_BYTES = 256 << 10
-"""Bytes. A filter by three names of 4,096 characters, percent-encoded with twelve characters each, has 144 KiB."""
+"""The limit of a request head. A filter by three names of 4,096 characters, each encoded in 12 bytes, has 144 KiB."""
 
 
 HEAD_SECONDS = 30.0
 BODY_SECONDS = 300.0
-"""Seconds: enough for the largest body on a slow connection."""
+"""The timeout for a request's body: enough for the largest body on a slow connection."""
 
 
 class Heads(HttpToolsProtocol):
-    """One connection. It is closed if more than `MAX_HEAD_BYTES` come without completing a head or a piece of a body.
+    """The HTTP protocol of one connection, with a size limit and timeouts.
 
-    It is also closed if the rest of a request does not come in time.
+    The connection is closed if more than `MAX_HEAD_BYTES` arrive without completing a head or a chunk of a body, or if
+    the rest of a request times out.
     """
 
     _unfinished_bytes = 0
     _data = b""
     _ignores_upgrade = False
     _needed_timeout: float | None = None
-    """Seconds to wait for the rest of the current request; None between requests."""
+    """The timeout for the rest of the current request; None between requests."""
     _running_timeout: float | None = None
     _late: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as the parser has it
-        """Start waiting for the first request."""
+        """Start the timeout for the first request."""
         super().connection_made(transport)
         self._set_timer(_KEEP_ALIVE_SECONDS)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Stop waiting."""
+        """Cancel the timeout."""
         self._set_timer(None)
         super().connection_lost(exc)
 
@@ -87,12 +88,12 @@ class Heads(HttpToolsProtocol):
             self.transport.close()
 
     def on_message_begin(self) -> None:
-        """Start waiting for the rest of the head."""
+        """Select the timeout for the rest of the head."""
         self._needed_timeout = HEAD_SECONDS
         super().on_message_begin()
 
     def data_received(self, data: bytes) -> None:
-        """Parse received data. The callbacks below reset the counter."""
+        """Parse received data, and enforce the size limit and the timeouts. The callbacks below reset the counter."""
         self._unfinished_bytes += len(data)
         self._data = data
         super().data_received(data)
@@ -137,16 +138,16 @@ class Heads(HttpToolsProtocol):
 
 _BACKLOG = 2_048
 _STOP_SECONDS, _CHAT_STOP_SECONDS = 3, 30
-"""Seconds for running requests when the server stops. A model's answer needs more than our own."""
+"""The graceful shutdown timeouts for running requests. A model's answer needs longer than our own responses."""
 _TICK_SECONDS = 1.0
 _POLL_SECONDS = 0.05
 _FORWARDED, _THIS_MACHINE = b"x-forwarded-", "127.0.0.1,::1"
 _KEEP_ALIVE_SECONDS = 300
-"""Seconds that an idle connection stays open. SDKs report an error if it closes while they send a request."""
+"""The keep-alive timeout. It is long because SDKs report an error if a connection closes as they send a request."""
 
 
 def trust_proxy_headers(app: ASGIApp) -> ASGIApp:
-    """Let uvicorn read the client's address from proxy headers, but only if there are any, because that takes time."""
+    """Wrap an app to take the client's address from proxy headers. Requests without them skip that cost."""
     proxied: Any = ProxyHeadersMiddleware(cast("Any", app), os.environ.get("FORWARDED_ALLOW_IPS", _THIS_MACHINE))
 
     async def route_request(scope: Scope, receive: Receive, send: Send) -> None:
@@ -157,10 +158,7 @@ def trust_proxy_headers(app: ASGIApp) -> ASGIApp:
 
 
 class QuietServer(uvicorn.Server):
-    """Wakes up once a second, to update the `Date` header and check whether to end.
-
-    Uvicorn does so ten times a second.
-    """
+    """A uvicorn server that wakes once a second instead of ten times, to update `Date` and check `should_exit`."""
 
     _ending = False
     _lacks_descriptors = False
@@ -190,7 +188,7 @@ class QuietServer(uvicorn.Server):
                     await woken.wait()
 
     def _warn_of_descriptor_shortage(self) -> None:
-        """Log when connections have used up the descriptors, since the event loop then drops new ones in silence."""
+        """Warn when connections have used up the descriptors, since the event loop then drops new ones silently."""
         count = len(self.server_state.connections)
         shortage = explain_descriptor_shortage() if count else None
         if shortage and not self._lacks_descriptors:
@@ -224,7 +222,7 @@ def http_server(app: ASGIApp, settings: Settings) -> uvicorn.Server:
 
 
 def allow_origins(app: ASGIApp, settings: Settings) -> ASGIApp:
-    """Allow pages of the origins in the settings to use the server (CORS). Without any, browsers forbid it."""
+    """Wrap an app in CORS middleware for the origins in the settings; return it unchanged if there are none."""
     origins = allowed_origins(settings)
     if not origins:
         return app
@@ -260,7 +258,7 @@ def bind_socket(settings: Settings) -> socket.socket:
     """Return a socket bound to the address in the settings. Raises Unavailable if that is impossible."""
     family = socket.AF_INET6 if ":" in settings.host else socket.AF_INET
     listening = socket.socket(family)
-    if sys.platform != "win32":  # there it would let two servers have one port
+    if sys.platform != "win32":  # on Windows it would let two servers share a port
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listening.bind((settings.host, settings.port))
@@ -271,9 +269,10 @@ def bind_socket(settings: Settings) -> socket.socket:
 
 
 def announce(settings: Settings, listening: socket.socket, source: str | None) -> str:
-    """Accept connections and print the address. Connections are accepted first, so that readers can connect at once.
+    """Start listening, print the address, and return the server's URL for clients on this machine.
 
-    Without a `source`, the address is not printed. Returns the address under which this machine reaches the server.
+    Listening comes first, so that a reader of the output can connect at once. Without a `source`, the address is not
+    printed. Raises Unavailable.
     """
     try:
         listening.listen(_BACKLOG)
@@ -292,7 +291,7 @@ def announce(settings: Settings, listening: socket.socket, source: str | None) -
 
 @contextmanager
 def announce_search_ready(trouble: Callable[[], Mapping[str, str]]) -> Iterator[None]:
-    """Print when search is ready, and how long that took."""
+    """Poll `trouble` in the background during the block; print when search is ready, and how long that took."""
     start_time, ending = time.monotonic(), threading.Event()
 
     def look() -> None:

@@ -1,7 +1,7 @@
 """The thread that keeps the vector index up to date. It follows the facts, and searches can wait for it.
 
-Writes never wait for it. While the model loads, searches are refused, because they would be incomplete. Each partition
-has its own task in the thread's event loop.
+Writes never wait for this thread. While the model loads, searches are rejected, because they would be incomplete. Each
+partition has its own task in the thread's event loop.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ _log = logging.getLogger("mnemolog.runtime.search.index_thread")
 _LOADING = "the embedding model is being loaded"
 _IDLE_SECONDS = 0.2
 _QUIET_SECONDS = 2.0
-"""Seconds between two checks of a quiet index, if new facts wake the thread, or if there were none for a while."""
+"""The slow poll interval, used if new facts wake the thread anyway, or if there were none for a while."""
 _LONG_WAIT_SECONDS = 10.0
 _POLL_SECONDS = 0.002
 _GATHER_SECONDS = 0.05
-"""Seconds that a text may wait for others, unless somebody searches: a batch takes little longer than one text."""
+"""The batching delay, which a search cuts short. Embedding a batch takes little longer than embedding one text."""
 _RETRY_SECONDS = 1.0
 _LATE_SECONDS = 5.0
-"""Seconds after which an index that is behind is reported; it is reported again after six times as long."""
+"""The lag after which an index is reported as behind. The warning is repeated at six times this interval."""
 _PATIENCE_SECONDS = 2.0
-"""Seconds that a batch may take to end when the server stops. Otherwise it is indexed again at the next start."""
+"""The timeout for the current batch at shutdown. An unfinished batch is indexed again at the next start."""
 
 Followed = Callable[[], AbstractAsyncContextManager[tuple[Log, Store]]]
 """Opens the log and the views in the thread's loop, and closes them."""
@@ -53,7 +53,7 @@ async def _do_nothing(log: Log, store: Store, partition: int) -> None:
 
 
 def _report_waiting(condition: PartitionHealth, error: MnemologError) -> None:
-    """Show the reason in the health check, and log it once instead of at every attempt."""
+    """Show the error in the health check, and log it once instead of at every retry."""
     if condition.waiting != str(error):
         _log.warning("indexing of partition %d waits: %s", condition.partition, error)
     condition.report_blocked(str(error))
@@ -74,7 +74,7 @@ def open_folder_index(folder: FolderFiles, embedder: Embedder) -> Vectors:
 
 
 def load_for(folder: FolderFiles, settings: Settings) -> Embedder:
-    """Load the model in the settings for a folder's index. Raises what `load_embedder` raises."""
+    """Load the configured embedding model for a folder's index. The errors of `load_embedder` propagate."""
     from mnemolog.projections.qdrant_edge_index.migration import models_in
 
     return load_indexed(settings, models_in(folder.vectors))
@@ -90,7 +90,7 @@ def make_lazy_index(folder: FolderFiles, settings: Settings) -> LazyIndex:
 
 
 class IndexLag:
-    """Reports, also in the log, an index that has been behind for a while."""
+    """Tracks how long a partition's index has been behind, and sets `reason` and logs a warning if that lasts."""
 
     def __init__(self, partition: int) -> None:
         """The index is not behind yet."""
@@ -100,7 +100,7 @@ class IndexLag:
         self._next_warning_seconds = _LATE_SECONDS
 
     def update(self, behind: int) -> None:
-        """Set how many facts are still to be indexed."""
+        """Record the number of facts that are still to be indexed, and warn if the lag has lasted too long."""
         now = time.monotonic()
         if not behind:
             if self.reason:
@@ -133,8 +133,8 @@ class IndexThread:
     ) -> None:
         """`loading` has the model and the index, which are loaded by the thread.
 
-        On an embedded server, `projected` wakes the thread when there is something to embed. Searches also wake the
-        partition that they wait for.
+        On an embedded server, `projected` wakes the thread when there is text to embed. A search also wakes the
+        partition that it waits for.
         """
         self._open_sources = followed
         self._prepare_partition = begun
@@ -163,7 +163,7 @@ class IndexThread:
         join_thread(self._thread, "the last texts to be indexed")
 
     async def wait_indexed(self, partition: int, offset: int, seconds: float) -> bool:
-        """Wait until the index has reached a fact offset; return whether it has."""
+        """Wait until the index has reached a fact offset; return False after a timeout of `seconds`."""
         self._requested[partition].advance(offset)
         if self._projected:
             self._projected.advance(offset)
@@ -172,8 +172,8 @@ class IndexThread:
     def check_health(self) -> dict[str, str]:
         """Return why searches are not possible, for the server's health check; empty if they are.
 
-        An index that is behind, or waits for some of its partitions, can still answer most searches. `explain_lag`
-        reports that. If it counted here, one lost partition would take every gateway out of its load balancer.
+        An index that lags, or is blocked on only some partitions, can still answer most searches; `explain_lag` reports
+        that. If it failed this check, one lost partition would take every gateway out of its load balancer.
         """
         reasons = [condition.waiting for condition in self.conditions]
         blocked = _LOADING if _LOADING in reasons else reasons[0] if all(reasons) else ""
@@ -188,7 +188,7 @@ class IndexThread:
     # ---- the thread --------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        """Load, then index. The last of both threads closes the index, so that the folder can be opened again."""
+        """Load the model on a second thread, then index. The last thread to finish closes the index for reopening."""
         # Nobody releases this lock: the thread that fails to take it knows that it is the last.
         first_to_finish = threading.Lock()
 
@@ -230,7 +230,7 @@ class IndexThread:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _index_partition(self, log: Log, store: Store, partition: int) -> None:
-        """Index a partition until the thread is stopped. After an error, continue at the checkpoint."""
+        """Index a partition until the thread is stopped. After an error, retry from the checkpoint."""
         condition = self.conditions[partition]
         prepared = False
         while not self._stopping.is_set():
@@ -246,7 +246,7 @@ class IndexThread:
             except Unavailable as error:  # log or views are unavailable; nothing is lost
                 _report_waiting(condition, error)
                 await asyncio.sleep(_RETRY_SECONDS)
-            except BaseException as error:  # whatever the error is, even a panic of the engine: try again
+            except BaseException as error:  # retry after any error, even a panic of the engine
                 if isinstance(error, asyncio.CancelledError) and self._stopping.is_set():
                     raise
                 _log.exception("the vector index cannot be written; trying again")
@@ -254,7 +254,7 @@ class IndexThread:
                 await asyncio.sleep(_RETRY_SECONDS)
 
     def _open(self) -> None:
-        """Open the index if it is closed. A new index may have fewer facts than the one before."""
+        """Open the index if it is closed, and reset the watermarks: it may have fewer facts than before."""
         if not self.loading.ready:
             for indexed in self._indexed:
                 indexed.forget()
@@ -289,24 +289,24 @@ class IndexThread:
                 await self._wait_for_more(partition, indexer.offset + 1, has_indexed=record_count > 0)
 
     def _count_allowed_texts(self) -> int:
-        """Return how many texts may be embedded now: none while stopping, fewer if users have written since."""
+        """Return the size of the next embedding batch: 0 while stopping, smaller if users wrote since the last call."""
         if self._stopping.is_set():
             return 0
         previous_offset, self._last_projected = self._last_projected, self._projected.at if self._projected else -1
         return LOT * (max(cores() - 1, 1) if self._last_projected != previous_offset else 2 * cores())
 
     async def _wait_for_more(self, partition: int, offset: int, *, has_indexed: bool) -> None:
-        """Wait for more facts, and shortly for further ones. A search up to `offset` ends both waits."""
+        """Wait for the next fact, then briefly for more to batch with it. A search up to `offset` ends both waits."""
         requested = self._requested[partition]
         if has_indexed:
             self._last_batch_at[partition] = time.monotonic()
         elif not await self._wait_for_fact(partition, offset):
             return
         if await requested.wait_for(offset, _GATHER_SECONDS) and not has_indexed:
-            await asyncio.sleep(_POLL_SECONDS)  # a search waits for it, but it may not have arrived here yet
+            await asyncio.sleep(_POLL_SECONDS)  # a search waits for a fact that may not have arrived here yet
 
     async def _wait_for_fact(self, partition: int, offset: int) -> bool:
-        """Wait for a fact for a while; return whether one has come. Stopping ends this at once."""
+        """Wait for the fact at `offset` for one poll interval; return False on a timeout or when stopping."""
         if self._stopping.is_set():
             return False
         watermark = self._projected or self._requested[partition]

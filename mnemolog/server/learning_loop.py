@@ -38,7 +38,7 @@ def build_learner(
     *,
     is_upgrading: Callable[[], Awaitable[bool]] | None = None,
 ) -> Learner:
-    """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it goes by words."""
+    """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it uses keyword search."""
     provenance = Provenance(store, partitions)
     bus = CommandBus(propose, secrets.token_bytes)
     return Learner(
@@ -57,9 +57,9 @@ def build_learner(
 
 
 class ExtractionLoop:
-    """Looks every few seconds for due sessions and idle conversations. A host calls `run`, and `stop` to end it.
+    """Polls for due sessions and idle conversations, and learns from them. A host calls `run` and `stop`.
 
-    `share` returns this worker's present partitions.
+    `share` returns this worker's current partitions.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class ExtractionLoop:
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Work until stopped. What is in progress then is read again later."""
+        """Work until stopped. Interrupted work is read again later."""
         await run_until_stopped(self._work(), self._stopping)
 
     async def stop(self) -> None:

@@ -1,4 +1,4 @@
-"""The port `Deployment`: what commands and servers need, whether the data is in a folder or in Kafka and Redis.
+"""The port `Deployment`: the storage access of CLI commands and servers, on a folder or on Kafka and Redis.
 
 `folder/deployment.py` and `cluster/deployment.py` implement it, with the same methods in the same order.
 """
@@ -29,7 +29,7 @@ class PartitionOutcome(NamedTuple):
 
 
 class PartitionProgress(TypedDict):
-    """How far the views of a partition are; `checkpoint` is None if there are none."""
+    """The progress of a partition's views; `checkpoint` is None if there are no views."""
 
     partition: int
     end: int
@@ -46,7 +46,7 @@ class AuditLog:
 
 
 class Deployment(Protocol):
-    """Access to everything that the settings name. Context managers close what they open."""
+    """Access to the configured log, views and indexes. Context managers close the resources that they open."""
 
     @property
     def partitions(self) -> int:
@@ -76,14 +76,11 @@ class Deployment(Protocol):
 
     @property
     def indexed_kinds(self) -> Collection[PointKind]:
-        """What has its vectors in the search index. A folder keeps those of messages in their rows."""
+        """The kinds of vectors in the search index. A folder keeps the vectors of messages in their rows instead."""
         ...
 
     def all_vectors(self) -> Sequence[Callable[[], StoredVectors]]:
-        """Return a function for each index that may contain vectors.
-
-        The current one, and those that migrations have left.
-        """
+        """Return an opener for each index that may contain vectors: the current index, then those of migrations."""
         ...
 
     def usage(self) -> AbstractAsyncContextManager[Usage]:
@@ -104,7 +101,7 @@ class Deployment(Protocol):
         ...
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
-        """Return what log, commands and files have of an erasure. `commands` is their number, if that is known."""
+        """Return an erasure's remains in the log, commands and files. `commands` is their count, if already known."""
         ...
 
     async def find_unpurged(self) -> Sequence[NotPurged]:

@@ -23,12 +23,16 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 _log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
 _CATCH_UP_SECONDS = 5.0
-"""Seconds that views and vectors get to follow the log: whoever has just erased something wants its receipt at once."""
+"""The timeout for views and vectors to catch up with the log, since a receipt is often requested right away."""
 _PAUSE_SECONDS = 0.25
 
 
 class ErasureReceipts:
-    """`own_index` is open in this process, `key` signs, and `hurry` does what is left of erasures now."""
+    """Inspects erasures and signs their receipts.
+
+    `own_index` is the vector index that is open in this process, `key` returns the signing key, and `hurry` finishes
+    pending erasures now.
+    """
 
     def __init__(
         self,
@@ -56,22 +60,23 @@ class ErasureReceipts:
         self._inspection_lock = asyncio.Lock()
 
     async def inspect(self, tenant: str, identifier: str) -> Inspection:
-        """Find what is left of what has this id. Raises NothingErased, Unavailable."""
+        """Search for the remains of the erased entity with this id. Raises NothingErased, Unavailable."""
         async with self._inspection_lock:
             inspection = await self._inspector.inspect(identifier, tenant=tenant)
             if self._hurry is not None and inspection.explain():
                 await asyncio.to_thread(self._hurry)
                 inspection = await self._inspector.inspect(identifier, tenant=tenant)
-        return inspection._replace(unseen=[_UNSEEN] if inspection.unseen else [])  # the errors name paths and hosts
+        # the original errors would leak paths and hosts
+        return inspection._replace(unseen=[_UNSEEN] if inspection.unseen else [])
 
     async def find_remains(self, tenant: str, identifier: str) -> tuple[int, Sequence[Json], Sequence[str]]:
-        """Return the number of rows that are left, the remains in all places, and the places that could not be read."""
+        """Return the number of remaining rows, the remains in each place, and the places that could not be read."""
         inspection = await self.inspect(tenant, identifier)
         rows = next(remain.amount for remain in inspection.remains if remain.place == "views")
         return rows, inspection.explain(), inspection.unseen
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the receipt of what has this id, None if nothing of it was erased. Raises Unavailable."""
+        """Return the signed erasure receipt for an id; None if nothing with that id was erased. Raises Unavailable."""
         try:
             key = self._key()
         except BadConfiguration as error:
@@ -106,5 +111,6 @@ async def prove_erasure(
             return len([row async for row in views.rows(partition, keys)])
 
         inspection = await Inspector(deployment, count_rows, deployment.all_vectors).inspect(stream, event)
-    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in inspection.unseen]  # outsiders read it
+    # Remove the folder's path, because outsiders read the receipt.
+    unseen = [place.replace(f"{settings.data}{os.sep}", "") for place in inspection.unseen]
     return key.sign_document(inspection._replace(unseen=unseen).make_receipt(start_time)), inspection.unseen

@@ -1,4 +1,4 @@
-"""The tenant that is meant where nobody names one, so that a folder shows the same whichever way one comes in."""
+"""Choose a folder's default tenant, so that the server, programs and CLI commands all see the same data."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from mnemolog.server.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
-"""The first tenant of a folder that a server has made, and of one that a program has made."""
+"""The first tenant of a folder that a server has created, and of a folder that a program has created."""
 _CHOICE_FILE = "tenant.sha256"
 _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
@@ -16,7 +16,7 @@ _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 def list_tenants(folder: FolderFiles) -> list[str]:
     """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
 
-    The note of an erasure makes no tenant, or a mistyped name in an erasure would add one for good.
+    A tenant with only erasure notes is left out. Otherwise a mistyped name in an erasure would add a tenant for good.
     """
     tenants: list[str] = []
     if folder.database.exists():
@@ -36,7 +36,7 @@ def list_tenants(folder: FolderFiles) -> list[str]:
 def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:
     """Return the folder's only tenant, `first` if it has none, and `local` if it has several.
 
-    The choice is remembered: a program's memories must not vanish when another tenant is added.
+    The choice is stored, and wins over these defaults: a program's memories must not vanish when a tenant is added.
     """
     tenants = list_tenants(folder)
     choice_file = folder.path / _CHOICE_FILE

@@ -44,7 +44,7 @@ def read_key(file: Path) -> HeadKey:
 def receipt_key(settings: Settings, token_key: bytes) -> HeadKey:
     """Return the key for a server's receipts. Raises BadConfiguration.
 
-    Without an auditor's key, it is made from the key of access tokens: the same for all gateways that share that one.
+    Without an auditor's key, the key is derived from `token_key`, so gateways that share `token_key` also share it.
     """
     if settings.audit_key:
         return load_key(settings)

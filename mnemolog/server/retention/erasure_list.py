@@ -1,7 +1,7 @@
-"""Apply a list of erasures to a log: erase, hold, retire and undo again what a backup does not know of.
+"""Apply a list of erasures to a log: reapply the erasures, holds, retirements and undos that a backup lacks.
 
 The log is never changed directly. The sequencer gets ordinary commands, so chains, views and vectors follow as always
-(ADR 0015). Each step looks at the log to see what is missing, so a list can be applied again after an interruption.
+(ADR 0015). Each step checks the log for missing changes, so applying a list is idempotent and can be retried.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _HELD_AGAIN = "placed again by a restore, in place of the hold "
 
 @dataclass(slots=True)
 class Reapplied:
-    """How many things a list has changed in a log. `warnings` say what an operator still has to do."""
+    """Counts of the changes that a list has made to a log. `warnings` name the steps left to the operator."""
 
     foreign: bool = False
     """The list does not fit this log, and was forced."""
@@ -71,10 +71,11 @@ async def apply(
     *,
     force: bool = False,
 ) -> Reapplied:
-    """Bring a log in line with a list. Raises ForeignList unless forced, and Unavailable if something stays.
+    """Apply a list of erasures. Raises ForeignList unless forced, and Unavailable if an erasure times out.
 
-    The order matters. A hold that was released must not keep what was erased afterwards, and a new hold must not keep
-    what was erased before it. The names of held people are looked up first, since the facts that have them may go.
+    The order matters. A released hold must not protect data that was erased afterwards, and a new hold must not protect
+    data that was erased before it. The names of held people are looked up first, since the facts with these names may
+    be erased.
     """
     returned = await find_returned(audit_log.log, audit_log.partitions, erasures, on_progress)
     mismatch = returned.find_mismatch(erasures)
@@ -112,7 +113,7 @@ class _Application:
         self._on_progress = on_progress
 
     async def release_holds(self) -> set[str]:
-        """End the holds that the list names as ended; return the ids of their notes."""
+        """Release the holds that the list names as ended; return the ids of their notes."""
         ended = {line.subject for line in self._erasures.links.values() if kind_of(line.stream) == "person"}
         notes = await self._holds.find()
         people = {
@@ -126,10 +127,11 @@ class _Application:
         return {note.id for note in notes if (note.tenant, note.user) in people}
 
     async def erase(self, records: set[ErasureRecord]) -> None:
-        """Erase, hide or revoke things. Large ones go in steps, so this searches again until nothing is left."""
+        """Erase, hide or revoke entities. Large ones are erased in batches, so this rescans until none is left."""
         remaining = records
         held = set[ErasureRecord]()
-        erased = {record for record in records if record.how == "erased"}  # if no command takes them, the eraser does
+        # the background eraser takes any that no command does
+        erased = {record for record in records if record.how == "erased"}
         deadline = time.monotonic() + _PATIENCE_SECONDS
         while remaining:
             commands = [
@@ -168,7 +170,7 @@ class _Application:
             )
 
     async def place_holds(self, names: dict[str, str]) -> None:
-        """Hold the people whom the list holds, and name those whose erasure it knows as unfinished."""
+        """Place the list's legal holds; warn about holds that cannot be placed, and about unfinished erasures."""
         for line in self._erasures.people:
             tenant = tenant_of(line.stream)
             note = own_id(line.stream)
@@ -189,7 +191,7 @@ class _Application:
                 self.result.held += 1
 
     async def revise(self, *, with_policies: bool) -> None:
-        """Repeat revisions, in rounds: one memory may have to leave a key or a lineage before another can move."""
+        """Reapply revisions, in rounds: one memory may have to leave a key or a lineage before another can move."""
         planner = RevisionPlanner(
             self._audit_log.log, self._audit_log.partitions, self._erasures, with_policies=with_policies
         )
@@ -214,12 +216,12 @@ class _Application:
         ]
 
     async def _is_unerased(self, tenant: str, user: str) -> bool:
-        """Tell whether a person has data, and no erasure that will go on by itself."""
+        """Return whether a person has data, and no open erasure that will resume by itself."""
         notes = await self._people.notes(tenant, user)
         return all(note.what == "hold" for note in notes) and (await self._people.person(tenant, user)).known
 
     async def _send(self, commands: Sequence[tuple[str, Command]]) -> list[Accepted | Rejected]:
-        """Send commands about streams, each under a new id: the outcome of an earlier attempt must not answer it."""
+        """Send commands about streams, each with a new id, so that none gets the outcome of an earlier attempt."""
         results: list[Accepted | Rejected] = []
         for tenant, run in groupby(((tenant_of(stream), command) for stream, command in commands), itemgetter(0)):
             results += await self._bus.send_steps(_make_context(tenant), [command for _, command in run])
@@ -232,10 +234,10 @@ def _make_context(tenant: str) -> Context:
 
 
 def _rank(record: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
-    """Order the things of a tenant so that the same messages become unread as in the listed log.
+    """Return a sort key for a tenant's erasures, so that the same messages become unread as in the listed log.
 
-    A memory that was deleted by itself goes first, and so is not learned again. Then come the messages that take
-    memories along, before these memories: `group` sorts before `memory`.
+    A memory that was deleted on its own goes first, and so is not learned again. Then come the messages whose erasure
+    cascades to memories, before these memories: `group` sorts before `memory`.
     """
     return tenant_of(record.stream), record.jointly, record
 

@@ -1,4 +1,4 @@
-"""Find what is left of something that was erased, and make its receipt. Servers and auditors do that alike."""
+"""Find the remains of an erasure, and make its receipt. Servers and auditors share this code."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ OpenIndex = Callable[[], StoredVectors]
 
 
 class Inspection(NamedTuple):
-    """What the log says of an erasure, what each searched place has left, and which could not be searched."""
+    """An erasure as the log records it, its remains in each searched place, and the places that were not searched."""
 
     scan: Scan
     footprint: Footprint
@@ -46,7 +46,7 @@ class Inspection(NamedTuple):
     unseen: Sequence[str]
 
     def explain(self) -> list[Json]:
-        """Return the places where something is left."""
+        """Return the places that still have remains, as JSON."""
         return [
             {
                 **remainder._asdict(),
@@ -66,11 +66,11 @@ class Inspection(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Inspector:
-    """Searches a deployment.
+    """Searches a deployment for the remains of an erasure.
 
-    `closed_indexes` lists the vector indexes that this process does not have open; `find_points` asks the one that it
-    has. Without `facts`, whole partitions are read: an auditor need not trust the views. Unless it may
-    `read_commands`, all commands from before an erasure count as left, as they do for a person.
+    `closed_indexes` lists the vector indexes that this process does not have open; `find_points` queries the open
+    index. Without `facts`, whole partitions are read, so an auditor need not trust the views. Without `read_commands`,
+    all commands from before an erasure count as remains, as they do for a person.
     """
 
     deployment: Deployment
@@ -83,7 +83,7 @@ class Inspector:
     async def inspect(self, name: str, event: int | None = None, *, tenant: str | None = None) -> Inspection:
         """Search for a stream, by its name or an id in it; `event` names one event of a session.
 
-        Raises NothingErased, also for what is not of `tenant`; Corrupt; Unavailable.
+        Raises NothingErased, also for a stream of another tenant than `tenant`; Corrupt; Unavailable.
         """
         partitions = self.deployment.partitions
         slot = AuditSubject(stream=name).slot
@@ -117,7 +117,7 @@ class Inspector:
         return Inspection(scan, footprint, [*await self.deployment.find_remains(footprint, commands), *remains], unseen)
 
     async def _read(self, tenant: str, slots: Collection[int] | None, work: Callable[[Facts], Awaitable[_T]]) -> _T:
-        """Work on the facts of some slots, or else of a tenant. That may take seconds, so it has its own thread."""
+        """Run `work` on the facts of some slots, or else of a tenant, in its own thread, as it may take seconds."""
         selection = None
         if self.facts is not None:
             selection = await (self.facts.tenant(tenant) if slots is None else self.facts.slots(slots))
@@ -177,7 +177,7 @@ async def _scan_stream(log: Facts, partition: int, name: str, event: int | None,
 
 
 def _make_footprint(scan: Scan, partition: int) -> Footprint:
-    """Return what the erased stream itself tells."""
+    """Return an erasure's footprint, as far as the erased stream itself shows it."""
     row_keys = {
         name_thing(scan.stream, fact["subject"]) for fact in scan.erased.values() if scan.means(fact["subject"])
     }

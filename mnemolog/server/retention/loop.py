@@ -1,7 +1,7 @@
 """The loop of the retention worker: timers and grace periods every few seconds, the tenants' policies every night.
 
-It runs on a thread of the embedded server, or in `mnemolog worker retention`. If two run at once, they only send the
-same commands twice. If something is unavailable or the disk is full, it tries again later.
+It runs on a thread of the embedded server, or in `mnemolog worker retention`. Two concurrent loops are harmless: they
+only send the same commands twice. If a dependency is unavailable or the disk is full, the loop retries later.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ class RetentionLoop:
     ) -> None:
         """`pause` is the number of seconds between two checks.
 
-        `places` report erased data that is not physically gone; `tidy` is called every night. Interrupted erasures of
-        people are continued.
+        `places` report erased data that is not physically gone; `tidy` is called every night. `people` resumes
+        interrupted erasures of people.
         """
         self._people = people
         self._nights = nights or NightlyReport(None)
@@ -96,12 +96,12 @@ class RetentionLoop:
             self._last_run.write(night)
         elif (
             night > last_swept or last_swept > now
-        ):  # `done > now`: the clock was wrong, and must not delay the next sweep
+        ):  # `last_swept > now`: the clock was wrong, which must not delay the next sweep
             report = await self._run_and_count("sweep", self._retention.sweep(night))
             self._log_report("sweep", report)
             self._nights.add(night, now, report)
             self._tidy()
-            # The night is recorded last, so an interrupted sweep is repeated.
+            # The night is recorded last, so an interrupted sweep is retried.
             self._last_run.write(night)
         self._metrics.swept.set((self._last_run.read() or 0) / SECOND)
         await show(self._metrics, self._places, self._clock)

@@ -1,4 +1,4 @@
-"""A report of what each nightly sweep has deleted: one line each in a file, with the hash of the line before.
+"""A report of each nightly sweep's deletions: one line per night in a file, with the hash of the line before.
 
 It contains numbers and tenants' names, no personal data. If a line is changed or removed, the chain breaks, and
 `mnemolog retention report` says where. A person who can write the file could replace all of it, so keep a copy
@@ -24,14 +24,14 @@ _FIRST_HASH = "0" * 64
 
 
 class NightlyReport:
-    """The file of the report; without a path, there is none."""
+    """Appends to the report's file; without a path, it does nothing."""
 
     def __init__(self, path: Path | None) -> None:
         """`path` is the file."""
         self._path = path
 
     def add(self, night: int, now: int, report: RetentionReport) -> None:
-        """Add a night (µs) whose sweep has ended now. Raises OSError."""
+        """Append the line for the sweep of `night`, which ended at `now` (both in µs). Raises OSError."""
         if self._path is None:
             return
         lines = self._path.read_bytes().splitlines() if self._path.exists() else []

@@ -1,4 +1,4 @@
-"""What the retention worker does for people: it finishes interrupted erasures, and completes older holds."""
+"""The retention worker's jobs for people: resume interrupted erasures, and copy legal holds to all partitions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mnemolog.service.erasure.backlog import Inbox
 from mnemolog.service.erasure.person import ErasablePeople
 
 _HEAD_START_MICROSECONDS = 10 * SECOND
-"""How long an erasure is left to the call that began it. Both at once would only send commands twice."""
+"""How long an erasure is left to the call that began it. Running both at once would only send commands twice."""
 _PROBE_EVERY_MICROSECONDS = 60 * SECOND
 
 
@@ -23,7 +23,7 @@ class PeopleUpkeep:
         self._probed_at = 0
 
     async def step(self, now: int) -> None:
-        """Do what is due."""
+        """Resume open erasures, leaving recent ones to their callers. Idle partitions are probed once a minute."""
         # With `abs`, a clock that was set back does not put off the next probe.
         if probe := abs(now - self._probed_at) > _PROBE_EVERY_MICROSECONDS:
             self._probed_at = now
@@ -34,9 +34,9 @@ class PeopleUpkeep:
         return sum(note.what != "hold" for note in await self._people.views.notes())
 
     async def resume_erasures(self) -> None:
-        """Go on with all open erasures now."""
+        """Resume all open erasures now."""
         await self._people.resume()
 
     async def spread_holds(self) -> None:
-        """Bring holds to the partitions that lack them, as after an upgrade or a move to more partitions."""
+        """Copy holds to the partitions that lack them, as after an upgrade or a move to more partitions."""
         await self._people.holds.spread()

@@ -25,12 +25,12 @@ class DeploymentSweeps:
         self._propose = propose
 
     def find_next(self, now: int) -> int:
-        """Return the time (µs) of the next nightly sweep."""
+        """Return the timestamp (µs) of the next nightly sweep."""
         settings = apply_kept(self._settings)  # a folder's values may change while it is open
         return NightlySchedule(settings.retention_at, settings.retention_zone).last(now + DAY)
 
     async def run(self, as_of: int, tenant: str | None, on_swept: OnSwept) -> tuple[SweptCounts, SweptCounts]:
-        """Sweep all tenants or one; return what was deleted and what was refused."""
+        """Sweep one tenant, or all; return the counts of accepted and of rejected deletions."""
         settings = apply_kept(self._settings)
         async with self._deployment.usage() as usage:
             worker = Retention(
@@ -46,5 +46,5 @@ class DeploymentSweeps:
         return report.done, report.refused
 
     async def find_unpurged(self) -> Sequence[tuple[str, int, int | None]]:
-        """Return the places that may contain erased data, each with an amount and since when (µs)."""
+        """Return the places that may contain erased data, each with an amount and its oldest timestamp (µs)."""
         return await self._deployment.find_unpurged()

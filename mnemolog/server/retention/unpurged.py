@@ -1,6 +1,6 @@
-"""Report what is hidden but not physically gone: where, how much, and since when (docs/erasure.md).
+"""Report deleted data that is not physically gone: where, how much, and since when (docs/erasure.md).
 
-1. The retention worker asks every few seconds for its metrics, and `mnemolog retention status` for its output.
+1. The retention worker polls these checks for its metrics, and `mnemolog retention status` prints them.
 2. Only checks that take milliseconds are here. Erased values that Kafka's cleaner has not removed are found by a scan
    of the log (`find_uncleaned`).
 """
@@ -24,7 +24,7 @@ HIDDEN, VECTORS, REDIS = "hidden", "vectors", "redis files"
 
 
 class NotPurged(NamedTuple):
-    """Data that waits in a place. `since` is in µs, None if there is none."""
+    """Deleted data that awaits purging in a place. `since` is its oldest timestamp (µs), or None without data."""
 
     place: str
     amount: int
@@ -36,7 +36,7 @@ class NotPurged(NamedTuple):
 
 
 class Remainder(NamedTuple):
-    """What a place has, or may have, of one erasure; why; and when (µs) it should be gone, if that is known."""
+    """The actual or possible remains of one erasure in a place, the reason, and when (µs) they should be gone."""
 
     place: str
     amount: int
@@ -49,7 +49,7 @@ WaitingPlace = Callable[[], Awaitable[NotPurged]]
 
 
 def make_hidden_check(due: StoreRetentionIndex, now: Callable[[], int]) -> WaitingPlace:
-    """Return a check for data that is hidden but not erased: in its grace period, or being erased in steps."""
+    """Return a check for soft-deleted data: in its grace period, or being erased in batches."""
 
     async def check() -> NotPurged:
         count = 0
@@ -92,7 +92,7 @@ async def show(metrics: Metrics, places: Sequence[WaitingPlace], now: Callable[[
 
 
 def _list_mark_times(folder: Path) -> list[int]:
-    """Return the time (µs) of each mark. Marks and folders may disappear at any moment, which `rglob` fails on."""
+    """Return the mtime (µs) of each `soiled` marker. Avoids `rglob`, which fails if a folder disappears meanwhile."""
     times = []
     for parent, _, _ in os.walk(folder):
         with suppress(FileNotFoundError):
