@@ -1,7 +1,7 @@
-"""Read only the facts that a question concerns, by the lists of offsets that the store keeps (`fact_lists`).
+"""Read only the facts that an audit query needs, using the store's lists of offsets (`fact_lists`).
 
-Offsets are selected on the store's event loop; the log may then be read on any other. What lies beyond the store's
-checkpoint is read whole, so views that lag make an answer slower, never wrong.
+Offsets are selected on the store's event loop; the log may then be read on any other loop. Records beyond the store's
+checkpoint are all read, so lagging views make an answer slower, never wrong.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from mnemolog.domain.values.streams import own_id
 
 _PAGE_ROWS = 10_000
 _MAX_GAP_RECORDS = 8
-"""Records between two wanted ones that are read along with them, because that is faster than another request."""
+"""Gaps of up to this many records are read through, because that is faster than another request."""
 
 
 class _OffsetList(NamedTuple):
-    """The wanted offsets of a partition, as far as they are below `end`."""
+    """The selected offsets of a partition below `end`. All records from `end` on are selected, too."""
 
     offsets: Sequence[int]
     end: int
@@ -35,12 +35,12 @@ _WHOLE_PARTITION = _OffsetList((), 0)
 
 
 class Selection(NamedTuple):
-    """Some records of a log."""
+    """A subset of a log's records, as offsets by partition."""
 
     partitions: Mapping[int, _OffsetList]
 
     def reader(self, log: Facts) -> Facts:
-        """Return a log with these records, and all that are newer than the selection."""
+        """Return a log reader for the selected records, and for all records that are newer than the selection."""
         return _SelectedFacts(log, self.partitions)
 
 
@@ -136,7 +136,7 @@ class _SelectedFacts:
 
 
 async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequence[FactRecord]:
-    """Return the records that the log still has at these rising offsets; only the first ones if they are large."""
+    """Return the records that still exist at these ascending offsets, stopping after about `READ_BYTES`."""
     selected_offsets = set(offsets)
     records = list[FactRecord]()
     start = 0
@@ -145,7 +145,8 @@ async def read_at(log: Facts, partition: int, offsets: Sequence[int]) -> Sequenc
         start = max(start, first)
         while start <= last and size < READ_BYTES:
             page = await log.facts(partition, start, last - start + 1)
-            if not page and start < await log.end(partition):  # only a read after `end` is sure to reach it
+            # only a read that follows a call of `end` is sure to see all records
+            if not page and start < await log.end(partition):
                 page = await log.facts(partition, start, last - start + 1)
             if not page:
                 return records

@@ -1,11 +1,11 @@
-"""Read facts for an audit: a whole partition in order, or only the facts that a question concerns.
+"""Read facts for an audit: a whole partition in order, or only the facts that a query concerns.
 
 1. An audit never writes: the port `Facts` has no method that changes a log.
-2. Others write at the same time. A fact erased during a read is missing, and the `Erased` that explains it lies beyond
-   the end that the log had when the read began. That is not tampering: `read_until_explained` and `retry_if_disturbed`
-   allow for it.
+2. Writers run concurrently. A fact erased during a read is missing, and the `Erased` that explains it lies beyond the
+   log's end at the start of the read. That is not tampering: `read_until_explained` and `retry_if_disturbed` allow for
+   it.
 
-`Differences` collects what an audit finds wrong: the first hundred descriptions, and the total.
+`Differences` collects an audit's findings: the first hundred descriptions, and the total.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class Facts(Protocol):
 
 @runtime_checkable
 class OpenLog(Protocol):
-    """What an audit also asks a log that other programs can write to, as on Kafka."""
+    """Extra methods of a log that other programs can write to, as on Kafka."""
 
     def list_strays(self, partition: int) -> Sequence[int]:
-        """Return the offsets of the fact topic that reads have passed over so far."""
+        """Return the offsets of the stray records in the fact topic that reads have skipped so far."""
         ...
 
     async def find_dead_letters(self, partition: int) -> set[str]:
@@ -73,7 +73,7 @@ async def pages(
         page = await log.facts(partition, start, _PAGE_FACTS)
         if page and page[-1].offset >= below:
             page = [record for record in page if record.offset < below]
-        if not page:  # only markers are left
+        if not page:  # only Kafka's transaction markers are left
             return
         start = page[-1].offset + 1
         on_progress(f"partition {partition}", start, below)
@@ -89,8 +89,8 @@ async def read_until_explained(
 ) -> AsyncIterator[Sequence[FactRecord]]:
     """Yield records as `pages` does, and read on while facts are missing that may have been erased during the read.
 
-    `missing` returns (slot, ordinal) of the first missing fact of each slot. An `Erased` that explains it is in the log
-    by the end of a pass, so what is still missing after the next pass was not erased.
+    `missing` returns (slot, ordinal) of the first missing fact of each slot. The `Erased` that explains a gap is in the
+    log by the end of a pass, so a fact that is still missing after the next pass was not erased.
     """
     previous_gaps: set[tuple[int, int]] = set()
     while True:
@@ -104,7 +104,7 @@ async def read_until_explained(
 
 
 async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -> _Result:
-    """Repeat `attempt` until it returns a result; it returns None if an erasure interfered.
+    """Retry `attempt` until it returns a result; it returns None if an erasure interfered.
 
     Raises Unavailable after five attempts.
     """
@@ -117,7 +117,7 @@ async def retry_if_disturbed(attempt: Callable[[], Awaitable[_Result | None]]) -
 
 @dataclass(frozen=True, slots=True)
 class AuditSubject:
-    """The subject of an audit question: a stream (by name, or by an id in it), a command, an owner or a tenant."""
+    """The subject of an audit query: a stream (by name, or by an id in it), a command, an owner or a tenant."""
 
     stream: str | None = None
     tenant: str | None = None
@@ -142,15 +142,15 @@ class AuditSubject:
         return None if parsed_id is None else slot_in(parsed_id)
 
     def names(self, stream: str, subject: str) -> bool:
-        """Return whether an entry of a matching stream is asked about.
+        """Return whether the query covers this entry of a matching stream.
 
-        All entries are, unless the question names a single message: then only that message of its group.
+        A query for a single message covers only that message of its group; any other query covers all entries.
         """
         is_single_message = self.stream is not None and "/" not in self.stream and own_id(stream) != self.stream
         return not is_single_message or subject == f"message/{self.stream}"
 
     def wants(self, record: FactRecord) -> bool:
-        """Return whether a record may answer the question.
+        """Return whether a record may be relevant to the query.
 
         For an owner, this selects the whole slot, which other owners share: the caller still has to filter by owner.
         """
@@ -182,7 +182,7 @@ async def collect_records(
         async for page in pages(log, partition, on_progress=on_progress):
             records += [record for record in page if predicate(record)]
             erased_keys.update(record.key for record in page if record.value is None)
-    # A null record follows the fact that it erases, so this filter has to wait until all is read.
+    # A tombstone follows the fact that it erases, so this filter must run after all records are read.
     return [record for record in records if record.key not in erased_keys]
 
 

@@ -1,13 +1,13 @@
 """The port `Audits`: histories, past states and past searches of one tenant, each computed from the log.
 
-1. Only facts of the asking tenant are used (guarantee 8), unless the question is the operator's about all tenants.
+1. Only facts of the asking tenant are used (guarantee 8), unless the operator queries all tenants.
 2. A search embeds the memories of the scope as they were: there is no second index. Vectors are cached under the
    commitment of the fact that set the text, at most `_MAX_CACHED_VECTORS` of them and for `_KEEP_SECONDS`, so that
    erased data soon leaves the cache, too. Equal texts are embedded once. Scopes of more than `_MAX_MEMORIES` memories
-   are refused.
-3. A question reads only the facts of its stream, its owner's slot or its tenant (`fact_index`).
-4. Questions run on two threads of their own, one at a time for each tenant. If a client disconnects, its question still
-   runs to its end, and the tenant's next one waits for it.
+   are rejected.
+3. A query reads only the facts of its stream, its owner's slot or its tenant (`fact_index`).
+4. Queries run on a pool of two threads, one at a time for each tenant. If a client disconnects, its query still runs to
+   completion, and the tenant's next query waits for it.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ _VectorsByKey = Mapping[str, Sequence[float]]
 _T = TypeVar("_T")
 
 OpenFacts = Callable[[], AbstractAsyncContextManager[Facts]]
-"""Opens the log for one question, on the event loop of that question's thread."""
+"""Opens the log for one query, on the event loop of that query's thread."""
 
 
 class LogAudits:
-    """Answers audit questions from a log."""
+    """Answers audit queries from a log."""
 
     def __init__(self, opened: OpenFacts, index: FactIndex, project: Project, embedder: Embedder) -> None:
         """`opened` opens the log, `project` makes the rows of the views, `embedder` makes the vectors for searches."""
@@ -80,7 +80,7 @@ class LogAudits:
         )
 
     async def state(self, question: AuditQuestion, as_of: str, on_progress: OnProgress = ignore_progress) -> Json:
-        """Return the rows at a moment, and what has been erased since. Raises InvalidQuestion."""
+        """Return the rows at a moment, and the entities that have been erased since. Raises InvalidQuestion."""
         replay = partial(self._replay_state, question=question, moment=_resolve_moment(as_of), on_progress=on_progress)
         past_state = await self._run_in_thread(question.tenant, await self._select(question), replay)
         slot = self._make_subject(question).slot
@@ -117,7 +117,7 @@ class LogAudits:
         return {"model": self._embedder.model, "value": matches, "erased": _list_erased(past_state)}
 
     def open_past(self, scope: Scope, as_of: str) -> PastMoment:
-        """Return a reader of a scope's memories at a moment. Both raise InvalidQuestion."""
+        """Return a reader of a scope's memories at a moment. This method and the reader raise InvalidQuestion."""
 
         async def read(ids: Collection[str] | None, *, embed: bool) -> Sequence[PastMemory]:
             selection = None if ids is None else await self._index.streams(scope.tenant, ids)
@@ -145,7 +145,7 @@ class LogAudits:
         return await self._run_in_thread(tenant, selection, lambda log: writes.read_memories(log, partitions, streams))
 
     async def read_earlier_values(self, tenant: str, ids: Collection[str]) -> Earlier:
-        """Return what memories, spaces, sessions and their events said before they were changed."""
+        """Return the earlier values of these memories, spaces and sessions, and of the sessions' events."""
         selection = await self._index.streams(tenant, ids)
         return await self._run_in_thread(
             tenant, selection, lambda log: read_earlier_values(log, list(selection.partitions), tenant, ids)
@@ -192,7 +192,7 @@ class LogAudits:
                 future.exception()  # mark it as retrieved: the caller may have disconnected
 
         query_future.add_done_callback(release_turn)
-        # A thread cannot be cancelled. The shield keeps the tenant's turn taken until the thread has ended.
+        # A thread cannot be cancelled. The shield keeps the tenant's semaphore held until the thread has finished.
         return await asyncio.shield(query_future)
 
     def _make_subject(self, question: AuditQuestion) -> AuditSubject:
@@ -261,7 +261,7 @@ class LogAudits:
         return await replay_state(tenant_log, self._partitions, subject, moment, self._project, on_progress)
 
     def _rank(self, query: str, memories: Sequence[PastRow], vectors: _VectorsByKey) -> list[tuple[float, PastRow]]:
-        """Return the memories with their similarity, best first; of equal ones the query's own text, then by id."""
+        """Return the memories with their similarity, best first. Ties go to an exact text match, then by id."""
         (query_vector,) = self._embedder.embed([QueryText(query)])
         hits = [(_compute_similarity(query_vector, vectors[row.key]), row) for row in memories]
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
@@ -309,7 +309,7 @@ class _TenantReader:
 
 
 async def _find_streams(log: Facts, partitions: Sequence[int], command: str) -> set[str]:
-    """Return the streams that a command has changed, also if an erasure is all that still names it."""
+    """Return the streams that a command has changed, even if only an erasure still names the command."""
 
     def is_touched(record: FactRecord) -> bool:
         if not record.value or "stream" not in record.headers:
@@ -321,7 +321,7 @@ async def _find_streams(log: Facts, partitions: Sequence[int], command: str) -> 
 
 
 def _resolve_moment(text: str) -> Moment:
-    """Return the moment that a question names; a day by itself means all of it. Raises InvalidQuestion."""
+    """Parse a query's `as_of`; a date without a time means the end of that day. Raises InvalidQuestion."""
     try:
         return Moment.parse(f"{text}T23:59:59.999999Z" if _DAY.fullmatch(text) else text)
     except ValueError:

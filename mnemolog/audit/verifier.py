@@ -7,8 +7,8 @@ copied anywhere. It follows docs/audit-format.md, from which another can be writ
     mnemolog-verify heads FOLDER --trust KEY
     mnemolog-verify receipt FILE --trust KEY [--heads FOLDER]
 
-`KEY` is an Ed25519 public key in hex, which one has from the auditor and not from the log's operator. Exit code 0: all
-holds; 1: something does not, and it is said what; 2: the command line is wrong.
+`KEY` is an Ed25519 public key in hex, obtained from the auditor and not from the log's operator. The exit code is 0 if
+all checks pass, 1 if a check fails (the reason is printed), and 2 for a wrong command line.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def root_of(links: Sequence[bytes]) -> bytes:
 
 
 def canonical(value: Any) -> bytes:
-    """Return JSON with sorted keys, without spaces, in UTF-8: what is signed."""
+    """Return the canonical JSON that is signed: sorted keys, no spaces, UTF-8."""
     return json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":")).encode()
 
 
@@ -255,7 +255,7 @@ def check_export(folder: Path, heads: Sequence[Mapping[str, Any]]) -> str:
 
 
 def check_slot(slot: int, links: Sequence[bytes], slot_head: Mapping[str, Any], name: str) -> None:
-    """Raise Refused unless a slot's links agree with what the head `name` says of it."""
+    """Raise Refused unless a slot's links agree with its entry in the head `name`."""
     refuse_if(
         len(links) < slot_head["facts"],
         f"slot {slot}: {name} counts {slot_head['facts']} facts, only {len(links)} are left: the last are missing",
@@ -277,7 +277,7 @@ def describe_remainder(remainder: Mapping[str, Any]) -> str:
 
 
 def _check_search(receipt: Mapping[str, Any], person_records: int) -> str:
-    """Return where nothing was found, and where nobody looked. Raises Refused if something was found."""
+    """Describe the searched and the unsearched places of a receipt. Raises Refused if the search found remains."""
     refuse_if("log" not in receipt["left"], "the log itself was not searched")
     remaining_counts = {place: count for place, count in receipt["left"].items() if count}
     reasons = "".join(f"; {describe_remainder(remainder)}" for remainder in receipt.get("remains", ()))
@@ -335,7 +335,7 @@ def check_receipt(receipt: Mapping[str, Any], trusted: str, heads: Sequence[Mapp
         )
         intact_versions.discard(version)
         body = json.loads(value)["body"]
-        person_records += len(body.get("things", ()))  # what went with a person
+        person_records += len(body.get("things", ()))  # the records that were erased with a person
         for erased_fact in body["took"]:
             erased_link = bytes.fromhex(erased_fact["link"])
             refuse_if(

@@ -1,12 +1,12 @@
-"""Find what is being erased: already hidden from readers, but with facts still in the log.
+"""Find data that is being erased: already hidden from readers, but with facts still in the log.
 
-Answers made from the log must leave it out, as the views do (guarantee 7). The fact that hides it may be the last one
-in the log, so read the log to its end before you answer.
+Answers made from the log must leave such data out, as the views do (guarantee 7). The fact that hides it may be the
+last in the log, so read the log to its end before you answer.
 
-1. Deleting a memory hides its stream. So does the start of any stream's erasure; that of a space hides its sessions,
+1. Deleting a memory hides its stream. So does the start of any stream's erasure; a space's erasure hides its sessions,
    too.
-2. `OwnerErased` hides the owner's memories and messages with a lower ordinal. It is hidden itself, because it names the
-   owner.
+2. `OwnerErased` hides the owner's memories and messages with a lower ordinal. That fact is hidden itself, because it
+   names the owner.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _NAMING_TYPES = {OwnerErased.TYPE, PersonErasing.TYPE}
 
 @dataclass(frozen=True, slots=True)
 class Attribution:
-    """Who did something, by which command, and when (µs)."""
+    """The timestamp (µs), actor and command of a change."""
 
     time: int
     actor: str
@@ -44,7 +44,7 @@ class Attribution:
 
 
 class HidingReader:
-    """A log reader that learns from every page it returns what is being erased."""
+    """A log reader that inspects every page that it returns, and tracks the data that is being erased."""
 
     def __init__(self, log: Facts) -> None:
         """Wrap a log. Nothing is known until records are read through this object."""
@@ -56,7 +56,7 @@ class HidingReader:
     # ---- the port `Facts` --------------------------------------------------------------------------------------------
 
     async def facts(self, partition: int, start: int, limit: int) -> Sequence[FactRecord]:
-        """Return records, and learn from them what is hidden."""
+        """Return a page of records, and track the erasures in it."""
         records = await self._log.facts(partition, start, limit)
         self.learn(records)
         if records:
@@ -68,7 +68,7 @@ class HidingReader:
         return await self._log.end(partition)
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
-        """Return commands; nothing is learned from them."""
+        """Return commands from the wrapped log, without inspecting them."""
         return await self._log.commands(partition, start, limit)
 
     async def bounds(self, partition: int) -> tuple[int, int]:
@@ -78,7 +78,7 @@ class HidingReader:
     # ---- what is hidden ----------------------------------------------------------------------------------------------
 
     async def caught_up(self, partitions: Iterable[int]) -> None:
-        """Read on to the current end of these partitions, to learn what was hidden during the earlier reads."""
+        """Read on to the current end of these partitions, to track erasures that began during the earlier reads."""
         for partition in partitions:
             async for _ in pages(self, partition, self._next_offsets.get(partition, 0)):
                 pass
@@ -89,9 +89,9 @@ class HidingReader:
         return bool(self._entries or self._owners)
 
     def among(self, facts: Sequence[Fact]) -> Mapping[str, Attribution]:
-        """Return the hidden ones of these facts: by key of the fact, who hid it.
+        """Return, by fact key, who hid each of these facts that is hidden.
 
-        The first fact of a stream says whose it is, so it must be among `facts` if it still exists.
+        The first fact of a stream names its owner, so it must be among `facts` if it still exists.
         """
         stream_fields: dict[str, Mapping[str, Any]] = {}
         for fact in facts:
@@ -109,7 +109,7 @@ class HidingReader:
     def hides(self, name: str, entry: str, fields: Mapping[str, Any]) -> Attribution | None:
         """Return who hid an entry of a stream, or None if it is not hidden.
 
-        `fields` name its owner and ordinal, or its space. A row of the views has them.
+        `fields` give the entry's owner and ordinal, or its space. A row of the views has these fields.
         """
         if attribution := self._entries.get((name, own_id(name))) or self._entries.get((name, entry)):
             return attribution
@@ -123,7 +123,7 @@ class HidingReader:
         return None
 
     def learn(self, records: Iterable[FactRecord]) -> None:
-        """Learn from these records what is hidden."""
+        """Track the deletions and erasures among these records."""
         for record in records:
             self._learn_record(record)
 
@@ -149,7 +149,7 @@ class HidingReader:
 
 
 class VisibilityFilter:
-    """Tells which facts of a log are not being erased. It must be asked about all of them, in the log's order."""
+    """A stateful predicate for facts that are not being erased. Call it on every fact, in the log's order."""
 
     def __init__(self, hiding: HidingReader) -> None:
         """`hiding` must have read the log to its end."""
@@ -171,7 +171,7 @@ class VisibilityFilter:
 
 
 def _extract_fields(fact: Fact) -> Mapping[str, Any]:
-    """Return the fields of a fact that `HidingReader.hides` looks at, and others."""
+    """Return a fact's payload fields and its ordinal, as `HidingReader.hides` needs them."""
     return dump_given(fact.payload) | {"ordinal": fact.ordinal}
 
 

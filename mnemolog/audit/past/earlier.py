@@ -1,6 +1,6 @@
-"""Find what memories, spaces, sessions and events said before they were changed, for a copy of a person's data.
+"""Find the earlier values of memories, spaces, sessions and events, for a copy of a person's data.
 
-The views have only what applies now.
+The views have only the current values.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _COUNTER_FIELDS = {"version", "tokens"}
 
 
 async def read_earlier_values(log: Facts, partitions: Sequence[int], tenant: str, ids: Collection[str]) -> Earlier:
-    """Return the replaced values of what has these ids, without what is being erased."""
+    """Return the replaced values of the entities with these ids, except for data that is being erased."""
     tenant_subject, id_set, hiding = AuditSubject(tenant=tenant), set(ids), HidingReader(log)
 
     def is_wanted(record: FactRecord) -> bool:

@@ -1,9 +1,9 @@
-"""History: one entry for each fact, with what it changed.
+"""History: one entry for each fact, with the fields that it changed.
 
-1. Entries are ordered by slot and ordinal. Everything that one question concerns is in one slot.
+1. Entries are ordered by slot and ordinal. The facts of one stream or owner are in one slot.
 2. An erased fact still has an entry, made from its `Erased`: stream, version, subject and ordinal, who erased it and
-   when. Its own time and command are known only if the command was still in the window at that time. A fact that is
-   hidden and waits for its erasure is shown as erased, too.
+   when. Its own timestamp and command are known only if the command was still in the idempotency window then. A fact
+   that is hidden and awaits erasure is shown as erased, too.
 3. A change has a field's name, and its value before and after. Fields inside a caller's JSON object are named by their
    path.
 
@@ -72,7 +72,7 @@ class HistoryEntry:
     took: int = 0
 
     def to_json(self) -> dict[str, Any]:
-        """Return the entry as JSON values, with times as ISO-8601."""
+        """Return the entry as JSON values, with timestamps in ISO-8601."""
         document: dict[str, Any] = {
             "stream": self.stream,
             "version": self.version,
@@ -99,7 +99,7 @@ class HistoryEntry:
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> HistoryEntry:
-        """Read what `to_json` has written."""
+        """Parse the output of `to_json`."""
         fields = dict(document)
         fields["time"] = None if document["time"] is None else from_text(document["time"])
         fields["changes"] = tuple(
@@ -120,7 +120,7 @@ class HistoryEntry:
 def history(records: Iterable[FactRecord], hiding: HidingReader | None = None) -> list[HistoryEntry]:
     """Return the entries of these facts, and of the facts that they erased, ordered by slot and ordinal.
 
-    What `hiding` reports as being erased is shown as erased. Raises Malformed for a fact of an unknown type.
+    Facts that `hiding` reports as hidden are shown as erased. Raises Malformed for a fact of an unknown type.
     """
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = {} if hiding is None else hiding.among(facts)
@@ -195,7 +195,10 @@ def _make_erased_entry(fact: Fact, erased_fact: Took, attribution: Attribution) 
 
 
 def _name_entity(fact: Fact, fields: Mapping[str, Any]) -> str:
-    """Return what a fact changes within its stream: its subject, but for credentials, which all share one subject."""
+    """Return the key of the entity that a fact changes: its subject, or kind and id for a credential.
+
+    All credentials share one subject.
+    """
     credential = next((fields[name] for name in ("client", "token", "key") if name in fields), None)
     credential = credential if fact.subject == "access" else None
     return fact.subject if credential is None else f"{fact.payload.TYPE.split('-')[0]}/{credential}"

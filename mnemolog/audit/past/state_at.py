@@ -1,7 +1,7 @@
-"""Past state: facts folded up to a moment, with a list of what has been erased since.
+"""Past state: facts folded up to a point in time, with a list of the data that has been erased since.
 
-1. A moment is a time or the position of a command, and includes what happened at it. In each slot, the facts up to the
-   moment come before all others.
+1. A `Moment` is a timestamp or the position of a command, and is inclusive. In each slot, the facts up to the moment
+   come before all others.
 2. A fact that has been erased since is not folded, even while the log still holds it (guarantee 7). Its `Erased` proves
    that it existed, and its ordinal shows whether that was before the moment. If there are only erased facts around the
    moment, this cannot be known, and `sure` is False. If nothing else of its stream is left, its owner is unknown.
@@ -40,7 +40,7 @@ _INTERNAL_KINDS = {"hidden", "owner", "person", "erasure", "group"}
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A time (µs) or the position of a command, inclusive."""
+    """A point in time, inclusive: a timestamp (µs) or the position of a command."""
 
     time: int | None = None
     position: Position | None = None
@@ -68,14 +68,14 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class PastRow:
-    """Something that could be read at that moment: its kind, its key, and the fields of its row."""
+    """An entity that was readable at the requested moment: its kind, its key, and the fields of its row."""
 
     kind: str
     key: str
     fields: Mapping[str, Any]
 
     def to_json(self) -> dict[str, Any]:
-        """Return the row as JSON values, with times as ISO-8601, without the fields that only views need."""
+        """Return the row as JSON values, with timestamps in ISO-8601, without the fields that only views need."""
         fields = {n: to_text(v) if n in _TIME_FIELDS and isinstance(v, int) else v for n, v in self.fields.items()}
         if isinstance(stored := fields.get("metadata"), str):
             fields["metadata"] = canonical_json.loads(stored)
@@ -88,10 +88,10 @@ class PastRow:
 
 @dataclass(frozen=True, slots=True)
 class LostEntry:
-    """Something that has been erased since the moment.
+    """An entity that has been erased since the requested moment.
 
-    `sure` is False if it may have been written only after the moment. `owned` is False if the question was about an
-    owner, and it is no longer known whose it was.
+    `sure` is False if it may have been written only after the moment. `owned` is False if the query was about an owner,
+    and the entity's owner is no longer known.
     """
 
     stream: str
@@ -102,7 +102,7 @@ class LostEntry:
     owned: bool = True
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as JSON values."""
+        """Return the entry as JSON values."""
         attribution = {"time": to_text(self.erased.time), "actor": self.erased.actor, "command": self.erased.command}
         fields = {"stream": self.stream, "subject": self.subject, "versions": list(self.versions), "sure": self.sure}
         return {"kind": "erased", **fields, "ownerKnown": self.owned, "erased": attribution}
@@ -116,15 +116,15 @@ class PastState:
     lost: list[LostEntry] = field(default_factory=list)
     facts: int = 0
     texts: dict[str, bytes] = field(default_factory=dict)
-    """For questions about an owner: by key of a memory's row, the commitment of the fact that set its text."""
+    """For queries about an owner: by key of a memory's row, the commitment of the fact that set its text."""
 
 
 @dataclass(slots=True)
 class _Slot:
-    """What a replay knows of a slot's ordinals.
+    """The ordinals that a replay has seen in a slot.
 
-    `last` is the last one up to the moment, `first` the first one after it, `following` the next one expected; `holes`
-    are the ranges of missing ones.
+    `last` is the last ordinal up to the moment, `first` the first after the moment, and `following` the next expected;
+    `holes` are the ranges of missing ordinals.
     """
 
     last: int = -1
@@ -160,8 +160,8 @@ async def replay_state(
 
     Raises InvalidQuestion for a position if several partitions are concerned.
 
-    The log may still hold facts that were erased since, which only shows further on. Then the fold starts again without
-    them.
+    The log may still hold facts that were erased since, which only a later record reveals. Then the fold restarts
+    without these facts.
     """
     partition_numbers = subject.partitions(partitions)
     if moment.position is not None and len(partition_numbers) > 1:
@@ -201,7 +201,7 @@ class _Replay:
         if record.key == CONTROL_KEY or record.value is None:
             return
         covered = self._moment.covers(record)
-        # Facts outside the question count here, too: their ordinals place erased facts before or after the moment.
+        # Facts outside the query count here, too: their ordinals place erased facts before or after the moment.
         slot = self._slots.setdefault(int(record.headers["slot"]), _Slot())
         slot.see(int(record.headers["ordinal"]), covered=covered)
         self._facts += 1
@@ -255,7 +255,7 @@ class _Replay:
         return state
 
     def _was_readable(self, row: PastRow, rows: Mapping[str, Any], erased_bounds: ErasedBelow) -> bool:
-        """Return whether reads showed a row: its owner is asked about, and neither it nor a parent is hidden."""
+        """Return whether a row matches the query's owner and was readable: neither it nor a parent was hidden."""
         if "deleted" in row.fields or row.kind in _INTERNAL_KINDS:
             return False
         if row.fields.keys() >= _OWNER_FIELDS:
@@ -301,5 +301,5 @@ def _parse_kind(key: str) -> str:
 
 
 def _get_parent_fields(key: str) -> Mapping[str, str]:
-    """Return what the row of an event does not contain: the id of its session."""
+    """Return the session id for an event's row, which does not contain it; nothing for other rows."""
     return {"session": key.split("/")[-3]} if _parse_kind(key) == "event" else {}

@@ -1,4 +1,4 @@
-"""Read what an undo needs of the log: what a writer has touched, and the facts of memories."""
+"""Log queries for an undo: the entities that a writer has changed, and the facts of memories."""
 
 from __future__ import annotations
 

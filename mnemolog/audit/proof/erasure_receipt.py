@@ -1,25 +1,25 @@
-"""Receipts: proof that a stream's erased facts are gone, for somebody who has only the receipt.
+"""Receipts: self-contained proof that a stream's erased facts are gone.
 
 1. A receipt contains the `Erased` facts as they are in the log. They hold nothing that a caller wrote.
-2. It contains all links of the stream and of its slot. From them one computes the chain across the hole and the root of
-   the slot, and compares these with heads signed before and after the erasure.
-3. It is about a whole stream, or about one `entry` of it: a message of a group, or an event of a session. Other entries
-   do not count, erased or not.
-4. `left` counts what was still found of it in the log, the kept commands, the views and the vectors. A place that could
-   not be searched is named in `unseen` instead.
+2. It contains all links of the stream and of its slot. From these, a verifier computes the chain across the hole and
+   the root of the slot, and compares both with heads signed before and after the erasure.
+3. It covers a whole stream, or one `entry`: a message of a group, or an event of a session. Other entries do not count,
+   erased or not.
+4. `left` counts the remains in the log, the retained commands, the views and the vectors. A place that could not be
+   searched is named in `unseen` instead.
 5. `learned` names the memories that were erased with these messages. Each can get a receipt of its own.
 
-`count_kept_commands` counts kept commands that still contain erased data. The embedded log overwrites them at once;
+`count_kept_commands` counts retained commands that still contain erased data. The embedded log overwrites them at once;
 Kafka keeps them until its retention ends.
 
-1. An `Erased` names a command only if it was in the window at that time. Others are found by their content: they name
-   the thing, or its id was made from their secret.
-2. Rejected commands count, too: they contain what somebody wanted to write.
-3. For a session that goes on, a command counts unless all its facts still exist.
+1. An `Erased` names a command only if that was still in the idempotency window. Other commands are found by their
+   content: they name the entity, or its id was derived from their secret.
+2. Rejected commands count, too: they contain the data that somebody tried to write.
+3. For a session that still exists, a command counts unless all its facts still exist.
 4. For a single event, only commands count that change it or append events; an appended event has no number yet.
 
-`find_uncleaned` counts erased values whose bytes are still in the log's files: the null record is written, but the log
-has not been compacted since. It reads the fact topic twice: for the keys with null records, then for their remaining
+`find_uncleaned` counts erased values whose bytes are still in the log's files: the tombstone is written, but the log
+has not been compacted since. It reads the fact topic twice: for the keys with tombstones, then for their remaining
 values.
 """
 
@@ -61,7 +61,7 @@ class NothingErased(MnemologError):
 
 
 class Scan:
-    """What a receipt needs from a partition: the links of slot and stream, the erasures, and what is left."""
+    """Collects a receipt's data from a partition: the links of slot and stream, the erasures, and the remains."""
 
     def __init__(self, stream: str, slot: int, entry: str | None = None) -> None:
         """Scan for a stream in its slot, or for one entry of it, named by its subject."""
@@ -73,9 +73,9 @@ class Scan:
         self.erasures: list[FactRecord] = []
         self.erased: dict[int, dict[str, Any]] = {}
         self.commands: set[str] = set()
-        self.until = ""  # time of the last erasure that the receipt covers
+        self.until = ""  # timestamp of the last erasure that the receipt covers
         self._learned: list[tuple[Mapping[str, str], str]] = []  # erasures of memories, each with its piece
-        self._sources: set[str] = set()  # positions of the commands that erased what the receipt covers
+        self._sources: set[str] = set()  # positions of the commands that erased the covered facts
         self._content_headers: dict[int, Mapping[str, str]] = {}
 
     def take(self, record: FactRecord) -> None:
@@ -169,7 +169,7 @@ async def scan_partition(log: Facts, partition: int, stream: str, slot: int, ent
 
 
 def receipt(scan: Scan, created: str, remaining_counts: Mapping[str, int], unseen: Sequence[str]) -> dict[str, Any]:
-    """Return an unsigned receipt. `created` must be a time from before the scan."""
+    """Return an unsigned receipt. `created` must be a timestamp from before the scan."""
     ordinals = [scan.ordinals[n] for n in range(len(scan.ordinals))]
     versions = [scan.versions[n] for n in range(len(scan.versions))]
     return {
@@ -198,7 +198,7 @@ _PAGE_RECORDS = 1_000
 
 
 async def count_kept_commands(log: Facts, partition: int, scan: Scan) -> int:
-    """Return how many kept commands from before the erasure still contain erased data, repeats included."""
+    """Return how many retained commands from before the erasure still contain erased data, including retries."""
     erased_ids = {own_id(scan.stream)}
     if kind_of(scan.stream) == "group":
         erased_ids = {
@@ -262,7 +262,7 @@ def _classify_command(record: CommandRecord, erased_ids: set[str], scan: Scan) -
 
 
 def _may_concern(part: Part, scan: Scan) -> bool:
-    """Return whether a part of a command may concern what the receipt covers."""
+    """Return whether a part of a command may concern the stream or entry that the receipt covers."""
     if isinstance(part, EventChange):
         return scan.means(entry(part.sequence_id))
     if isinstance(part, EventVersion):
@@ -303,7 +303,7 @@ def _is_erasure(record: FactRecord) -> bool:
 
 
 def _map_erasure_times(record: FactRecord, tombstoned_keys: set[str]) -> dict[str, int]:
-    """Return the time of an erasure by key of each fact that it erased, if that key still has a null record."""
+    """Return an erasure's timestamp by the key of each fact that it erased, for keys that still have a tombstone."""
     fact = decode_fact(record, linked=False)
     if not isinstance(fact.payload, Erased):
         return {}

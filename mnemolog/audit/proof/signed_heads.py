@@ -60,7 +60,7 @@ def new_head(
 
 
 def claims(head: Mapping[str, Any]) -> list[SlotHead]:
-    """Return what a head says of each slot. Check the head first."""
+    """Return a head's fact count and root for each slot. The caller must have verified the head."""
     name = f"head {head['number']} of {head['created']}"
     return [
         SlotHead(name, int(slot), int(slot_head["facts"]), bytes.fromhex(slot_head["root"]))

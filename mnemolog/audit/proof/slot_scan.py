@@ -1,10 +1,10 @@
-"""Count what the log still has of an erasure that covers many streams: that of a person, an owner or a space.
+"""Count the log's remains of an erasure that covers many streams: that of a person, an owner or a space.
 
-Names are gone by then, and a list of ids may be incomplete. So in the erasure's slots these values count:
+Names are gone by then, and a list of ids may be incomplete. So these values in the erasure's slots count as remains:
 
-1. all of the things that it lists;
-2. all of an owner's or a stream's erasure that had begun by its time, as that may be a part of it;
-3. all that were erased until the last of these ended, and that the log has not yet compacted away.
+1. the values of every entity that the erasure lists;
+2. the values under any erasure of an owner or a stream that had begun by then, as that may be a part of this erasure;
+3. the values that were erased before the last of these erasures ended, and that the log has not yet compacted away.
 """
 
 from __future__ import annotations
@@ -24,30 +24,30 @@ from mnemolog.domain.values.streams import fact_key, kind_of, own_id, tenant_of
 from mnemolog.domain.values.times import SECOND
 
 _CLOCK_SKEW_MICROS = 5 * SECOND
-"""How much the clocks of brokers may differ. More only makes a receipt count more."""
+"""The allowance for clock skew between brokers. A larger value only makes a receipt count more remains."""
 
 
 @dataclass(slots=True)
 class Footprint:
-    """Where an erasure's data was, and what the log still has of it."""
+    """Where an erasure's data was, and how much of that data the log still has."""
 
     tenant: str
     slots: Collection[int] | None
-    """None if they are not known: then any slot may be concerned."""
+    """The erasure's slots; None if they are unknown, so that any slot may be affected."""
     things: set[str]
-    """The keys of its rows."""
+    """The keys of the erased rows."""
     time: int
-    """When its last facts were erased, in µs."""
+    """The timestamp (µs) at which the last facts were erased."""
     offset: int
-    """Where that was; only of use with a single partition."""
+    """The offset at which the last facts were erased; only meaningful with a single partition."""
     values: Counter[int] = field(default_factory=Counter)
-    """The number of its values in each partition that was searched."""
+    """The number of remaining values in each partition that was searched."""
     standing: set[str] = field(default_factory=set)
-    """The commands in its slots that still have facts with content."""
+    """The commands in the erasure's slots that still have facts with content."""
     wide: bool = False
-    """Whether it covers more than one stream."""
+    """Whether the erasure covers more than one stream."""
     queries: UsageFilter | None = None
-    """The usage records whose queries go with it, if it is a memory or a message."""
+    """For an erased memory or message, the usage records whose queries must be deleted, too."""
 
 
 def name_thing(stream: str, subject: str) -> str:
@@ -58,7 +58,10 @@ def name_thing(stream: str, subject: str) -> str:
 
 
 async def scan_slots(log: Facts, partitions: Iterable[int], footprint: Footprint) -> None:
-    """Complete a footprint that has the erasure's slots, its listed things and the time of its closing fact."""
+    """Scan the log, and add the remaining values and further erased rows to `footprint`.
+
+    The footprint must already have the erasure's slots, its listed entities and the timestamp of its closing fact.
+    """
     values: list[tuple[int, str, str, str]] = []
     erasures: list[tuple[Fact, Erased]] = []
     for partition in partitions:

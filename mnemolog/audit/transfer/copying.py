@@ -6,17 +6,17 @@ Moving a log (`move`):
    more partitions now, from several if there are fewer; these are merged by source, as in an export.
 2. Facts are copied byte for byte, in the order of each slot, so versions, ordinals, chains and heads stay equal. The
    new command topic begins the next epoch at offset 0, as the control record after the facts says.
-3. If there are undecided commands, or new facts arrive, the old topics are still in use, and the move stops. Started
-   again, it continues where it stopped.
+3. If there are undecided commands, or new facts arrive, the old topics are still in use, and the move stops. A retry
+   resumes where the move stopped.
 4. At the end, the heads of all slots are computed from the new partitions and compared with the old ones.
 
 Importing (`import_facts`), into either runtime and any number of partitions:
 
 1. Facts are written as they were, so links, chains and heads are equal. The command topic begins a new epoch at offset
    0, which the control record after the last fact says. Until that record exists, no sequencer starts on the partition.
-2. An interrupted import continues where it stopped, if the log holds nothing but its beginning. Anything else is
-   refused.
-3. All facts are checked before any is written: an inconsistent export is refused.
+2. An interrupted import resumes where it stopped, if the log holds nothing but the export's first facts. Any other log
+   is rejected.
+3. All facts are checked before any is written: an inconsistent export is rejected.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ async def _fill_partition(
     epoch_start: Position,
     on_progress: OnProgress,
 ) -> None:
-    """Write the facts of a new partition, from where an earlier attempt stopped."""
+    """Write the facts of a new partition, resuming where an earlier attempt stopped."""
     count, complete = await _read_progress(old, new, partition, extent, epoch_start)
     if complete:
         return
@@ -122,7 +122,7 @@ async def _fill_partition(
             on_progress(f"moving into partition {partition}", written, 0)
     if batch:
         await new.log.commit(partition, Transaction(epoch_start, "", control=False, facts=tuple(batch)))
-    # The control record comes last: a later attempt takes it as proof that the partition is complete.
+    # The control record comes last: a retry takes it as proof that the partition is complete.
     await new.log.commit(
         partition, _make_last_transaction(epoch_start, extent.inbox_positions, partition, new.partitions)
     )

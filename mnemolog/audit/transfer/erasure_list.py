@@ -1,7 +1,7 @@
-"""The list of erasures: what a log has erased, hidden and revoked, so that no backup brings it back (docs/backup.md).
+"""The list of erasures: a log's erased, hidden and revoked data, which no restore may bring back (docs/backup.md).
 
-`write` writes the list (see `list_file`), with the log's `identity` and its `protections`. `find_returned` finds what a
-list names as gone and a log has again.
+`write` writes the list (see `list_file`), with the log's `identity` and its `protections`. `find_returned` finds data
+that a list names as gone, but that a log has again.
 """
 
 from __future__ import annotations
@@ -49,25 +49,26 @@ _OWNED_TYPES = frozenset(kind.TYPE for kind in (MemoryAdded, MessageAdded))
 
 @dataclass(slots=True)
 class _OpenErasures:
-    """What the first pass over a partition leaves open: hidden things, and owners whose erasure is under way."""
+    """The state of the first pass over a partition: hidden entities, and owners whose erasure is under way."""
 
     survey: Survey
     hidden: set[tuple[str, str]] = field(default_factory=set)
     owners: dict[str, tuple[int, OwnerErased]] = field(default_factory=dict)
     live: dict[tuple[str, str, str], str] = field(default_factory=dict)
     message: tuple[str, ListEntry] | None = None
-    """The last message that was erased by itself, after the id of its command."""
+    """The command id and the list entry of the last message that was erased on its own."""
 
 
 async def lines(
     log: Facts, partitions: int, survey: Survey, on_progress: OnProgress = ignore_progress
 ) -> AsyncIterator[ListEntry]:
-    """Yield what a log has erased, hidden and revoked, and show each fact to the survey.
+    """Yield a list entry for everything that a log has erased, hidden or revoked, and pass each fact to `survey`.
 
     For each partition:
 
-    1. Read it once. Each `Erased` names what it erased. Collect what is hidden and not erased later.
-    2. If anything is only hidden, read again for the links of its facts.
+    1. Read the partition once. Each `Erased` names the facts that it erased. Collect the entities that are hidden and
+       not erased later.
+    2. If there are such entities, read again for the links of their facts.
     3. Read on from where the first pass ended: facts erased since may have been missing in both passes.
     """
     for partition in range(partitions):
@@ -120,7 +121,7 @@ def _list_erased(record: FactRecord, pending: _OpenErasures) -> Iterator[ListEnt
         tuple(erased_fact["link"] for erased_fact in took),
         jointly=bool(body.get("with_piece")),
     )
-    if record.headers["ce_type"] == MessageErased.TYPE:  # it erases messages of a group, each listed by itself
+    if record.headers["ce_type"] == MessageErased.TYPE:  # erases messages of a group, which are listed one by one
         pending.message = None if subject == own_id(stream) else (command, line)
         for erased_fact in took:
             yield ListEntry("erased", stream, erased_fact["subject"], (erased_fact["link"],))
@@ -202,9 +203,9 @@ async def write(
 ) -> int:
     """Write the list of a log's erasures; return its number of lines. Raises ForeignList, Malformed, OSError.
 
-    An existing list is replaced at the end. What it names as gone stays on the list, because a log that was restored
-    has forgotten what was erased of later writes, and later backups still contain these. The list of another log is
-    replaced only with `force`, and a file that is no list never.
+    An existing list is replaced atomically, and its entries are carried over: a restored log has no record of the
+    erasures of later writes, and later backups still contain these writes. The list of another log is replaced only
+    with `force`, and a file that is not a list is never replaced.
     """
     if is_other_file(path):
         message = f"{path} is there already, and is not a list of erasures; name another file, or delete this one"
@@ -232,12 +233,12 @@ async def write(
 
 
 def _read_replaced(path: Path, newer: Erasures, *, force: bool) -> Erasures | None:
-    """Return the list that a newer one replaces, if there is one of the same log. Raises ForeignList."""
+    """Return the existing list at `path` if it is of the same log as `newer`. Raises ForeignList unless `force`."""
     try:
         earlier = read(path)
     except Malformed:
         return None
-    if earlier.origins is None:  # format 1 is known by what it names
+    if earlier.origins is None:  # format 1 has no identity, so its links are compared
         foreign = bool(earlier.links) and earlier.links.keys().isdisjoint(newer.links)
     else:
         foreign = bool(earlier.origins) and earlier.origins.isdisjoint(newer.origins or ())
@@ -255,7 +256,7 @@ _SOFT_DELETIONS = frozenset(kind.TYPE for kind in (EventDeleted, SessionDeleted,
 
 @dataclass(frozen=True, slots=True, order=True)
 class ErasureRecord:
-    """What happened to a thing, and where it is: a stream and a subject, or a credential by its kind and id."""
+    """An entity to erase, hide or revoke: a stream and a subject, or a credential by its kind and id."""
 
     how: How
     stream: str
@@ -265,7 +266,7 @@ class ErasureRecord:
 
 @dataclass(slots=True)
 class ReturnedData:
-    """The result of a search for things that were erased and are in the log again.
+    """The result of a search for erased entities that are in the log again.
 
     `origins` is the log's identity. `unknown` counts facts that were erased before the list was made but are not on it.
     """
@@ -298,7 +299,7 @@ class ReturnedData:
 async def find_returned(
     log: Facts, partitions: int, erasures: Erasures, on_progress: OnProgress = ignore_progress
 ) -> ReturnedData:
-    """Search a log for everything on a list, except what already has a null record."""
+    """Search a log for the entities on a list, skipping facts that already have a tombstone."""
     returned_data = ReturnedData()
     for partition in range(partitions):
         search = _Partition(erasures)
@@ -353,7 +354,8 @@ class _Partition:
     def _must_be_listed(self, erasure: FactRecord) -> bool:
         """Return whether an erasure is older than the list, which should therefore name it.
 
-        What workers erase during a restore may only look older, after the clock was set back.
+        Erasures by workers are exempt if the list has an identity: if the clock was set back, those made during a
+        restore only look older.
         """
         if self._has_identity and erasure.headers["actor"].startswith(WORKERS):
             return False

@@ -1,14 +1,13 @@
 """Exports: the facts of a log as JSON Lines, byte for byte, with a manifest (docs/audit.md).
 
 1. `facts.jsonl` has one line for each fact: `{"headers": {…}, "value": "…"}`, where the value is exactly the text that
-   its link covers. Erased facts are left out, even if the log has not been compacted yet. A part also leaves out what
-   is being erased; a complete export needs it, and the instance that imports it finishes the erasure.
+   its link covers. Erased facts are left out, even if the log has not been compacted yet. A filtered export also leaves
+   out data that is being erased; a complete export needs that data, and the importing instance finishes the erasure.
 2. Facts are ordered by source, then slot. So each slot's facts are in the order of their ordinals, those of a command
    are together, and the same facts give the same file for any number of partitions.
 3. `manifest.json` is written last: without it, the export was interrupted. It has the filters, counts by type, the
-   SHA-256 of the lines, and the number of facts and root of each slot (`heads`), by which a complete export proves
-   itself.
-4. A complete export of a log that an inbox has reached has `inbox-positions.txt`, with a line for each partition.
+   SHA-256 of the lines, and each slot's fact count and root (`heads`), against which a complete export is verified.
+4. If an inbox has delivered to the log, a complete export has `inbox-positions.txt`, with a line for each partition.
 """
 
 from __future__ import annotations
@@ -111,7 +110,7 @@ async def export(
         if not manifest.whole:
             await hiding.caught_up(range(partitions))
             is_visible = VisibilityFilter(hiding)
-            # `is_visible` comes first, because it has to see every record to learn whose each stream is.
+            # `is_visible` comes first, because it must see every record to learn each stream's owner.
             is_exported = lambda record: is_visible(record) and predicate(record)  # noqa: E731 -- it replaces the default
         if not await _write_facts(log, extent, folder / FACTS, manifest, is_exported):
             return None
@@ -204,11 +203,11 @@ def since(moment: Moment, predicate: Chosen) -> Chosen:
 
 
 PlacedFact = tuple[Position, int, int, int, FactRecord]
-"""Source, slot, ordinal and partition of a fact, then the fact. Sorted, they are in the order of every log."""
+"""A fact after its sort key: source, slot, ordinal and partition. The order is the same in every log."""
 
 
 async def read_with_order(log: Facts, partition: int, below: int) -> AsyncIterator[PlacedFact]:
-    """Yield the facts of a partition below an offset, each with what it is sorted by."""
+    """Yield the facts of a partition below an offset, each with its sort key."""
     if below:
         async for page in pages(log, partition, 0, below):
             for record in page:

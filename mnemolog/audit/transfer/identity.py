@@ -1,9 +1,9 @@
-"""The identity of a log: the first fact of each slot, as a repository is known by its first commit.
+"""The identity of a log: the first fact of each slot, as a repository is identified by its first commit.
 
-Such an origin is the id of the thing that the fact creates, or else the fact's link. Both are random, and outlive the
-erasure of the fact. So the identity needs no record of its own: logs of every release have one, and it survives a
-backup, an export and a move to other partitions. An id also survives a repair that makes the fact anew. A log gains
-origins as it uses more slots. Two logs are the same, or copies of the same, if they share one.
+Each such fact gives an origin: the id of the entity that it creates, or else its link. Both are random, and outlive the
+erasure of the fact. So the identity needs no record of its own: logs of every release have an identity, and it survives
+a backup, an export and a move to other partitions. An id also survives a repair that recreates the fact. A log gains
+origins as it uses more slots. Two logs that share an origin are the same log, or copies of it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _HEX_DIGITS = 16
 
 
 def list_origins(record: FactRecord) -> Iterator[str]:
-    """Yield the origin that a fact is, or that it has erased."""
+    """Yield the origin of a slot's first fact, if this record is that fact or the erasure of that fact."""
     stream = record.headers["stream"]
     if record.headers["ordinal"] == "0":
         yield _name_origin(stream, record.headers["ce_subject"], link_of(record).hex())
@@ -37,9 +37,9 @@ def list_origins(record: FactRecord) -> Iterator[str]:
 
 
 def has_lasting_id(stream: str, subject: str) -> bool:
-    """Tell whether a thing can be known by its id, which a repair keeps while it gives some facts new links.
+    """Return whether an entity can be identified by its id, which survives a repair that changes links.
 
-    An event cannot: a restored session uses its number again.
+    An event cannot: a restored session reuses its number.
     """
     return kind_of(stream) in {"memory", "group", "session", "space"} and not subject.startswith("event/")
 

@@ -1,12 +1,12 @@
-"""The file of a list of erasures (docs/backup.md).
+"""The file format of a list of erasures (docs/backup.md).
 
-1. It is JSON Lines: a header with the time of the list, a line for each thing, and a last line with their number and
-   the log's identity. A list without that last line was interrupted, and is refused.
+1. It is JSON Lines: a header with the list's timestamp, a line for each entity, and a trailer with the line count and
+   the log's identity. A list without the trailer was interrupted, and is rejected.
 2. A line has a stream, a subject in it, and links of facts. It contains nothing that a caller wrote: streams and
    subjects are ids, and a link is a hash over a salt that was erased with the content.
-3. A link identifies one fact of one log for ever. What a restored log has written since under the same version or
-   sequence id has another link, so an older list never affects it.
-4. Format 1 had no identity, and only lines about what was erased, hidden or revoked.
+3. A link identifies one fact of one log for ever. A fact that a restored log has written since under the same version
+   or sequence id has another link, so an older list never affects it.
+4. Format 1 had no identity, and only lines about erased, hidden or revoked entities.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ How = Literal["erased", "hidden", "revoked"]
 
 @dataclass(frozen=True, slots=True)
 class ListEntry:
-    """A thing that is gone, with the links of its facts.
+    """A deleted entity, with the links of its facts.
 
-    `erased` is what is erased or being erased (including what an owner's erasure still only hides), `hidden` what is
-    soft-deleted and within its grace period, `revoked` a revoked credential.
+    `how` is `erased` if it is erased or being erased (even if an owner's erasure has only hidden it so far), `hidden`
+    if it is soft-deleted and within its grace period, and `revoked` for a revoked credential.
 
-    `jointly`: a message has taken learned memories along, or a memory has gone with such a message.
+    `jointly` marks a cascade: a message whose erasure took its learned memories, or such a memory.
     """
 
     how: How
@@ -77,8 +77,8 @@ class RevisedLine(_Protection):
 class PersonLine(_Protection):
     """A person who is held, or whose erasure is unfinished; `stream` is that of the note.
 
-    It has no name. `witnesses` identify facts that name the person, each with the name's place among the names in
-    that fact.
+    The line has no personal name. `witnesses` identify facts that name the person, each with the name's index among the
+    names in that fact.
     """
 
     how: Literal["held", "erasing"]
@@ -86,7 +86,7 @@ class PersonLine(_Protection):
 
 
 class PolicyLine(_Protection):
-    """A tenant's retention policy, as it was last set at a time (µs)."""
+    """A tenant's retention policy, with the timestamp (µs) of its last change."""
 
     how: Literal["policy"] = "policy"
     at: int
@@ -98,10 +98,10 @@ Protection = RevisedLine | PersonLine | PolicyLine
 
 @dataclass(slots=True)
 class Erasures:
-    """A list that was read.
+    """A list of erasures in memory.
 
-    `end`: how many records the log had had. `origins`: the log's identity; None in format 1. `links`: the line of each
-    link of what is gone. `settings`: those that the log's folder keeps.
+    `end`: the number of records that the log had had. `origins`: the log's identity; None in format 1. `links`: the
+    entry for each link of a deleted entity. `settings`: the stored settings of the log's folder.
     """
 
     created: str
@@ -115,7 +115,7 @@ class Erasures:
     policies: dict[str, PolicyLine] = field(default_factory=dict)
 
     def add(self, line: ListEntry | Protection) -> None:
-        """Take in one line."""
+        """Add one line to the list."""
         self.lines += 1
         match line:
             case ListEntry():
@@ -155,7 +155,7 @@ class Erasures:
 
 
 def is_other_file(path: Path) -> bool:
-    """Tell whether a file has contents that are no list, not even a damaged one. Raises OSError."""
+    """Return whether a file has contents other than a list, intact or damaged. Raises OSError."""
     try:
         with path.open("rb") as file:
             start = file.read(_HEADER_BYTES)
@@ -197,7 +197,7 @@ def read(path: Path) -> Erasures:
 
 
 def _parse_line(fields: Mapping[str, Any]) -> ListEntry | Protection:
-    """Raises ValueError for an unknown kind of line, which must never be taken for an erasure."""
+    """Parse a line. Raises ValueError for an unknown kind of line, which must never be mistaken for an erasure."""
     match fields["how"]:
         case "erased" | "hidden" | "revoked" as how:
             return ListEntry(

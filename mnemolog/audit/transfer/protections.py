@@ -1,4 +1,4 @@
-"""The part of a list of erasures that is about what still exists: holds, revisions and retention policies.
+"""The lines of a list of erasures about data that still exists: holds, revisions and retention policies.
 
 `Survey` finds them in the log that is listed. `find_people` and `RevisionPlanner` find them again in a restored log.
 """
@@ -39,7 +39,7 @@ _Subject = tuple[str, str]
 
 
 class Survey:
-    """Is shown every fact of a log once, and notes the log's identity and where its protections are."""
+    """Collects a log's identity and the places of its protections. Pass each fact to `take` once."""
 
     def __init__(self) -> None:
         self.origins: set[str] = set()
@@ -48,7 +48,7 @@ class Survey:
         self._policies: dict[str, list[Fact]] = {}
 
     def take(self, record: FactRecord) -> None:
-        """Look at one fact."""
+        """Record a fact's origin, and any revision, policy or person's note that it makes."""
         self.origins.update(list_origins(record))
         kind = record.headers["ce_type"]
         stream = record.headers["stream"]
@@ -66,7 +66,7 @@ class Survey:
                     self._notes.pop(stream, None)
 
     async def list_protections(self, log: Facts, partitions: int, on_progress: OnProgress) -> AsyncIterator[Protection]:
-        """Yield the lines. If anything was revised or anybody is held, this reads the log again."""
+        """Yield the protection lines. If there are revisions, holds or open erasures, this reads the log again."""
         for stream, facts in self._policies.items():
             yield PolicyLine(stream=stream, at=facts[-1].time, days=_fold_policy(facts))
         if not (self._revised or self._notes):
@@ -85,7 +85,7 @@ class Survey:
 
 
 def _is_revision(payload: Payload) -> bool:
-    """Tell whether a fact may be a revision. An update that is no undo is an ordinary write."""
+    """Return whether a fact may be a revision. An update that is not an undo is an ordinary write."""
     return "content" not in type(payload).model_fields or bool(getattr(payload, "undo", None))
 
 
@@ -107,7 +107,7 @@ def _select_facts(page: Sequence[FactRecord]) -> Iterator[FactRecord]:
 
 
 class _Histories:
-    """Collects all facts of some memories and messages. One that is erased, or partly so, is left out."""
+    """Collects all facts of some memories and messages, except for those that are fully or partly erased."""
 
     def __init__(self, subjects: set[_Subject]) -> None:
         self.facts: dict[_Subject, list[Fact]] = {}
@@ -130,7 +130,7 @@ class _Histories:
 
 
 class _Witnesses:
-    """Finds in each slot the oldest fact that names a person. A backup with lasting data of the person has one."""
+    """Finds each slot's oldest fact that names a person. Any backup with lasting data of the person has one of them."""
 
     def __init__(self, people: set[tuple[str, str]]) -> None:
         self.by_person: dict[tuple[str, str], dict[int, tuple[str, int]]] = {person: {} for person in people}
@@ -147,7 +147,7 @@ class _Witnesses:
 
 
 def _identify_witness(record: FactRecord) -> str:
-    """Return the id of what a fact creates, if that is lasting; or else the fact's link."""
+    """Return the id of the entity that a fact creates, if the id survives a repair; otherwise the fact's link."""
     subject = record.headers["ce_subject"]
     return subject if has_lasting_id(record.headers["stream"], subject) else link_of(record).hex()
 
@@ -183,21 +183,21 @@ async def find_people(log: Facts, partitions: int, erasures: Erasures, on_progre
 
 
 class RevisionPlanner:
-    """Follows a log, and says which commands would bring it in line with a list's revisions and policies."""
+    """Follows a log, and plans the commands that bring it in line with a list's revisions and policies."""
 
     def __init__(self, log: Facts, partitions: int, erasures: Erasures, *, with_policies: bool) -> None:
         """A policy has no link that ties it to one log. So it is set only `with_policies`."""
         self._log = log
         self._erasures = erasures
         self._revisions: dict[_Subject, list[Revision]] = {}
-        for line in erasures.revised.values():  # a thing has two lines if a repair has made its first fact anew
+        for line in erasures.revised.values():  # an entity has two lines if a repair has recreated its first fact
             self._revisions.setdefault((line.stream, line.subject), []).append(line.revision)
         self._histories = _Histories(set(self._revisions))
         self._policies: dict[str, list[Fact]] = {stream: [] for stream in erasures.policies if with_policies}
         self._offsets = [0] * (partitions if erasures.revised or self._policies else 0)
 
     async def plan(self, on_progress: OnProgress) -> dict[_Subject, Command]:
-        """Read what is new in the log, and return the next command for each thing that needs one."""
+        """Read the log's new facts, and return the next command for each entity that needs a change."""
         for partition, start in enumerate(self._offsets):
             async for page in pages(self._log, partition, start, on_progress=on_progress):
                 self._offsets[partition] = page[-1].offset + 1

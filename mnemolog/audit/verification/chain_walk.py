@@ -4,7 +4,7 @@
 2. Versions and ordinals have no gaps. For each missing fact there must be an `Erased`, whose copy of the link continues
    the chain.
 3. Within a slot of the log, ordinals rise, and within the partition, sources do: nothing was reordered.
-4. A null record must name a fact that an `Erased` has erased.
+4. A tombstone must name a fact that an `Erased` has erased.
 5. For each slot, a Merkle tree over its links gives the roots that signed heads are compared with.
 
 The check needs one pass, a page at a time. Memory holds the keys of erased facts, and the links behind gaps that are
@@ -41,9 +41,9 @@ _ERASED = {name for name, kind in FACTS.items() if issubclass(kind, Erased)}
 
 @dataclass(slots=True)
 class _Stream:
-    """A chain up to the first missing version. `waiting` are the link and stated chain of later versions.
+    """A stream's hash chain, up to its first missing version.
 
-    `took` are the links of erased versions.
+    `waiting` has the link and the stated chain of each later version; `took` has the links of erased versions.
     """
 
     chain: bytes
@@ -77,7 +77,7 @@ class ChainCheck:
         differences: Differences,
         heads: Mapping[int, Iterable[int]] | None = None,
     ) -> None:
-        """Check `partition` out of `partitions`, and report what is wrong to `differences`."""
+        """Check `partition` out of `partitions`, and report faults to `differences`."""
         self.partition = partition
         self._partitions = partitions
         self._differences = differences
@@ -145,7 +145,7 @@ class ChainCheck:
         return {(slot, sizes.get(slot, 0)) for slot in incomplete_slots}
 
     def finish(self) -> None:
-        """Report what is missing, at the end of the log."""
+        """Report missing facts and unexplained tombstones. Call this at the end of the log."""
         self.finish_streams()
         for slot, slot_state in sorted(self._slots.items()):
             if slot_state.waiting:
@@ -288,7 +288,7 @@ class ChainCheck:
 
 
 async def continue_check(log: Facts, walk: ChainCheck, on_progress: OnProgress = ignore_progress) -> None:
-    """Check a partition from where `walk` is to the end of the log, then report what is missing."""
+    """Check a partition from `walk`'s offset to the end of the log, then report the missing facts."""
     async for page in read_until_explained(log, walk.partition, walk.find_gaps, walk.end, on_progress):
         walk.take(page)
     walk.finish()
@@ -296,7 +296,7 @@ async def continue_check(log: Facts, walk: ChainCheck, on_progress: OnProgress =
 
 @dataclass(frozen=True, slots=True)
 class LogExtent:
-    """How far a log has come: end and positions of each partition, heads of the slots, keys of erased facts."""
+    """A verified log's extent: each partition's end and positions, the slots' heads, and the erased facts' keys."""
 
     ends: Sequence[int]
     positions: Sequence[Position]
@@ -316,7 +316,7 @@ class LogExtent:
 
 
 async def verify_extent(log: Facts, partitions: int, on_progress: OnProgress = ignore_progress) -> LogExtent:
-    """Check every partition of a log, and return how far it has come. Raises Corrupt if the log is inconsistent."""
+    """Verify the hash chains of every partition, and return the log's extent. Raises Corrupt on any difference."""
     differences = Differences()
     heads = dict[int, tuple[int, bytes]]()
     erased = set[str]()

@@ -1,11 +1,12 @@
-"""Compare stored vectors with those that their texts get now.
+"""Compare stored vectors with fresh embeddings of their texts.
 
-A vector must be equal except for rounding. A built-in model, however, may have run in integers or in floats:
+The vectors must be equal except for rounding. A built-in model, however, may have run in integers or in floats:
 
-1. A vector that equals that of either precision is right.
-2. In integers, another kind of processor gives a slightly different vector, so one that is merely close is accepted.
-3. Unless it equals that of another such text. So two vectors that were swapped are noticed, even if their texts are
-   nearly the same.
+1. A vector that equals the embedding in either precision is right.
+2. In integers, another kind of processor gives a slightly different vector, so a vector that is merely close is
+   accepted.
+3. A close vector is still wrong if it equals the embedding of another such text. So two swapped vectors are noticed,
+   even if their texts are nearly the same.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ _Matrix = NDArray[np.float32]
 _EQUAL_COSINE = 0.999
 _BATCH_TEXTS = 64
 _MOST_CLOSE_VECTORS = 2_048
-"""So many are compared with each other at a time. Only an index from another processor has more."""
+"""The batch size for comparing close vectors with each other. Only an index from another processor has more."""
 
 
 class _CloseVector(NamedTuple):
-    """A stored vector that is close to its text's, and the text's vectors in both precisions."""
+    """A stored vector that is close to its text's embedding, and that embedding in both precisions."""
 
     id: str
     stored: _Matrix
@@ -37,10 +38,10 @@ class _CloseVector(NamedTuple):
 
 
 class EmbeddingCheck:
-    """Takes points with their texts, and finds those whose vector is not their text's."""
+    """Takes points with their texts, and finds the points whose vector is not the embedding of their text."""
 
     def __init__(self, embed: EmbedTexts, embed_in_other_precision: EmbedTexts | None = None) -> None:
-        """The second function is for a model with two precisions. It gets only the texts that the first leaves open."""
+        """The second function is for a model with two precisions. It gets only texts with a close, unequal vector."""
         self._embed = embed
         self._embed_in_other_precision = embed_in_other_precision
         self._batch: list[tuple[StoredPoint, str]] = []
@@ -48,7 +49,7 @@ class EmbeddingCheck:
         self._wrong_ids: list[str] = []
 
     def add(self, point: StoredPoint, text: str) -> None:
-        """Check a point, now or with the next ones."""
+        """Add a point to the batch, and check the batch if it is full."""
         self._batch.append((point, embedded_part(text)))
         if len(self._batch) == _BATCH_TEXTS:
             self._compare_batch()
@@ -56,7 +57,7 @@ class EmbeddingCheck:
             self._find_swapped()
 
     def finish(self) -> list[str]:
-        """Return the ids of the wrong vectors."""
+        """Check the remaining points, and return the ids of all wrong vectors."""
         self._compare_batch()
         self._find_swapped()
         return self._wrong_ids
@@ -93,7 +94,7 @@ def _normalise(vector: Sequence[float]) -> _Matrix:
 
 
 def _compute_cosine(left: Sequence[float], right: Sequence[float]) -> float:
-    """Return 1 for two vectors of zeros, and 0 for vectors of different lengths."""
+    """Return the cosine similarity: 1 for two zero vectors, and 0 for vectors of different dimensions."""
     if len(left) != len(right):
         return 0.0
     return float(_normalise(left) @ _normalise(right)) if any(left) or any(right) else 1.0

@@ -1,7 +1,7 @@
 """Find data that a finished erasure of an owner or a space has left in the log.
 
-A sequencer erases what its state lists, so a state that has missed facts finishes too early. Deciding the commands
-again does not always show that, because an erasure removes what such decisions rest on.
+A sequencer erases the records that its state lists, so a state that has missed facts finishes too early. Deciding the
+commands again does not always show that, because an erasure removes the facts that such decisions depend on.
 
 A finished erasure no longer names its owner. So it can be checked only while the log has its command, or the fact that
 began it.
@@ -27,7 +27,7 @@ from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.streams import own_id
 
 _COUNTED = 1_000
-"""Leftovers of one erasure that are counted at most."""
+"""The limit for counting the leftovers of one erasure."""
 _TIMELESS = slice(14, None)
 """The part of an id that follows from its command alone."""
 _ERASING_TYPES = frozenset({EraseOwner.TYPE, ranges.Erase.TYPE, ranges.EraseRange.TYPE})
@@ -46,7 +46,7 @@ class LeftoverCheck:
         """By the mark of an owner or a space: the ordinal below which nothing may be left, and the closing fact."""
 
     def note_command(self, record: CommandRecord) -> None:
-        """Note a command, before its facts."""
+        """Record a command if it erases an owner or a whole space. Call this before `note_fact` for its facts."""
         if record.value is None or record.headers.get("ce_type") not in _ERASING_TYPES:
             return
         with suppress(Malformed, OverflowError):  # Anybody may publish a command.
@@ -63,7 +63,7 @@ class LeftoverCheck:
                     pass
 
     def note_fact(self, fact: Fact) -> None:
-        """Note a fact."""
+        """Record a fact if it begins or finishes such an erasure."""
         match fact.payload:
             case OwnerErased(agent=agent, invoker=invoker) as erasure:
                 mark = owner_mark(self._state, fact.tenant, agent, invoker)

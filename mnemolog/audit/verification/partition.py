@@ -19,7 +19,7 @@ from mnemolog.domain.values.rules import Rules
 
 @dataclass(frozen=True, slots=True)
 class SlotHead:
-    """What a signed head says of a slot: its number of facts, and the root over their links.
+    """A signed head's entry for a slot: its number of facts, and the Merkle root over their links.
 
     `name` identifies the head in messages.
     """
@@ -61,7 +61,7 @@ class ParallelVerifier(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """What a verification needs.
+    """The inputs of a verification.
 
     `state` returns an empty state. `views` are not compared if they are None. With `apart`, other processes check the
     chains and decide the commands again, while this one folds and compares the views.
@@ -80,7 +80,7 @@ class Check:
 async def walk_chains(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, ChainSummary]:
     """Check the chains of a partition, and compare its slots with the signed heads.
 
-    Return the result, and what the other steps need to know.
+    Return the report, and the summary that the later steps need.
     """
     report = PartitionReport(partition)
     signed_heads = [head for head in check.heads if head.slot % check.partitions == partition]
@@ -115,8 +115,8 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
     3. Compare the stored views with that fold.
 
     Facts that arrive during this are ignored. A fact that is erased during it may exist in one step and be missing in
-    the next, so if there are differences and something was erased, it starts again. Raises Unavailable after five
-    attempts.
+    the next, so if there are differences and something was erased, the verification is retried. Raises Unavailable
+    after five attempts.
     """
 
     async def attempt() -> tuple[PartitionReport, FoldedViews] | None:
@@ -129,7 +129,7 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
 
 
 async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews, bool]:
-    """Verify once; return also whether the log itself is sound. If it is not, an erasure cannot be the reason."""
+    """Verify once; also return whether the chains are sound. If they are not, an erasure cannot be the cause."""
     if check.apart is not None:
         return await _verify_in_parallel(log, partition, check, check.apart)
     report, summary = await walk_chains(log, partition, check)

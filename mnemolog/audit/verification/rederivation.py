@@ -8,9 +8,9 @@
    that removed any of them. From there on the state is right again (the law of holes). Facts folded in this way are
    counted.
 4. A decision never needs another slot, so a partition's slots can be divided among processes, each with its own state.
-5. A command that has a dead letter and no facts stays refused: a legal hold in another slot forbade it, or a
-   sequencer of an earlier release could not read it. So does one that a hold matches, even that of a namesake in
-   another tenant: up to 0.3.0, that refused it.
+5. A command that has a dead letter and no facts stays rejected: a legal hold in another slot forbade it, or a
+   sequencer of an earlier release could not read it. So does a command without facts that matches a hold, even the hold
+   of a namesake in another tenant: up to 0.3.0, such a hold caused a rejection.
 6. Torn or not, a finished erasure must have left nothing (`leftovers.py`).
 """
 
@@ -42,14 +42,14 @@ from mnemolog.domain.values.topics import COMMANDS
 _PAGE_RECORDS = 500
 _KEY_DIGITS = 10
 _SAVE_AT = 20_000
-"""Rarely, so that a stream that changes twice is saved once; but unsaved state stays below about 30 MB."""
+"""The number of changes per save: high, so that a stream that changes twice is saved once, but below about 30 MB."""
 
 
 class FoldedState(StateReader, Protocol):
     """A state that facts are folded into. `save` may move changes to where they need less memory."""
 
     def expect(self, commands: Sequence[tuple[int, str]]) -> None:
-        """Prepare for these commands, each with its slot: they are decided next."""
+        """Prepare the state for deciding these commands next; each is given with its slot."""
         ...
 
     def apply(self, delta: Delta) -> None:
@@ -76,7 +76,7 @@ class DerivationCounts:
 
 @dataclass(frozen=True, slots=True)
 class ChainSummary:
-    """What the check of a partition's chains tells the re-derivation, if it found nothing wrong.
+    """The input that a successful check of a partition's chains gives the re-derivation.
 
     Facts end before offset `end`. Commands before `position` are decided, and `last` is the id of the last of them.
     `sizes` are the number of facts of each slot, `holes` the erased ones (see `ChainCheck.holes`).
@@ -134,7 +134,7 @@ class _FactPager:
         return self.page[self.at].headers["rules"] if self.at < len(self.page) else None
 
     async def below(self, limit: Position | None, most: float = math.inf) -> list[FactRecord]:
-        """Return the next facts whose source is before `limit`, if that is given; no further page after `most`."""
+        """Return the next facts whose source is before `limit`, if given. After `most` facts, no new page is read."""
         records: list[FactRecord] = []
         while True:
             page = self.page
@@ -229,7 +229,7 @@ class Derivation:
                 self._differences.wrong(f"the command at {source} is not the one that the facts name")
 
     def _fold_unexplained(self, records: Sequence[FactRecord], first: Position) -> None:
-        """Fold facts without a command, and report those that come from commands that should still be kept."""
+        """Fold facts that have no command, and report those whose command should still be retained."""
         for record in records:
             if _parse_source(record) >= first:
                 self._differences.wrong(f"fact {record.key} names a command that is missing")
@@ -273,7 +273,7 @@ class Derivation:
     def _find_last_tear(self, slot: int, first: int, below: int, now: int) -> int:
         """Return the ordinal of the last `Erased` that removed facts which cannot be derived; -1 if there is none.
 
-        These are the facts with ordinals from `first` to `below`, the erased ones directly after them, and everything
+        These are the facts with ordinals from `first` to `below`, the erased facts directly after them, and everything
         erased until the state is right again.
         """
         holes = self._holes.get(slot, ())

@@ -1,8 +1,9 @@
-"""A few streams at a time, compared with their rows: what a running server can do beside its work.
+"""Verify a few streams at a time against their rows, cheaply enough for a running server.
 
 `audit verify` reads all of a log. This applies the same chain check, fold and comparison to some complete streams. It
-finds altered, missing and doubled facts of a stream, and every row that differs from its facts. It cannot find what
-needs the whole log: a stream that is gone altogether, a command that gives other facts, or a mismatch with a head.
+finds altered, missing and duplicated facts of a stream, and every row that differs from its facts. It cannot find
+faults that need the whole log: a stream that is gone altogether, a command that gives other facts, or a mismatch with a
+head.
 """
 
 from __future__ import annotations
@@ -18,20 +19,20 @@ from mnemolog.domain.values.records import FactRecord
 
 
 class StreamSubset:
-    """Streams whose facts come in the order of the log, from the first that each still has."""
+    """Verifies some streams. Pass it their facts in the log's order, from each stream's first remaining fact."""
 
     def __init__(self, project: Project, partition: int = 0, partitions: int = 1) -> None:
         """`project` returns the changes that a fact makes to the views."""
         self.of_log = Differences()
         self.of_views: dict[str, str] = {}
-        """What differs in a row, by its key."""
+        """A description of each differing row, by its key."""
         self._partition = partition
         self._walk = ChainCheck(partition, partitions, self.of_log)
         self._folded = FoldedViews(project, dict)
 
     @property
     def offset(self) -> int:
-        """The offset behind the last fact that was taken."""
+        """The offset after the last fact that was passed to `take`."""
         return self._walk.end
 
     @property
@@ -48,7 +49,7 @@ class StreamSubset:
             self.of_log.wrong(str(error))
 
     def finish(self) -> None:
-        """Say which facts are missing."""
+        """Report the streams' missing facts to `of_log`."""
         self._walk.finish_streams()
 
     async def compare(self, views: StoredViews, rows: Sequence[str]) -> None:

@@ -1,6 +1,6 @@
-"""A dictionary that moves its entries to a temporary file when they become many, so that an audit's memory is bounded.
+"""A dictionary that spills its entries to a temporary file when it grows, so that an audit's memory is bounded.
 
-SQLite removes the file's name as soon as it has opened it: nothing stays behind, however the process ends.
+SQLite unlinks the file as soon as it has opened it, so nothing stays behind, even after a crash.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _V = TypeVar("_V")
 
 
 class SpillingDict(MutableMapping[str, _V]):
-    """A value that was read may be a copy: assign it before changing it in place."""
+    """A mapping that spills to disk. A value that was read may be a copy: assign it back before mutating it."""
 
     def __init__(self) -> None:
         """Start empty, and without a file."""

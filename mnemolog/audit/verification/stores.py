@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _ATTEMPTS = 50
 _ROWS_AT_ONCE = 1_000
-"""Rows compared before other tasks may run: with a store in a file, nothing here ever waits."""
+"""The number of rows compared before yielding to other tasks. A store in a file never yields by itself."""
 Project = Callable[[Fact], Sequence[Op]]
 
 
@@ -40,7 +40,7 @@ class FoldedViews:
     """The rows and places of one partition, folded from the log."""
 
     def __init__(self, project: Project, mapping: Callable[[], MutableMapping[str, Any]] = SpillingDict) -> None:
-        """`project` returns the changes that a fact makes to the views; `mapping` makes what they are kept in."""
+        """`project` returns the changes that a fact makes to the views; `mapping` creates the containers for them."""
         self._project = project
         self.rows: MutableMapping[str, dict[str, Any]] = mapping()
         self.places: MutableMapping[str, dict[str, tuple[str, int]]] = mapping()
@@ -94,8 +94,8 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
     """Compare the stored views with the fold, and report differences; return the number of rows compared.
 
     1. Fold up to the checkpoint of the store, and compare everything.
-    2. What differs may have changed while it was read: compare only that again, until the checkpoint does not move
-       during a comparison.
+    2. A differing row or index may have changed while it was read. Compare only those again, until the checkpoint does
+       not move during a comparison.
     """
     checkpoint = await views.checkpoint(partition)
     if checkpoint is None:
@@ -131,11 +131,11 @@ async def compare(log: Facts, views: StoredViews, folded: FoldedViews, partition
 
 
 async def fold_to(log: Facts, folded: FoldedViews, partition: int, offset: int) -> None:
-    """Fold on, up to an offset. Raises Malformed for a fact that cannot be read."""
+    """Continue the fold up to an offset. Raises Malformed for a fact that cannot be read."""
     if folded.offset < offset:
         async for page in pages(log, partition, folded.offset, offset):
             folded.take_records(page)
-            await asyncio.sleep(0)  # with a log in a file, nothing here waits: let other tasks run
+            await asyncio.sleep(0)  # a log in a file never yields, so let other tasks run
         folded.offset = offset
 
 
@@ -215,7 +215,7 @@ def _compare_index(index: StoredIndex, digest: int, size: int) -> str:
 
 
 class ExpectedVector(NamedTuple):
-    """What a memory's vector must match. `offset` is that of the fact that last set the text."""
+    """The expected properties of a memory's vector. `offset` is that of the fact that last set the text."""
 
     version: int
     scope: Scope
