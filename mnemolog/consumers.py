@@ -54,7 +54,7 @@ class _Fact:
     tenant: str
     stream: str
     version: int
-    """Its place in the stream, counted from 1 as the API counts a memory's versions; the record counts from 0."""
+    """The fact's number in its stream, counted from 1 like a memory's versions in the API; the record counts from 0."""
     time: datetime
     actor: str
 
@@ -66,14 +66,14 @@ class Change(_Fact):
     id: str
     """The id that the API shows; for a session's event, `SESSION/NUMBER`."""
     fields: Mapping[str, Any]
-    """Exactly what the fact sets. An update leaves all other fields as they are."""
+    """Exactly the fields that the fact sets. An update leaves all other fields as they are."""
     payload: Payload | None
-    """The same as a model, with defaults for what is not set; None for a type that is newer than this package."""
+    """`fields` as a model, with defaults for unset fields; None for a fact type that is newer than this package."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Erasure(_Fact):
-    """Delete every copy of the things with these `ids`, or of the facts with these `keys`. It stays in the topic."""
+    """Tells consumers to delete all copies of the entities `ids`, or of the facts `keys`. It stays in the topic."""
 
     ids: tuple[str, ...]
     keys: tuple[str, ...]
@@ -89,7 +89,7 @@ class Tombstone:
 def decode_record(
     key: _Raw, value: _Raw, headers: Mapping[str, _Raw] | Iterable[tuple[str, _Raw]] | None
 ) -> Change | Erasure | Tombstone | None:
-    """Decode a record; None if it is the sequencer's bookkeeping, or no fact. Raises Malformed for a damaged fact."""
+    """Decode a record. Return None for a control record or a stray non-fact. Raises Malformed for a damaged fact."""
     by_name = dict(headers or ())
     if is_stray(key.encode() if isinstance(key, str) else key, by_name.items()):
         return None

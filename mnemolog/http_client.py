@@ -1,8 +1,8 @@
-"""HTTP clients for all that mnemolog calls: its own servers, identity providers and model endpoints.
+"""HTTP clients for mnemolog's own servers, identity providers and model endpoints.
 
-1. Proxies come from HTTP_PROXY, HTTPS_PROXY and NO_PROXY. This machine is never reached through one.
-2. Authorities are the system's, or those of SSL_CERT_FILE and SSL_CERT_DIR, unless `verify` says otherwise.
-3. Redirects are not followed, so credentials and texts go only to the address that was named.
+1. Proxies come from HTTP_PROXY, HTTPS_PROXY and NO_PROXY. Loopback addresses always bypass them.
+2. CA certificates come from the system, or from SSL_CERT_FILE and SSL_CERT_DIR, unless `verify` overrides them.
+3. Redirects are not followed, so credentials and texts go only to the configured address.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import httpx2
 from mnemolog.version import __version__
 
 DISCONNECTED = (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError)
-"""What a request raises if the server closes an idle connection just as it is reused."""
+"""The errors that a request raises if the server closes an idle connection just as it is reused."""
 
 
 def create_client(
@@ -26,7 +26,7 @@ def create_client(
 ) -> httpx2.Client:
     """Return a client for requests to the host of `url`. Without `proxies` it always connects directly.
 
-    `timeout` holds for connecting, and for each read or write.
+    `timeout` applies to connecting, and to each read or write.
     """
     return httpx2.Client(**_build_options(url, timeout, verify, proxies=proxies))
 
@@ -34,21 +34,21 @@ def create_client(
 def create_async_client(
     url: str, *, timeout: float, verify: ssl.SSLContext | None = None, proxies: bool = True
 ) -> httpx2.AsyncClient:
-    """Return the same as `create_client`, for one event loop."""
+    """Return the async equivalent of `create_client`, for use on a single event loop."""
     return httpx2.AsyncClient(**_build_options(url, timeout, verify, proxies=proxies))
 
 
 def create_ssl_context(url: str) -> ssl.SSLContext:
-    """Return the library's default context, which asks the keychain on macOS and Windows.
+    """Return the library's default TLS context, which uses the system's trust store on macOS and Windows.
 
-    Loading the authorities is slow, so the context for plain HTTP trusts nobody.
+    Loading CA certificates is slow, so a plain HTTP URL gets a context without any.
     """
     secure = url.lower().startswith("https:")
     return httpx2.create_ssl_context() if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 
 def parse_server_url(url: str) -> httpx2.URL:
-    """Return the address of a server, which may have a path. Raises ValueError, without repeating a password."""
+    """Parse a server's base URL, which may have a path. Raises ValueError, whose text never echoes a password."""
     message = "this is not the address of a server, such as http://127.0.0.1:8080, without a login or a query"
     try:
         parsed = httpx2.URL(url)
@@ -88,7 +88,10 @@ def _build_options(url: str, timeout: float, verify: ssl.SSLContext | None, *, p
 
 
 def _find_proxy(url: httpx2.URL) -> str | None:
-    """The library would set up all proxies of the environment, and fail on one for SOCKS that is never used."""
+    """Return the environment's proxy for a URL, or None for a direct connection.
+
+    The library would set up every proxy in the environment, and fail on a SOCKS proxy that is never used.
+    """
     proxies = getproxies()
     proxy = proxies.get(url.scheme)
     if not proxy or url.host.rpartition(".")[2] == "localhost" or proxy_bypass(url.netloc.decode()):

@@ -1,1 +1,1 @@
-"""Start, watch and end processes and threads."""
+"""Start, monitor and stop processes and threads."""

@@ -1,10 +1,10 @@
-"""A clock that follows the machine's clock, but not if that jumps by a day or more.
+"""A wall clock that ignores jumps of the machine's clock by a day or more.
 
-If the machine's clock jumped a year ahead for a minute, all later entries would be dated a year ahead, all timers would
+If the machine's clock jumped a year ahead for a minute, all later timestamps would be a year ahead, all timers would
 fire, and the nightly sweep would delete data a year too early.
 
 1. Steps of less than a day are followed, because clocks are often corrected.
-2. A greater step is reported repeatedly, and time continues from the old value. A suspended machine is no jump.
+2. A larger step is logged every minute, and time continues from the old value. Suspending the machine is not a jump.
 3. A new process accepts the clock as it is, and compares it with the folder's log.
 """
 
@@ -27,7 +27,7 @@ _UPTIME_CLOCK: Any = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTO
 
 
 def _read_uptime() -> int:
-    if _UPTIME_CLOCK is None:  # Windows, where the usual one is such a clock
+    if _UPTIME_CLOCK is None:  # Windows, whose monotonic clock has both properties
         return time.monotonic_ns() // 1_000
     return time.clock_gettime_ns(_UPTIME_CLOCK) // 1_000
 
@@ -41,7 +41,7 @@ class SteadyClock:
         self._reported_at = 0
 
     def now(self) -> int:
-        """Return the time in µs since 1970."""
+        """Return the current timestamp, in µs since 1970."""
         wall_time = time.time_ns() // 1_000
         uptime = _read_uptime()
         last_wall_time, last_uptime = self._last_reading
@@ -64,12 +64,12 @@ _clock = SteadyClock()
 
 
 def now() -> int:
-    """Return the time of this process in µs since 1970."""
+    """Return the current timestamp from this process's `SteadyClock`, in µs since 1970."""
     return _clock.now()
 
 
 def check_clock_against_log(now: int, last: int) -> str:
-    """Return a warning if the clock does not match the last time in a log (µs); otherwise an empty text."""
+    """Return a warning if `now` is far from the log's `last` timestamp (both in µs); otherwise an empty string."""
     if last - now >= FAR:
         return (
             f"the log has gone ahead: its last entry is of {to_text(last)}, and the clock says {to_text(now)}. New"

@@ -1,4 +1,4 @@
-"""Find the command that installs a missing library: most libraries come with an extra, for some commands only."""
+"""Map a missing library to the extra that installs it. Most libraries are optional, and serve only some commands."""
 
 from __future__ import annotations
 

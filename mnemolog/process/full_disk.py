@@ -1,4 +1,4 @@
-"""What a full or failing disk raises, and how to stop on one."""
+"""The errors of a full or failing disk, and helpers for working on such a disk."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _UNWRITABLE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS, e
 
 
 def has_room(folder: Path, size: int) -> bool:
-    """Return whether a file of `size` bytes can be written into a folder. Quotas and limits show only by trying."""
+    """Return whether `size` bytes can be written into a folder. Writes a probe file, as only that reveals quotas."""
     try:
         with tempfile.TemporaryFile(dir=folder, buffering=0) as probe:
             return probe.write(bytes(size)) == size
@@ -28,7 +28,7 @@ def has_room(folder: Path, size: int) -> bool:
 
 @contextmanager
 def skip_if_disk_full() -> Iterator[None]:
-    """Stop without the work within the `with` block if the disk is full: it only makes the next start faster."""
+    """Log and suppress a disk error in the `with` block. Use it for work that only makes the next start faster."""
     try:
         yield
     except DISK_ERRORS as error:

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _ProgressSender:
-    """Reports the progress of a process."""
+    """A picklable progress callback for a child process."""
 
     progress_queue: Any
 
@@ -38,14 +38,14 @@ class _ProgressSender:
 
 @dataclass(frozen=True, slots=True)
 class Processes:
-    """Processes that have been started already."""
+    """A running process pool that relays its children's progress."""
 
     pool: ProcessPoolExecutor
     progress_queue: Any
     on_progress: OnProgress
 
     async def run(self, work: Callable[..., T], argument_tuples: Iterable[tuple[Any, ...]]) -> AsyncIterator[T]:
-        """Call a function with each of these arguments, and one for its progress; yield results as they come."""
+        """Run `work(*arguments, on_progress)` in the pool for each tuple; yield the results in completion order."""
         pending = {
             self.pool.submit(work, *arguments, _ProgressSender(self.progress_queue)) for arguments in argument_tuples
         }
@@ -67,7 +67,7 @@ class Processes:
 
 @contextmanager
 def processes(jobs: int, on_progress: OnProgress) -> Iterator[Processes]:
-    """Start processes at once. Raises Unavailable if one is killed."""
+    """Provide a pool of `jobs` processes, started eagerly. Raises Unavailable if a process is killed."""
     context = multiprocessing.get_context("spawn")
     manager = SyncManager(ctx=context)
     manager.start(_set_up_child)
@@ -90,11 +90,11 @@ def _set_up_child() -> None:
 
 
 def _exit_with_parent() -> None:
-    """A parent that is killed cannot stop its pool, which would wait for work forever."""
+    """Exit this process when its parent dies. A killed parent cannot stop its pool, which would wait forever."""
     if parent := multiprocessing.parent_process():
         parent.join()
         os._exit(1)
 
 
 def begin() -> None:
-    """Do nothing. To run this, a process imports its modules."""
+    """Do nothing. Submitting this task makes the pool start a process, which then imports its modules."""

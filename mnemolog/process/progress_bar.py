@@ -15,7 +15,7 @@ class ProgressBar:
 
     def __init__(self, *, terminal_only: bool = False) -> None:
         """`terminal_only` is for scheduled jobs, whose standard error should have nothing but failures."""
-        # Here, because a program that only opens a folder imports this module, too.
+        # Imported late, because a program that only opens a folder imports this module, too.
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 

@@ -45,7 +45,7 @@ class ServerProcess:
         )
         try:
             self.url = self._read_url()
-        except BaseException:  # the caller has nothing to stop it with
+        except BaseException:  # the caller gets no object on which to call `stop`
             self.stop()
             if self._process.stdout:
                 self._process.stdout.close()
@@ -71,7 +71,7 @@ class ServerProcess:
                 if response.is_success:
                     return self
                 reason = response.json().get("reasons", {}).get("search", "")
-                if reason.startswith(NOT_LOADED):  # no waiting helps
+                if reason.startswith(NOT_LOADED):  # retrying cannot help
                     raise Unavailable(reason)
             time.sleep(_POLL_SECONDS)
         message = f"the server did not become ready; see {self._log.name}"

@@ -1,10 +1,10 @@
-"""Settings of the Python interpreter for all our processes.
+"""Interpreter tuning for all our processes.
 
 1. The garbage collector runs rarely, because our long-lived objects have no cycles. By default it runs every 700
-   objects and checks all of them again, which takes a fifth of the time of sequencing. Reference counting still frees
+   allocations and rescans those objects, which takes a fifth of the sequencing time. Reference counting still frees
    memory at once, except the tracebacks of failed requests.
-2. Threads are switched after half a millisecond instead of five. The HTTP interface and the log share one interpreter,
-   and after each statement, SQLite must wait for its turn again.
+2. The thread switch interval is half a millisecond instead of five. The HTTP interface and the log share one
+   interpreter, and SQLite must reacquire the GIL after each statement.
 
 `disable_onnx_telemetry` switches off the telemetry of ONNX Runtime.
 """

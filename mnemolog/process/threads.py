@@ -1,10 +1,10 @@
-"""Threads beside the embedded server, each with its own event loop, and the end of the process.
+"""Background threads of the embedded server, each with its own event loop, and process shutdown.
 
-If such a thread fails, the server ends, too. Otherwise nobody would notice that its work is not done any more.
+If such a thread fails, the server exits, too. Otherwise its work would stop unnoticed.
 
-At the end, the process waits for its threads and logs for which, except for those that load a model. Nothing can
-interrupt native code, and a model that is being loaded has nothing to save. Python would wait for a normal thread, and
-end a daemon thread within native code, which may crash. So in this case, the process is ended directly.
+At shutdown, the process joins its threads and logs the slow ones. It does not join threads that load a model: native
+code cannot be interrupted, and such a thread has nothing to save. Python would wait for a normal thread, and kill a
+daemon thread within native code, which may crash. So in this case the process calls `os._exit`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _LOADING_SECONDS = 10.0
 
 
 class DetachedThread(threading.Thread):
-    """A thread for which its process does not wait at the end."""
+    """A daemon thread that its process does not join at shutdown."""
 
     def __init__(self, work: Callable[[], None], name: str) -> None:
         """`work` is what the thread does."""
@@ -35,7 +35,7 @@ class DetachedThread(threading.Thread):
 
 
 def join_thread(thread: threading.Thread, description: str) -> None:
-    """Wait for a thread that has been told to end. Log it if that takes more than a moment."""
+    """Join a thread that has been told to stop. Log `description` if that takes more than a second."""
     if thread.is_alive():
         thread.join(_JOIN_SECONDS)
     if thread.is_alive():
@@ -47,10 +47,10 @@ def join_thread(thread: threading.Thread, description: str) -> None:
 def open_runner(
     create_loop: Callable[[], asyncio.AbstractEventLoop] = asyncio.new_event_loop,
 ) -> Iterator[asyncio.Runner]:
-    """Provide an `asyncio.Runner` that can also be closed while Python is ending.
+    """Provide an `asyncio.Runner` that can also be closed during interpreter shutdown.
 
-    Closing starts a thread to shut the loop's executor down, which Python 3.12.0 to 3.12.2 refuse by then. The loop is
-    closed all the same, and Python itself ends the executor's threads.
+    Closing starts a thread to shut the loop's executor down, which Python 3.12.0 to 3.12.2 forbid during shutdown. The
+    loop is closed all the same, and Python itself stops the executor's threads.
     """
     runner = asyncio.Runner(loop_factory=create_loop)
     try:
@@ -64,12 +64,12 @@ def open_runner(
 
 
 def run_blocking(work: Coroutine[Any, Any, None]) -> None:
-    """Run a coroutine to its end on a loop of its own, also if the caller's thread runs another."""
+    """Run a coroutine to completion on a new event loop, even if the calling thread already runs a loop."""
     running_loop = None
     with suppress(RuntimeError):
         running_loop = asyncio.get_running_loop()
     if running_loop is None:
-        # Unlike `asyncio.run`, this leaves the loop alone that the program may have set for its thread.
+        # Unlike `asyncio.run`, this does not unset an event loop that the program has set for its thread.
         with open_runner() as runner:
             runner.run(work)
     else:
@@ -78,7 +78,7 @@ def run_blocking(work: Coroutine[Any, Any, None]) -> None:
 
 
 def finish_loading() -> None:
-    """Wait some seconds for detached threads. For programs that are not ours to end directly, as `leave` does."""
+    """Join each `DetachedThread`, with a timeout. This is for users' programs, which `leave` must not terminate."""
     for thread in threading.enumerate():
         if isinstance(thread, DetachedThread):
             thread.join(_LOADING_SECONDS)
@@ -94,7 +94,7 @@ def leave(code: int) -> int:
 
 
 async def run_until_stopped(work: Coroutine[Any, Any, None], stopping: asyncio.Event) -> None:
-    """Do work that never ends by itself, and cancel it when `stopping` is set. Raises what the work raises."""
+    """Run an endless coroutine, and cancel it when `stopping` is set. The coroutine's exceptions propagate."""
     work_task = asyncio.ensure_future(work)
     stop_task = asyncio.ensure_future(stopping.wait())
     try:
@@ -126,9 +126,9 @@ class HostedThread:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop it and wait for its end."""
+        """Stop the hosted object, and join the thread."""
         if self._thread.is_alive():
-            with suppress(RuntimeError):  # it has just ended, and its loop, too
+            with suppress(RuntimeError):  # the thread has just exited and closed its loop
                 self._loop.call_soon_threadsafe(lambda: asyncio.ensure_future(self._hosted.stop()))
             join_thread(self._thread, self._thread.name)
         self._loop.close()
@@ -148,7 +148,7 @@ class HostedThread:
 
 
 def _is_shutting_down() -> bool:
-    """Return whether Python is ending, when no executor takes new work. Programs may leave a folder open."""
+    """Return whether the interpreter is shutting down, so that executors reject work. A folder may still be open."""
     try:
         with ThreadPoolExecutor(1) as probe:
             probe.submit(int)

@@ -7,7 +7,7 @@ import threading
 
 
 class Watermark:
-    """A rising number. Waiting is woken by `advance`, without polling."""
+    """A rising number. `advance` wakes the waiters, without polling."""
 
     def __init__(self) -> None:
         """Start before 0."""
@@ -33,12 +33,12 @@ class Watermark:
                 continue
 
     def forget(self) -> None:
-        """Start again before 0, because the work was lost. Those who wait keep waiting."""
+        """Reset the value to -1, because the progress was lost. Waiters keep waiting."""
         with self._lock:
             self._value = -1
 
     async def wait_for(self, target: int, seconds: float) -> bool:
-        """Wait until everything before `target` is done; return False after `seconds`."""
+        """Wait until the value reaches `target`; return False after a timeout of `seconds`."""
         loop = asyncio.get_running_loop()
         with self._lock:
             if self._value >= target:
