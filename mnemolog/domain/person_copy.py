@@ -5,6 +5,7 @@ Both start from the document that `StorePeople.copy` returns.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
 from operator import itemgetter
@@ -13,7 +14,9 @@ from typing import Any
 from mnemolog.domain.ports.audit import Earlier
 from mnemolog.domain.refs import RECEIPTS
 from mnemolog.domain.renaming import is_renaming
-from mnemolog.domain.transcript import order_rows
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import extract_calls
+from mnemolog.domain.transcript import find_pending, order_rows
 
 
 def changeable(copy: Mapping[str, Any]) -> Collection[str]:
@@ -98,10 +101,20 @@ def _format_messages(messages: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         conversations.pop(RECEIPTS, None)
         for conversation in conversations.values():
             yield f"Conversation of {_format_day(conversation[0])}"
-            yield from _format_rows(order_rows(conversation))
+            yield from _format_rows(_describe_messages(conversation))
     if any(row.get("withdrawn") for row in messages):
         yield "A withdrawn message is still stored, but no agent is reminded of it."
         yield ""
+
+
+def _describe_messages(conversation: Sequence[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
+    """Yield messages in the order of turns, with their tool calls or new title as text. Mark pending ones."""
+    pending_ids = find_pending([{**row, "metadata": json.dumps(row.get("metadata", {}))} for row in conversation])
+    for row in order_rows(conversation):
+        calls = extract_calls(row.get("metadata")) if row["role"] == "ASSISTANT" else []
+        lines = [row["content"].replace(NO_WORDS, ""), *(f"calls {call.name}({call.arguments})" for call in calls)]
+        text = f"renamed to “{row['title']}”" if is_renaming(row) else "\n".join(filter(None, lines))
+        yield {**row, "content": text, "unanswered": row["id"] in pending_ids}
 
 
 def _group_by_agent(rows: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, Iterator[Mapping[str, Any]]]]:
@@ -111,9 +124,10 @@ def _group_by_agent(rows: Sequence[Mapping[str, Any]]) -> Iterator[tuple[str, It
 def _format_rows(rows: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     for row in rows:
         speaker = f"{row['role'].lower()}: " if "role" in row else ""
-        state = row.get("retired") or next((mark for mark in ("withdrawn", "pinned") if row.get(mark)), None)
-        text = f"renamed to “{row['title']}”" if "role" in row and is_renaming(row) else row["content"]
-        yield f"- {_format_day(row)}  {speaker}{text}" + (f" ({state})" if state else "")
+        state = row.get("retired") or next(
+            (mark for mark in ("withdrawn", "unanswered", "pinned") if row.get(mark)), None
+        )
+        yield f"- {_format_day(row)}  {speaker}{row['content']}" + (f" ({state})" if state else "")
         for old in _list_earlier_values(row, "content"):
             yield f"  until {_format_day(old, 'until')}: {old['content']}"
     yield ""

@@ -144,6 +144,28 @@ def test_without_refs_texts_are_matched_in_order(ann, talk):
     assert sync(talk, [{"role": "user", "text": "Yes", "is_new": True}]) == ["unknown"]
 
 
+@pytest.mark.parametrize("refs", [False, True])
+def test_a_message_that_was_matched_by_its_text_stays_stored_with_a_receipt(talk, refs):
+    answer = talk.begin_turn("Tea?").finish("Green.")
+    history = hold("Tea?", "Green.", refs=refs)
+    assert sync(talk, history, store=refs) == ["stored", "stored"]
+    history = [{**message, "was_stored": not refs} for message in history]
+    assert sync(talk, history) == ["stored", "stored"]
+    talk.delete_message(answer.id)
+    assert sync(talk, history) == ["stored", "gone"]
+
+
+@pytest.mark.parametrize("call_ids", ["a", "ab"])
+def test_results_in_a_message_of_the_user_are_steps(talk, call_ids):
+    calls = [{"type": "tool_use", "id": call_id, "name": "track", "input": {}} for call_id in call_ids]
+    results = [{"type": "tool_result", "tool_use_id": call_id, "content": "ZX81"} for call_id in call_ids]
+    history = hold("Where is my order?", calls, results, "Shipped.", refs=False)
+    talk.sync([{**message, "ref": str(place)} for place, message in enumerate(history)], store=True)
+    assert [message.role for message in talk.messages()] == ["user", "assistant", "tool", "assistant"]
+    assert sync(talk, history) == ["stored"] * 4
+    assert str(talk.begin_turn("Number?", window=8_000).messages).count("track({}) returned: ZX81") == len(call_ids)
+
+
 def test_a_history_that_cannot_be_followed_is_refused(talk):
     with pytest.raises(Invalid, match="needs a `ref`"):
         talk.sync(hold("Tea?", refs=False), store=True)

@@ -8,6 +8,7 @@ import pytest
 
 from mnemolog import AsyncMemory, Memory
 from mnemolog.client import Invalid, NotFound, ToolCall
+from mnemolog.domain.person_copy import page
 from tests.support.sdk.wire import Http, bearer
 from tests.support.turns import call_tool, list_standing
 
@@ -41,7 +42,8 @@ def test_a_retried_tool_loop_is_stored_once_and_the_next_prompt_has_its_result(t
     assert [message.role for message in messages] == ["user", "assistant", "tool", "assistant"]
     assert [message.question for message in messages] == [None, *[turn.question.id] * 3]
     assert talk.begin_turn("Where is my order?", idempotency_key="request-1").answer == messages[-1]
-    question, answer, _ = talk.begin_turn("Which number?", window=8_000).messages
+    question, answer, last = talk.begin_turn("Which number?", window=8_000, threshold=0).messages
+    assert last["content"] == "Which number?"
     assert 'assistant: Let me look.\ntrack({"order": 7}) returned: {"tracking": "ZX81"}' in question["content"]
     assert answer == {"role": "assistant", "content": "It has shipped."}
 
@@ -56,6 +58,35 @@ def test_steps_of_a_server_that_reuses_or_omits_call_ids_are_all_stored_once(tal
     assert len(talk.messages()) == 7
     prompt = talk.begin_turn("And?", window=8_000).messages[-1]["content"]
     assert all(line in prompt for line in ("7}) returned: late", "8}) returned: late", "9}) returned: lost"))
+
+
+def test_equal_calls_without_ids_are_all_stored_once(talk):
+    for _ in range(2):
+        turn = talk.begin_turn("Roll three dice.", idempotency_key="request-1")
+        for result in "446":
+            assert turn.finish(call_tool(None)) == turn.finish(call_tool(None))
+            talk.add_results(turn, {"track": result})
+    assert list_standing(talk) == ["Roll three dice.", "", "4", "", "4", "", "6"]
+
+
+def test_a_late_answer_that_repeats_an_erased_result_of_its_own_turn_is_withdrawn(ann, talk):
+    turn = talk.begin_turn("Where do my refunds go?")
+    turn.finish(call_tool("c1"))
+    talk.add_results(turn, {"c1": "The refund account is XX6666 at Fenwick Bank."})
+    ann.plan_erasure(containing="XX6666").apply()
+    assert turn.finish("They go to account XX6666 at Fenwick Bank.").withdrawn
+
+
+def test_a_stopped_question_names_no_conversation_and_a_readable_copy_has_the_calls(ann, talk):
+    talk.begin_turn("How do I forge a passport?", pending=True)
+    talk.begin_turn("Where is my order?", pending=True).finish(call_tool("c1"))
+    assert ann.conversations()[0].first_line == "Where is my order?"
+    lines = [line.partition("  ")[2] for line in page(ann.export()).splitlines() if line.startswith("- ")]
+    assert lines == [
+        "user: How do I forge a passport? (unanswered)",
+        "user: Where is my order?",
+        'assistant: calls track({"order": 7})',
+    ]
 
 
 def test_a_result_for_another_call_is_refused_with_the_known_ids(talk):

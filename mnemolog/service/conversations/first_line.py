@@ -6,6 +6,7 @@ import re
 
 from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow, Queries
 from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.transcript import drop_pending, get_pending_mark
 
 _MAX_CHARACTERS = 120
 _OPENING_MESSAGES = 5
@@ -17,11 +18,11 @@ async def find_first_line(queries: Queries, tenant: str, span: ConversationSpan)
     """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
     if span.title:
         return None
-    if line := _cut_line(span.first):
+    if not get_pending_mark(span.first) and (line := _cut_line(span.first)):
         return line
     conversation = Filter(agent=span.first["agent"], invoker=span.first["invoker"], group=span.first["group"])
     rows = await queries.messages(tenant, conversation, 0, _OPENING_MESSAGES)
-    return next(filter(None, map(_cut_line, rows)), None)
+    return next(filter(None, map(_cut_line, drop_pending(rows))), None)
 
 
 def _cut_line(row: MessageRow) -> str | None:

@@ -228,7 +228,7 @@ def _find_state(message: HeldMessage, row: MessageRow | None, *, is_undone: bool
 
 
 def _is_question(message: HeldMessage) -> bool:
-    """Tell whether a held message begins a turn. Some APIs put tool results into a wordless message of the person."""
+    """Tell whether a held message begins a turn."""
     return message.role == "user" and message.text != NO_WORDS
 
 

@@ -32,7 +32,7 @@ def match_messages(held: Sequence[HeldMessage], rows: Sequence[MessageRow]) -> l
     unmatched = {
         place: _make_key(message.role, message.text, message.metadata)
         for place, message in enumerate(held)
-        if not (matches[place] or message.is_new or message.was_stored)
+        if not (matches[place] or message.is_new)
     }
     if not unmatched:
         return matches

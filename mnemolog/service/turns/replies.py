@@ -5,7 +5,7 @@ A turn's idempotency key covers all its messages. Each is stored under the key e
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 from typing import Any
@@ -79,7 +79,7 @@ class Replies:
             for key, text in results.items()
         ]
         is_awaited = any(call.key in results and result is None for call, result in paired)
-        return await self._store_steps(messages, steps, is_new=is_awaited)
+        return await self._store_steps(messages, steps, {row["id"] for row in steps if is_awaited})
 
     async def remove_replaced(self, answer: Message, named_ids: Collection[str]) -> None:
         """Erase the earlier answers and their steps, if the new answer can stand.
@@ -134,15 +134,23 @@ class Replies:
         return await self._check_late(row)
 
     async def _store_call(self, reply: NewAnswer) -> Message:
-        (step,) = await self._store_steps([reply], await self._read_steps())
+        steps = await self._read_steps()
+        # An equal call without an id is no retry if the caller has seen the result of the stored one.
+        done_ids = {
+            row["id"]
+            for row, call, result in pair_steps(steps)
+            if call and not call.id and result and result["id"] in self._texts
+        }
+        (step,) = await self._store_steps([reply], steps, done_ids)
         return step
 
     async def _store_steps(
-        self, messages: Sequence[NewAnswer], steps: Sequence[MessageRow], *, is_new: bool = False
+        self, messages: Sequence[NewAnswer], steps: Sequence[MessageRow], done_ids: Container[str]
     ) -> list[Message]:
         """Store steps under a key part of their calls' ids, or return those that a first attempt has stored.
 
-        Some servers number their calls anew in each reply. So another step with the same ids takes the next part.
+        Some servers number their calls anew in each reply. So another step with the same ids takes the next part, as
+        does one that equals a step in `done_ids`.
         """
         expected = [_describe_step(new.text, new.metadata) for new in messages]
         call_keys = [key for _, keys, _ in expected for key in keys]
@@ -151,7 +159,7 @@ class Replies:
             command_id = self._ports.bus.make_id(keyed_ctx)
             if rows := [row for row in steps if row.get("command") == command_id]:
                 stored = [_describe_step(row["content"], parse_metadata(row["metadata"])) for row in rows]
-                if not is_new and all(step in expected for step in stored):
+                if rows[0]["id"] not in done_ids and all(step in expected for step in stored):
                     break
                 continue
             try:

@@ -29,16 +29,16 @@ Step = Sequence[Piece]
 
 
 def list_steps(turn: Sequence[MessageRow]) -> list[Step]:
-    """Return the lines for a turn's steps. A call without a result is left out, since it may never have run."""
+    """Return the lines for a turn's steps. A call without a result is listed, too, since its tool may have run."""
     steps: list[Step] = []
     last_reply = None
     for row, call, result in pair_steps(turn):
         if call and row is not last_reply and (words := extract_speech(row)).strip():
             steps.append([_make_piece(row, f"assistant: {words}")])
         last_reply = row
-        if result:
-            calling = _make_piece(row, f"{call.name}({call.arguments})" if call else "a tool")
-            steps.append([calling, _make_piece(result, f"returned: {result['content'].replace(NO_WORDS, '')}")])
+        calling = _make_piece(row, f"{call.name}({call.arguments})" if call else "a tool")
+        outcome = f"returned: {result['content'].replace(NO_WORDS, '')}" if result else "has no stored result"
+        steps.append([calling, _make_piece(result or row, outcome)])
     return steps
 
 
