@@ -16,7 +16,7 @@ MnemologError
 ├── NotFound         nothing has this id or name, or the credential may not see it; also a LookupError
 ├── Conflict         the change was not made, mostly because somebody else has written since
 ├── Corrupt          the folder is damaged; `mnemolog repair` copies what is readable
-└── Unavailable      the server, or one that it needs, does not answer in time; repeating is safe
+└── Unavailable      the server, or one that it needs, does not answer in time; a retry is safe
     └── FolderInUse  another process has the folder, and cannot share it
 """
 

@@ -10,7 +10,7 @@ class Invalid(MnemologError, ValueError):
 
 
 class TooLarge(Invalid):
-    """The request, or its answer, is beyond a limit in bytes."""
+    """The request or its response exceeds a size limit."""
 
 
 class NotAllowed(MnemologError):

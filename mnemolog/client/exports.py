@@ -1,4 +1,7 @@
-"""An export that is held in memory as a whole. Released programs use this; `mnemolog.client.importer` streams."""
+"""An export loaded into memory whole, for programs written against earlier releases.
+
+`mnemolog.client.importer` streams instead.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
 
 
 def understood(values: Iterable[Any], name: str) -> ChatExport:
-    """Parse the JSON values of a file. `name` is the file's, for messages without a conversation."""
+    """Parse the JSON values of a file. `name` is the file's name, used for messages without a conversation."""
     elements = (element for value in values for element in (value if isinstance(value, list) else [value]))
     return collect_items(
         read_records((Record(f"value {number}", element) for number, element in enumerate(elements, 1)), Source(name))

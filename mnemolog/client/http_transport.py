@@ -18,14 +18,14 @@ from mnemolog.client.requests import ClientRequest, HttpAnswer
 from mnemolog.domain.values.errors import Unavailable
 
 _TIMEOUT_SECONDS = 60.0
-"""Seconds. Searches and writes are answered within ten."""
+"""The default timeout of a request. Searches and writes are answered within ten seconds."""
 _MAX_CONCURRENCY = 100
-"""Requests of one event loop that are sent at the same time."""
+"""The maximum number of concurrent requests per event loop."""
 _DOT_SEGMENTS = {".": "%2E", "..": "%2E%2E"}
 
 
 class HttpTransport:
-    """A server. Connections are kept open; closing lets the requests in progress finish."""
+    """The transport to a server. Connections are kept alive; closing lets requests in flight finish."""
 
     _pools: dict[asyncio.AbstractEventLoop, _LoopPool]
 
@@ -35,7 +35,7 @@ class HttpTransport:
         token: str | Callable[[], str] | None,
         verify: ssl.SSLContext | str | os.PathLike[str] | None = None,
     ) -> None:
-        """Does not connect yet. Raises Invalid."""
+        """Validate the arguments without connecting. Raises Invalid."""
         try:
             http_client.parse_server_url(url)
         except ValueError as error:
@@ -51,7 +51,7 @@ class HttpTransport:
         options = self._build_options(request, self._token() if callable(self._token) else self._token)
         with self._borrow_client() as client, self._translate_errors():
             try:
-                # The server may close an idle connection just as it is reused. A second try is safe, since every write
+                # The server may close an idle connection just as it is reused. A retry is safe, since every write
                 # carries an idempotency key.
                 response = client.request(**options)
             except http_client.DISCONNECTED:
@@ -124,7 +124,7 @@ class HttpTransport:
 
     def _build_options(self, request: ClientRequest[Any], token: str) -> dict[str, Any]:
         path, separator, query = request.target.partition("?")
-        path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not a step upwards
+        path = "/".join(_DOT_SEGMENTS.get(part, part) for part in path.split("/"))  # a name, not path traversal
         headers = request.headers | ({"authorization": f"Bearer {_check_token(token)}"} if token else {})
         url = f"{self._url}{path}{separator}{query}"
         timeout = httpx2.Timeout(_TIMEOUT_SECONDS, read=request.timeout or _TIMEOUT_SECONDS)
@@ -188,7 +188,10 @@ class _LoopPool:
 
 
 async def _close_with_loop(client: httpx2.AsyncClient) -> AsyncGenerator[None]:
-    """A loop has no hook for its end, but it finishes each started generator then, or when that is dropped."""
+    """Close the client when the event loop ends.
+
+    A loop has no shutdown hook, but it finalizes each started async generator at shutdown or on garbage collection.
+    """
     try:
         yield
     finally:

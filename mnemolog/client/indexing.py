@@ -1,4 +1,4 @@
-"""How both clients wait until a person's texts can be searched by meaning."""
+"""Poll until a person's texts can be searched by meaning. Shared by both clients."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PAUSE_SECONDS = 0.2
 
 
 class IndexWait:
-    """One wait: send `request` and `record` its result until `is_done`, with a pause in between."""
+    """The state of a polling loop: send `request` and `record` its result until `is_done`, with a delay in between."""
 
     def __init__(self, user: Name | None, agent: Name, patience: float, on_progress: OnIndexed | None) -> None:
         self.request: ClientRequest[Json] = make_request("recall.advance_index", dict, user=user, agent=agent)
@@ -32,7 +32,7 @@ class IndexWait:
         return self._missing == 0
 
     def record(self, state: Json) -> None:
-        """Take an answer. Raises Unavailable if the index has stood still for too long."""
+        """Record a poll's result. Raises Unavailable if the index has made no progress within the timeout."""
         if (state["total"], state["missing"]) != (self.total, self._missing):
             self._deadline = time.monotonic() + self._patience
         elif time.monotonic() >= self._deadline:

@@ -1,4 +1,4 @@
-"""Prepare the objects of models' SDKs for sending. Their media are not stored, so the data stays here."""
+"""Convert the objects of model SDKs to plain data for sending. Media are not stored, so they are stripped here."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _MAX_DEPTH = 8
 
 
 def prepare_question(question: Any) -> Any:
-    """Return a text as it is, and as many parts as there are, without their media."""
+    """Return a question's parts without their media, keeping the number of parts. A text is returned unchanged."""
     return [strip_media(part) for part in _dump_nested(question)] if isinstance(question, list | tuple) else question
 
 
 def prepare_message(message: Any) -> Any:
-    """Return a message with a plain text, or what is no message as it is. Raises Invalid."""
+    """Convert a message to one with plain text. Any other value is returned unchanged. Raises Invalid."""
     message = _dump_object(message)
     if not isinstance(message, Mapping):
         return message
@@ -73,7 +73,7 @@ def _describe_value(value: Any) -> Any:
 
 
 def _dump_nested(value: Any, depth: int = 0) -> Any:
-    """Return a value with the fields of each SDK's object in its place."""
+    """Return a value with each nested SDK object replaced by a dict of its fields."""
     value = _dump_object(value)
     if depth < _MAX_DEPTH and isinstance(value, list | tuple):
         return [_dump_nested(element, depth + 1) for element in value]
@@ -83,7 +83,7 @@ def _dump_nested(value: Any, depth: int = 0) -> Any:
 
 
 def _dump_object(value: Any) -> Any:
-    # The client starts without pydantic. If the caller has an object of it, the caller has imported it.
+    # Avoid importing pydantic: if the value is a pydantic model, the caller has already imported it.
     if (pydantic := sys.modules.get("pydantic")) and isinstance(value, pydantic.BaseModel):
         # SDKs build their objects without validation, so a compatible server's field may have another type.
         fields = value.model_dump(exclude_none=True, warnings=False)

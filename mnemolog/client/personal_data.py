@@ -27,12 +27,12 @@ def make_empty_export(user: str) -> Json:
 
 
 def check_right_to_receipts() -> ClientRequest[None]:
-    """Fail as the request for a receipt would. After an erasure, a refusal would come too late."""
+    """Build a request that fails without the right to receipts, so that this shows before anything is erased."""
     return make_request("audit.erasures", models.nothing, limit=1)
 
 
 def is_erasure_open(erasure_id: str) -> ClientRequest[bool]:
-    """Tell whether an erasure still has facts to take, so that it has no receipt yet."""
+    """Tell whether an erasure still has facts to erase, and so has no receipt yet."""
     return make_request("audit.erasure", lambda body: bool(body["state"] == "hiding"), id=erasure_id)
 
 
@@ -42,7 +42,7 @@ def get_receipt(identifier: Name) -> ClientRequest[Json]:
 
 
 def _parse_export(body: Json) -> Json:
-    """The export is handed to the person, so it must not name other people."""
+    """Return the export without the fields that name other people, because it is handed to the person."""
     if similar := body.get("similar"):
         message = "%d users have a similar name, and were not exported; `mnemolog people export` names them"
         logging.getLogger(__name__).warning(message, len(similar))

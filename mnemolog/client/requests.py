@@ -1,7 +1,7 @@
-"""The requests of both clients and how responses are read, without any input or output.
+"""Build the requests of both clients and parse the responses. This module does no I/O.
 
-1. Each write has its own `Idempotency-Key`, so a request without an answer can be repeated without effect.
-2. If the server is unavailable or too slow, the request is repeated until `patience` ends. A refusal is final.
+1. Each write has its own `Idempotency-Key`, so a request without a response is safe to retry.
+2. If the server is unavailable or too slow, the request is retried for `patience` seconds. A rejection is final.
 """
 
 from __future__ import annotations
@@ -48,11 +48,14 @@ _MAX_DOUBLINGS = 16
 MOST_AT_ONCE, PAGE = 200, 1_000
 """How many messages one request may add, and how many one may return."""
 LONGEST_QUERY = 5_000
-"""How many characters a search may have. Frameworks search for whole messages, of which the beginning must do."""
+"""The maximum characters of a search query.
+
+Frameworks search for whole messages, which are truncated to this length.
+"""
 _BATCH_MEMORIES, _BATCH_BYTES = 100, 1 << 20
-"""How many memories one request adds, and how long it may be unless a single memory is longer."""
+"""The maximum memories and bytes per request. A single larger memory is sent alone."""
 _MESSAGE_BYTES = COMMAND_LIMIT - (64 << 10)
-"""How long the messages of one request may be; the rest of a command is for names."""
+"""The maximum bytes of a request's messages; the rest of a command is reserved for names."""
 _NAME_ARGUMENTS = frozenset({"user", "agent", "key", "name", "conversation", "id", "about"})
 _MEMORY_FIELDS = tuple(NewMemory.__annotations__)
 
@@ -74,7 +77,7 @@ class RandomKey(str):
 
 
 class AddedMany(NamedTuple):
-    """The memories that were added, and the first refusal."""
+    """The memories that were added, and the error for the first rejected memory."""
 
     entries: list[Entry]
     refused: MnemologError | None
@@ -96,9 +99,9 @@ class ClientRequest(Generic[T]):
     operation: str = ""
     arguments: Json = field(default_factory=dict)
     timeout: float | None = None
-    """Seconds to wait for a server's answer, if it may take longer than usual."""
+    """The read timeout in seconds, for a request that may take longer than usual."""
     for_user: str | None = None
-    """The person to whom the service keeps this call."""
+    """The person to whose data the service restricts this call."""
 
     @property
     def encoded_arguments(self) -> bytes:
@@ -127,7 +130,7 @@ class ClientRequest(Generic[T]):
         return headers if self.method == "GET" else {**headers, "idempotency-key": self.key}
 
     def result(self, answer: HttpAnswer) -> T:
-        """Return the result in a response. Raises the error for a refusal."""
+        """Parse the result from a response. Raises the matching error for a failure status."""
         if answer.status < _FIRST_FAILING_STATUS:
             try:
                 return self.read(json.loads(answer.body) if answer.body else None)
@@ -145,7 +148,7 @@ class ClientRequest(Generic[T]):
 
 
 def _is_missing_data(problem: Json) -> bool:
-    """Return whether a 404 is mnemolog's word on the data. A proxy's, or one for an unknown route, says nothing."""
+    """Return whether a 404 is mnemolog reporting missing data, rather than a proxy's 404 or an unknown route."""
     match problem:
         case {"reason": "not-found", "status": 404}:
             return True
@@ -168,7 +171,11 @@ def _make_error(status: int, problem: Json) -> MnemologError:
 
 
 def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
-    """Return the seconds to wait before repeating a request, or None. `answer` is None if no response came."""
+    """Return the delay in seconds before a retry, or None if the request must not be retried.
+
+    The delay is an exponential backoff, or `Retry-After` if that is longer. It must be shorter than `left`, the seconds
+    until the deadline. `answer` is None if no response came.
+    """
     if answer is not None and answer.status not in _RETRY_STATUSES:
         return None
     seconds = min(_FIRST_PAUSE_SECONDS * 2 ** min(tries, _MAX_DOUBLINGS), _MAX_PAUSE_SECONDS)
@@ -194,10 +201,10 @@ def _encode_json(value: object) -> bytes:
 
 
 def _to_text(value: object) -> str:
-    """Return a time or a UUID as JSON has it."""
+    """Serialize a datetime, date or UUID for JSON. Raises TypeError for any other value."""
     if isinstance(value, datetime):
-        with suppress(OverflowError, ValueError, OSError):  # at the calendar's ends, it is sent as it is
-            value = value if value.tzinfo else value.astimezone(UTC)  # without a zone it is this machine's
+        with suppress(OverflowError, ValueError, OSError):  # at the limits of the calendar, send it unchanged
+            value = value if value.tzinfo else value.astimezone(UTC)  # a naive datetime is local time
         return value.isoformat()
     if isinstance(value, date | uuid.UUID):
         return str(value)
@@ -216,7 +223,7 @@ def format_name(argument: str, value: object) -> str:
         raise Invalid(message)
     if type(value) is str and value.isascii():
         return value
-    return str(json.loads(_encode_json(value)))  # the value of an enum's member, and no half of a surrogate pair
+    return str(json.loads(_encode_json(value)))  # unwraps an enum member, and rejects lone surrogates
 
 
 def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
@@ -233,7 +240,7 @@ def _clean_arguments(arguments: Mapping[str, Any]) -> Json:
 
 
 def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: Any) -> ClientRequest[T]:
-    """Return the call of a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
+    """Build the request for a use case in `mnemolog.api`. Arguments that are None are left out. Raises Invalid."""
     route = ROUTES[operation]
     arguments = _clean_arguments(raw_arguments)
     in_path = {name: _quote_step(name, raw_arguments[name]) for name in raw_arguments if f"{{{name}}}" in route.path}
@@ -248,12 +255,15 @@ def make_request(operation: str, read: Callable[[Any], T], /, **raw_arguments: A
 
 
 def omit_default_order(order: Order) -> Order | None:
-    """Return None for the usual order. Servers up to 0.2.0 know only that one, and refuse the argument."""
+    """Return None for the default order. Servers up to 0.2.0 know only that order, and reject the argument."""
     return None if order == "oldest" else order
 
 
 def _quote_step(argument: str, value: object) -> str:
-    """Return a step of a path. No real id has a slash or a dot, and such a one must not lead to another route."""
+    """Percent-encode a path segment.
+
+    Slashes and dots in an id, which no real id has, are encoded twice so that they cannot reach another route.
+    """
     text = format_name(argument, value)
     return quote(text.replace("/", "%2F").replace(".", "%2E") if argument == "id" else text, safe="")
 
@@ -265,7 +275,7 @@ def _format_query(value: object) -> str:
 
 
 def _split_batches(items: Iterable[Json], max_items: int, max_bytes: int) -> Iterator[list[Json]]:
-    """Yield the items in lists within both limits, unless a single one is longer."""
+    """Yield the items in batches within both limits. A single oversized item gets its own batch."""
     batch: list[Json] = []
     size = 0
     for item in items:
@@ -414,12 +424,12 @@ def say(
     request = make_request(
         "conversations.append", models.page(models.message), name=name, **whose, messages=[*map(dict, messages)]
     )
-    # A key stands for one request, so each further part of the call gets a key of its own.
+    # An idempotency key covers one request, so each further part of the call gets its own key.
     return set_key(request, f"{idempotency_key}\n{part}" if part and idempotency_key else idempotency_key)
 
 
 def get_only(added: Sequence[Message]) -> Message:
-    """Return the message that a call has added. Raises NotFound if a repeated request has found it erased."""
+    """Return the message that a call has added. Raises NotFound if a retried request has found it erased."""
     if not added:
         message = "the message was added, and has been erased since"
         raise NotFound(message)
@@ -427,7 +437,7 @@ def get_only(added: Sequence[Message]) -> Message:
 
 
 def split_messages(messages: Sequence[Mapping[str, Any]]) -> list[list[Json]]:
-    """Return the messages in lists that one request each can add. Raises Invalid."""
+    """Split the messages into batches that each fit into one request. Raises Invalid."""
     return list(
         _split_batches((_require_mapping("message", message) for message in messages), MOST_AT_ONCE, _MESSAGE_BYTES)
     )

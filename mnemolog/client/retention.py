@@ -1,4 +1,4 @@
-"""The retention policy: what the clients return of it, and their requests."""
+"""Requests and result types for the retention policy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _PATH = "/v1/admin/retentionConfig"
 _JSON_NAMES = {"memory_days": "memoryDays", "message_days": "messageDays", "usage_log_days": "usageLogDays"}
 T = TypeVar("T")
 Days = int | EllipsisType | None
-"""A number of days, None for ever, or `...` for as it is set."""
+"""A number of days, None for no limit, or `...` to keep the current value."""
 
 
 class _Limits(TypedDict, total=False):

@@ -29,7 +29,7 @@ _HOST = re.compile(r"[\w.-]+:[0-9]+")
 Token = str | Callable[[], str]
 """A token, or a function that returns the one that is valid now."""
 Verify = ssl.SSLContext | str | os.PathLike[str]
-"""Whom TLS trusts: a context, or a file of certificates in PEM."""
+"""The certificates that TLS trusts: a context, or a PEM file."""
 
 
 class Transport(Protocol):
@@ -40,7 +40,7 @@ class Transport(Protocol):
         ...
 
     async def asend(self, request: ClientRequest[Any]) -> HttpAnswer:
-        """Do the same without blocking the event loop."""
+        """Like `send`, without blocking the event loop."""
         ...
 
     def close(self) -> None:
@@ -48,7 +48,7 @@ class Transport(Protocol):
         ...
 
     async def aclose(self) -> None:
-        """Do the same without blocking the event loop."""
+        """Like `close`, without blocking the event loop."""
         ...
 
 
@@ -64,7 +64,7 @@ class FolderOptions:
 
 
 def merge_settings(settings: object, **arguments: str | None) -> Mapping[str, Any]:
-    """Return the `settings` argument of `Memory` with those settings that have an argument of their own."""
+    """Merge the `settings` argument of `Memory` with the settings that have their own argument, which win."""
     settings = {} if settings is None else settings
     if not isinstance(settings, Mapping):
         message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
@@ -118,10 +118,10 @@ def open_transport(
 
 
 class _UnansweredWrites:
-    """The keys of writes that a suspended holder has not answered, and may still store.
+    """The idempotency keys of writes that a suspended holder has not answered, and may still store.
 
-    A program that repeats such a write gets the same key, so that it is stored once. After any other write, an equal
-    call is no repeat any more.
+    A program that retries such a write gets the same key, so that the write is stored once. After any other write, an
+    equal call no longer counts as a retry.
     """
 
     def __init__(self) -> None:
@@ -147,7 +147,7 @@ class FolderTransport:
     """A folder. The service runs in this process, or in another that has opened the folder first."""
 
     def __init__(self, folder: Path | None, options: FolderOptions = _DEFAULTS) -> None:
-        """Open the folder, or else a temporary one. Raises FolderInUse, Invalid, Unavailable."""
+        """Open the folder, or a temporary one if `folder` is None. Raises FolderInUse, Invalid, Unavailable."""
         tenant = options.tenant
         if tenant is not None and not (
             _TENANT.fullmatch(tenant) and tenant.isprintable() and len(tenant) <= _MAX_TENANT_CHARACTERS
@@ -196,7 +196,7 @@ class FolderTransport:
 
 
 def _require_place(where: object) -> None:
-    """Refuse what is no path or URL."""
+    """Raise Invalid unless `where` is a string or a path."""
     if not isinstance(where, str | os.PathLike):
         message = f"a {type(where).__name__} is no folder or URL"
         raise Invalid(message)

@@ -35,14 +35,14 @@ class Way:
 
 
 class ToFolder(Way):
-    """The same, to a folder."""
+    """A `Way` to a folder."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, None)
 
 
 class ToServer(Way):
-    """The same, to a server."""
+    """A `Way` to a server."""
 
     def __init__(self, url: str, token: Token | None) -> None:
         super().__init__(url, token or "")

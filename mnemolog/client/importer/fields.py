@@ -1,4 +1,4 @@
-"""What the readers share: the usual names of fields, and how messages and conversations are made of them."""
+"""Helpers shared by the readers: common field names, and builders of messages and conversations."""
 
 from __future__ import annotations
 
@@ -52,33 +52,33 @@ class Source:
     addresses: Mapping[str, str] = field(default_factory=dict)
 
     def find_time(self, fields: Fields, names: Iterable[str] = TIME_FIELDS) -> str | None:
-        """Return the time in the first of these fields that has one. Raises Malformed."""
+        """Return the timestamp from the first of these fields that has one. Raises Malformed."""
         times = (parse_time(fields[name], day_first=self.day_first) for name in names if name in fields)
         return next(filter(None, times), None)
 
 
 def as_dict(value: object) -> dict[str, Any]:
-    """Return an object, or an empty one for anything else."""
+    """Return the value if it is a dict, or else an empty dict."""
     return value if isinstance(value, dict) else {}
 
 
 def as_list(value: object) -> list[Any]:
-    """Return a list, or an empty one for anything else."""
+    """Return the value if it is a list, or else an empty list."""
     return value if isinstance(value, list) else []
 
 
 def repair_text(text: str) -> str:
-    """Replace halves of surrogate pairs, which are left where JavaScript has cut an emoji."""
+    """Replace lone surrogates, which remain where JavaScript has truncated an emoji."""
     return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
 
 
 def hash_text(text: str) -> str:
-    """Return a short name for something that has no id."""
+    """Return a short hash of a text, to name an item that has no id."""
     return sha256(repair_text(text).encode()).hexdigest()[:_HASH_DIGITS]
 
 
 def make_hasher(prefix: str) -> Callable[[str], str]:
-    """Return `hash_text` for texts that follow a prefix, which is read only once."""
+    """Return a function that computes `hash_text(prefix + text)`. The prefix is hashed only once."""
     prefix_digest = sha256(repair_text(prefix).encode())
 
     def hash_rest(text: str) -> str:
@@ -115,12 +115,12 @@ def extract_text(content: object) -> str:
 
 
 def strip_thoughts(answer: str) -> str:
-    """Return an answer without the thoughts at its beginning, which a chat program folds away."""
+    """Return an answer without its leading reasoning block, which chat programs collapse."""
     return _THOUGHTS.sub("", answer).strip()
 
 
 def find_role(fields: Fields) -> str | None:
-    """Return who speaks, as one of the four roles."""
+    """Return the speaker's role as one of the four standard roles, or None if it is unknown."""
     author = find_name(as_dict(fields.get("author")), "role")
     return _ROLES.get((author or find_name(fields, *ROLE_FIELDS, "type")).strip().lower())
 
@@ -128,7 +128,10 @@ def find_role(fields: Fields) -> str | None:
 def parse_message(
     value: object, source: Source, clean: Callable[[str], str] | None = None
 ) -> ExportedMessage | Skipped:
-    """Return a message, or why it is none. `clean` is for a product's own export, whose reader knows what it omits."""
+    """Parse a message, or return why it is skipped.
+
+    Readers of a known product pass `clean` to strip the text, and their skips are never reported as unknown.
+    """
     fields = as_dict(value)
     role = find_role(fields)
     raw_text = next(filter(None, (extract_text(fields.get(name)) for name in TEXT_FIELDS)), "")
@@ -141,7 +144,7 @@ def parse_message(
 
 
 def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
-    """Return why a record of a format that we do not know is no message."""
+    """Return why a record of an unknown format is not a message."""
     role = find_role(fields)
     speaker = (find_name(as_dict(fields.get("author")), "role", "name") or find_name(fields, *role_fields))[:40]
     has_parts = any(map(fields.get, _TOOL_FIELDS)) or any(as_list(fields.get(name)) for name in TEXT_FIELDS)
@@ -153,7 +156,10 @@ def explain_skip(fields: Fields, *role_fields: str) -> Skipped:
 
 
 def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], source: Source) -> Iterator[Item]:
-    """Yield a conversation. Without id and title it is named by its first message, which a later export has, too."""
+    """Yield a conversation and its skip counts.
+
+    Without an id or title, it is named by a hash of its first message, which is the same in a later export.
+    """
     messages = [message for message in parsed if isinstance(message, ExportedMessage)]
     for skipped, count in Counter(item for item in parsed if isinstance(item, Skipped)).items():
         yield replace(skipped, count=count)
@@ -164,7 +170,7 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
     yield Chat(
         identifier or title or f"{source.stem}/{first_message_hash}",
         messages,
-        "id" if identifier and not identifier.isdigit() else "guess",  # each file counts from the start
+        "id" if identifier and not identifier.isdigit() else "guess",  # numeric ids restart in each file
         title or None,
         find_name(about, *USER_FIELDS),
         source.find_time(about, (*TIME_FIELDS, "update_time", "updated_at")),
@@ -202,7 +208,7 @@ def assign_account(items: Iterable[Item], account_id: str, source: Source) -> It
 
 
 def trace_branch(nodes: Mapping[str, Fields], last: str, *parent_fields: str) -> list[Fields]:
-    """Return the nodes of a tree that lead to one of them, oldest first."""
+    """Return the path from a tree's root to the node `last`, oldest first."""
     branch: dict[str, Fields] = {}
     # The second condition ends the walk if the parents of a damaged export form a cycle.
     while last in nodes and last not in branch:

@@ -29,7 +29,7 @@ _PORTAL_CHATS = "Conversations_"
 _PORTAL_UPLOADS = re.compile(r"Files_.*-files-\d+")
 """OpenAI's Privacy Portal packs ChatGPT's export and the person's uploads into archives within an archive."""
 _READ_ERRORS = (OSError, EOFError, RuntimeError, UnicodeDecodeError, zipfile.BadZipFile, zlib.error, lzma.LZMAError)
-"""RuntimeError is zipfile's word for a password, and for a compression that it does not know."""
+"""zipfile raises RuntimeError for an encrypted member, and for an unsupported compression method."""
 _TOO_LARGE = f"it unpacks to more than {MAX_UNPACKED >> 30} GiB of text; unpack it yourself, and import the result"
 
 
@@ -44,7 +44,7 @@ class ExportFile:
     named: bool = False
 
     def read_blocks(self) -> Iterator[bytes]:
-        """Yield its bytes, unpacked if they are gzip. Raises Malformed."""
+        """Yield the file's bytes, decompressing gzip. Raises Malformed."""
         try:
             with self.open() as file:
                 is_gzip = self.label.lower().endswith(".gz")
@@ -100,7 +100,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     for member in archive.infolist():
         name = _parse_member_name(member)
         if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not _is_hidden(name):
-            # An archive hardly shrinks when it is packed again, so its pictures do not count here either.
+            # An archive hardly compresses a second time, so the size of its pictures does not count here either.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
             inner_files = (
                 _list_inner_archive(archive, member, f"{path}/{name}", archives)
@@ -118,7 +118,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
 def _list_inner_archive(
     outer: zipfile.ZipFile, member: zipfile.ZipInfo, label: str, archives: ExitStack
 ) -> list[ExportFile]:
-    """Return ChatGPT's conversations in the order of their bytes, as each step back unpacks the outer member anew."""
+    """Return ChatGPT's conversation files in offset order, as a backward seek decompresses the outer member again."""
     archive = archives.enter_context(_open_archive(lambda: _InnerArchive(outer.open(member)), label))
     members = sorted(archive.infolist(), key=lambda member: member.header_offset)
     if any(first.header_offset + first.compress_size >= second.header_offset for first, second in pairwise(members)):
@@ -130,7 +130,10 @@ def _list_inner_archive(
 
 
 class _InnerArchive:
-    """A member that is read as an archive. zipfile reads a directory in one piece, whatever size is declared."""
+    """A zip member that is read as an archive, with a cap on each read.
+
+    zipfile reads the central directory in one piece, whatever size is declared.
+    """
 
     def __init__(self, member: IO[bytes]) -> None:
         self._member = member
@@ -168,7 +171,7 @@ def _parse_member_name(member: zipfile.ZipInfo) -> PurePosixPath:
 
 
 def _select_portal_chats(paths: Sequence[PurePath]) -> Callable[[PurePath], bool]:
-    """Return a test that fails for all of a Privacy Portal's export but its chats: the rest may be about anybody."""
+    """Return a filter that keeps only the chats of a Privacy Portal export. Its other files may be about anybody."""
     roots = {parent.parent for path in paths for parent in path.parents if parent.name == _PORTAL_FOLDER}
 
     def is_wanted(path: PurePath) -> bool:
@@ -189,7 +192,7 @@ def _choose_files(files: list[ExportFile]) -> list[ExportFile]:
         if not chatgpt_folders.isdisjoint(file.path.parents) and not file.path.name.startswith("conversations"):
             return False  # an upload: it may be any table or note, and about anybody
         if file.label.endswith("memories.jsonl.gz") and file.path.with_suffix(".json") in paths:
-            return False  # OpenMemory's second copy, which does not say whose it is
+            return False  # OpenMemory's second copy, which names no owner
         return file.path.suffix.lower() in _SUFFIXES
 
     return list(filter(is_export, files))

@@ -1,4 +1,4 @@
-"""What an export consists of, whatever its format."""
+"""The items that readers produce, independent of the export's format."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SkipCause = Literal["unseen", "deleted", "private", "subagent", "unknown role", 
 
 
 class Account(NamedTuple):
-    """Whose an item is at the product. `shared`: the export lists further accounts."""
+    """An item's account at the exporting product. `shared` is true if the export lists other accounts too."""
 
     id: str
     address: str = ""
@@ -41,9 +41,9 @@ class OwnerHint(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ExportedMessage:
-    """A message. `created` is its own time in ISO-8601, if it has one, and `name` its speaker.
+    """A message. `created` is its ISO 8601 timestamp, if it has one, and `name` is its speaker.
 
-    `raw` is the text before it was cleaned, by which a message is recognised that was stored in that form.
+    `raw` is the text before cleaning. It is used to recognize a message that was stored in that form.
     """
 
     role: str
@@ -101,7 +101,7 @@ class ExportedMemory:
 class Skipped:
     """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role.
 
-    `origin` and `project` are those of a notes file without notes. What `opens_turn` is a prompt that nobody has typed.
+    `origin` and `project` are set for a notes file without notes. `opens_turn` marks a prompt that nobody typed.
     """
 
     count: int = 1
@@ -115,10 +115,10 @@ class Skipped:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that cannot be imported: where it is, and why. A `summary` is about things that were `Skipped`.
+    """Why a part of an export cannot be imported, and where. A `summary` reports items that were `Skipped`.
 
-    `origin` is that of a notes file that could not be read to its end. `empty_notes` is about a notes file without
-    notes, which is no problem if it was emptied to retire them.
+    `origin` identifies a notes file that could not be read to its end. `empty_notes` marks a notes file without notes,
+    which is not an error if it was emptied to retire them.
     """
 
     detail: str

@@ -1,7 +1,7 @@
-"""Cut JSON text of any length into records: the items of an array, JSON Lines, or objects one after another.
+"""Stream records from JSON text of any length: the items of an array, JSON Lines, or concatenated objects.
 
-Comment lines, Markdown fences, stray commas and a spreadsheet's quotes around a line are ignored. After a mistake,
-reading goes on with the next line that begins a record.
+Comment lines, Markdown fences, stray commas and a spreadsheet's quotes around a line are ignored. After a syntax error,
+parsing resumes at the next line that begins a record.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _MAX_TOKEN_CHARACTERS = 16
 _FIRST_PIECE_CHARACTERS = 1 << 13
 _PIECE_GROWTH_FACTOR = 4
 _MAX_COMMENTS = 100
-"""Within one record, which is parsed anew after each."""
+"""The limit per record, because the record is parsed again after each comment."""
 _DECODER = json.JSONDecoder(parse_constant=lambda _: None)  # pandas writes NaN for an empty cell
 _COMMENT = re.compile(r"(?:#|//|```)[^\n]*")
 _GAP = re.compile(rf"(?:[\s,;\x1a\ufeff]+|{_COMMENT.pattern})*+")
@@ -92,7 +92,8 @@ class JsonStream:
     def _decode(self, limit: int) -> tuple[Any, str, int]:
         """Return the next value, its text without comments, and its length with them. Raises ValueError.
 
-        The decoder gets a piece that grows until the value fits, because an error costs it the length of its text.
+        The decoder gets a slice that grows until the value fits, because a decoding error costs time in proportion to
+        the length of the input.
         """
         text = self._peek(0, min(_FIRST_PIECE_CHARACTERS, limit))
         length = len(text)
@@ -122,7 +123,7 @@ class JsonStream:
                 length += len(next_piece)
 
     def _peek(self, start: int, end: int) -> str:
-        """Return a part of the text that is ahead."""
+        """Return a slice of the upcoming text, relative to the current position."""
         while len(self._text) - self._position < end and self._read_more():
             pass
         return self._text[self._position + start : self._position + end]
@@ -155,7 +156,7 @@ class JsonStream:
         return True
 
     def _skip_gap(self) -> str:
-        """Move to the next character that counts, and return it; nothing at the end."""
+        """Skip whitespace, separators and comments, and return the next character; "" at the end of the text."""
         while True:
             while len(self._text) - self._position < _LOOKAHEAD_CHARACTERS and self._read_more():
                 pass
@@ -171,7 +172,7 @@ class JsonStream:
         self._position = end
 
     def _read_more(self) -> bool:
-        """Double what is ahead. Return false at the end of the text."""
+        """Double the buffered lookahead. Return false at the end of the text."""
         new_chunks = []
         size = 0
         for chunk in self._chunks:

@@ -1,7 +1,7 @@
-"""Find the fields that may say whose a record is, such as `owner` or `email`.
+"""Find the fields that may name a record's owner, such as `owner` or `email`.
 
-They may as well name a book's author or a contact, so they decide only if the caller picks a person by one of their
-names. Otherwise `Owners` warns if they name several people.
+Such a field may just as well name a book's author or a contact. So it decides ownership only if the caller picks a
+person by one of its values. Otherwise `Owners` warns if a field names several people.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _MOST_HINTS = 20
 
 
 def find_owner_hints(record: Fields) -> frozenset[OwnerHint]:
-    """Return the fields of a record and of its metadata that are called like a person, or hold an e-mail address."""
+    """Return the fields of a record and its metadata that are named like a person, or hold an e-mail address."""
     if find_role(record) not in {None, "user"}:  # An answer's author is no owner.
         return frozenset()
     hints = chain(_list_hints(record, ""), _list_hints(as_dict(record.get("metadata")), "metadata."))
@@ -35,7 +35,7 @@ def find_owner_hints(record: Fields) -> frozenset[OwnerHint]:
 
 
 def add_owner_hints(items: Iterable[Item], hints: frozenset[OwnerHint]) -> Iterator[Item]:
-    """Yield the items, the conversations and memories among them with further hints."""
+    """Yield the items, with the hints added to each conversation and memory."""
     for item in items:
         if hints and isinstance(item, Chat | ExportedMemory):
             yield replace(item, owner_hints=item.owner_hints | hints)

@@ -1,8 +1,8 @@
-"""Decide whose each item of an export is. Nobody gets what the export says is another's.
+"""Assign each item of an export to a person. Nobody gets an item that the export attributes to somebody else.
 
-An export that names one person may call them anything, so it is imported under the name that the caller gives. That it
-names no second person is only known at its end. Until then its items wait in a file without a name. So do the items
-that only hint at their owner, until it is known which fields have the name that the caller has picked.
+An export that names only one person is imported under the caller's name for that person. Whether it names a second
+person is known only at its end, so until then its items are spooled to an anonymous temporary file. Items that only
+hint at their owner are spooled too, until it is known which fields contain the name that the caller picked.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Owners:
         self._owner_fields: set[str] = set()
 
     def assign(self, items: Iterable[Item]) -> Iterator[Item]:
-        """Yield the items, each with its person, but not those of somebody else."""
+        """Yield the items with their `user` set, omitting those that belong to somebody else."""
         with tempfile.SpooledTemporaryFile(_SPOOL_MEMORY_BYTES) as spool:
             for item in items:
                 if not isinstance(item, Chat | ExportedMemory | ExportedPerson):
@@ -76,7 +76,7 @@ class Owners:
         ]
 
     def list_notices(self) -> list[str]:
-        """Return what the caller should know about the names."""
+        """Return notices about ambiguous or renamed people."""
         spellings = defaultdict(list)
         for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named_accounts}):
             spellings[name.casefold()].append(repr(name))
@@ -96,7 +96,7 @@ class Owners:
         return notices
 
     def _assign_waiting(self, spool: IO[bytes]) -> Iterator[Item]:
-        """Yield the items that have waited, unless their hints make them somebody else's."""
+        """Yield the spooled items, except those whose hints name somebody else."""
         end = spool.tell()
         spool.seek(0)
         # If nothing in the export has the picked name, any field that hints at a person may be the one that was meant.
@@ -117,7 +117,7 @@ class Owners:
         return name.casefold() == (self._from_user or "")[:_NAME_CHARACTERS].casefold()
 
     def _note_hints(self, item: Chat | ExportedMemory | ExportedPerson) -> None:
-        """Keep two names for each field that hints at an owner, of the items that have none."""
+        """For an item without an owner, record up to two example names per hint field."""
         if isinstance(item, ExportedPerson) or item.user or item.account:
             return
         for field, name in sorted(item.owner_hints):

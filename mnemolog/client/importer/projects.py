@@ -34,7 +34,7 @@ def find_transcript_project(rows: Iterable[Fields]) -> Project | None:
 
 
 class ClaudeFolders:
-    """Knows which files of an export lie in a folder that Claude Code keeps for a project."""
+    """Recognizes the files of an export that are in one of Claude Code's project folders."""
 
     def __init__(self, files: Sequence[ExportFile]) -> None:
         self._transcripts: defaultdict[PurePath, list[ExportFile]] = defaultdict(list)
@@ -75,7 +75,7 @@ def _describe_project(folder: str) -> Project:
             # A deleted work tree no longer shows its repository, unless it lay within it.
             is_gone = not find_work_tree(path).exists()
             return Project(name_project(path), is_off=find_switched_off(path) is not None, is_guessed=is_gone)
-    # A path of another system must not be taken for one below the present folder.
+    # A path from another operating system must not be resolved against the working directory.
     return Project(name_agent(PureWindowsPath(folder.encode(errors="replace").decode())), is_guessed=True)
 
 
@@ -84,7 +84,7 @@ def _find_working_folder(rows: Iterable[Fields]) -> str:
 
 
 def _read_working_folder(transcript: ExportFile) -> str:
-    with suppress(Malformed):  # This is reported when the file has its turn.
+    with suppress(Malformed):  # The error is reported when the file itself is imported.
         for line in islice(text_files.lines(transcript.read_blocks()), _FIRST_LINES):
             with suppress(ValueError, RecursionError):
                 if folder := _find_working_folder([as_dict(json.loads(line))]):
@@ -97,7 +97,10 @@ def _locate(file: ExportFile) -> Path:
 
 
 def _find_claude_folder(file: ExportFile) -> Path | None:
-    """Return the folder of a project above a file. A copy of it may lie anywhere, and is known by its notes."""
+    """Return the Claude Code project folder that contains a file.
+
+    A copy may be anywhere, and is recognized by its notes folder.
+    """
     path = _locate(file)
     for child, folder in zip((path, *path.parents), path.parents, strict=False):
         if _FOLDER_NAME.fullmatch(folder.name) and (folder.parent.name == "projects" or child.name == _NOTES_FOLDER):
@@ -110,7 +113,7 @@ def _flatten(path: str) -> str:
 
 
 def _find_on_disk(folder: Path, name: str) -> Iterator[str]:
-    """Yield the folders below one whose paths give this name."""
+    """Yield the folders below `folder` whose flattened path equals `name`."""
     with suppress(OSError):
         for child in folder.iterdir():
             flat_path = _flatten(str(child))

@@ -110,7 +110,7 @@ def read_exports(
 
 
 class _Tally:
-    """Counts what a file gives and what is left out, to notice a file that is understood only in part."""
+    """Counts a file's read and skipped items, to detect a file that is only partly understood."""
 
     def __init__(self) -> None:
         self.understood = False
@@ -132,7 +132,7 @@ class _Tally:
         self.understood = True
 
     def explain_losses(self) -> Iterator[str]:
-        """Yield a sentence for a role that is missing altogether, or else if most of the file is."""
+        """Yield a sentence for each role that was skipped entirely, or else one if most of the file was skipped."""
         missing_roles = [
             (cause, role, n)
             for (cause, role), n in self._skip_counts.most_common()
@@ -153,7 +153,7 @@ def _read_addresses(files: Iterable[ExportFile]) -> dict[PurePath, dict[str, str
     addresses = {}
     for file in files:
         if file.path.name == "users.json":
-            with suppress(Malformed):  # This is reported when the file has its turn.
+            with suppress(Malformed):  # The error is reported when the file itself is imported.
                 records = islice(JsonStream(text_files.decode_blocks(file.read_blocks())), _MAX_ACCOUNTS)
                 users = (record.value for record in records if isinstance(record, Record))
                 addresses[file.path.parent] = claude.read_addresses(users)
@@ -191,9 +191,9 @@ def _read_notes(file: ExportFile, blocks: Iterator[bytes], source: Source, proje
 
 
 def read_records(records: Iterable[Record | Problem], source: Source) -> Iterator[Item]:
-    """Yield what is in the records of one file."""
-    # Single messages of many conversations may be interleaved. They are sorted in a database without a name, which
-    # SQLite moves to a file when it grows, and which does not outlive the process.
+    """Yield the items in the records of one file."""
+    # Single messages of many conversations may be interleaved. They are sorted in a temporary SQLite database, which
+    # spills to disk when it grows and does not outlive the process.
     with closing(sqlite3.connect("")) as rows:
         rows.execute("CREATE TABLE rows (reader, chat, place, fields)")
         router = _Router(source, rows)

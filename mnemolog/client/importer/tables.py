@@ -1,4 +1,4 @@
-"""Cut CSV into records, as spreadsheets save it: with any usual separator, and with titles above the header."""
+"""Parse CSV as spreadsheets save it: with any common separator, and with title lines above the header."""
 
 from __future__ import annotations
 

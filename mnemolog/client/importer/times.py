@@ -1,4 +1,4 @@
-"""Read a time in any common spelling. One without a zone is UTC."""
+"""Parse a timestamp in any common format. A timestamp without a zone is UTC."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _YEAR_FIRST = re.compile(
     r"(?P<day>\d\d?)(?![\d:])(?:\.| ?[日일])?"
 )
 _OFFSET = re.compile(r"(?:GMT|UTC)(?=[+-]\d)| \([^()]*\)$|\[[\w/]+\]$")
-"""dateutil reads GMT+2 as POSIX does, with the sign reversed; and a zone's long name not at all."""
+"""Text to strip: dateutil reverses the sign of GMT+2, as POSIX does, and cannot parse a zone's long name."""
 _ZONES = {"EST": -5, "EDT": -4, "CDT": -5, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7, "CET": 1, "CEST": 2, "JST": 9}
 _SHEET_DAYS = range(20_000, 80_000)
 _SHEET_EPOCH = datetime(1899, 12, 30, tzinfo=UTC)

@@ -1,4 +1,4 @@
-"""Store what is new in an export. An import can be repeated, also after it was killed.
+"""Store the new items of an export. An import is idempotent, so it can be rerun after a crash.
 
 1. A conversation grows by the messages that it lacks. If the stored one has gone another way, it is left alone, and the
    export's is stored beside it as `name/2`, without what an undo has withdrawn from the other.
@@ -47,7 +47,7 @@ AGENT = "assistant"
 IMPORTED_VERSION = "imported_version"
 """Metadata of a memory that an import has changed. Any later version is somebody's correction."""
 RETIRED_BY_IMPORT = "retired_by_import"
-"""Metadata of a memory that an import has retired. Unlike one that somebody has retired, it may come back."""
+"""Metadata of a memory that an import has retired. Unlike a memory that a user retired, it may be imported again."""
 MAX_LISTED = 100
 _BATCH_ITEMS, _BATCH_BYTES = 100, 1 << 19
 _PAGE_MEMORIES = 1_000
@@ -215,7 +215,7 @@ class _Writer:
     def add_person(self, person: ExportedPerson, agent: str | None) -> None:
         export = person.export
         if len(export.memories) == 1 and export.model_fields_set <= _LISTED_FIELDS and not export.messages:
-            self._listed[person.user].append(export)  # A list has one for each memory, and they are sent together.
+            self._listed[person.user].append(export)  # A listing has one export per memory; they are batched.
         else:
             self._import_person(export, person.user, agent)
 
@@ -295,7 +295,7 @@ class _Writer:
         stored_in = self._projects[chat.user].get(chat.name)
         if stored_in is None or (chat.project and stored_in == chat.project.agent):
             return chat.project
-        # What only an import has put into a project must not keep it from the agent that the person names now.
+        # If only an import put the transcript into a project, the agent that the person names now takes precedence.
         if agent != AGENT and not _is_hooked(self._read_messages(chat, stored_in), chat):
             return None
         return Project(stored_in)
@@ -304,7 +304,7 @@ class _Writer:
         return self._memory.conversation(chat.name, user=chat.user, agent=agent).messages() if self._memory else []
 
     def _choose_in_project(self, chat: Chat, project: str, agent: str) -> tuple[str, Sequence[int]]:
-        """Do for a project what `_choose_conversation` does. An earlier import may have gone to `agent`."""
+        """Like `_choose_conversation`, for a project. An earlier import may have stored the chat under `agent`."""
         stored, imported = self._read_messages(chat, project), self._read_messages(chat, agent)
         if not imported and not _is_hooked(stored, chat):
             return self._choose_conversation(chat, project)
@@ -312,8 +312,9 @@ class _Writer:
         return chat.name, self._find_unhooked(chat, stored, imported)
 
     def _find_unhooked(self, chat: Chat, hooked: Sequence[Message], imported: Sequence[Message]) -> Sequence[int]:
-        """Return the places of the messages that neither hooks have stored, nor an import before them."""
-        # A hook knows neither the times of the transcript, nor how it lays out the parts of a message.
+        """Return the indexes of the messages that neither the hooks nor an earlier import have stored."""
+        # Compare normalized texts only: a hook knows neither the transcript's timestamps nor its layout of a message's
+        # parts.
         hooked, imported = _mask_as_now(hooked, chat), _mask_as_now(imported, chat)
         messages = [ExportedMessage(message.role, _normalize_text(message.text), None) for message in chat.messages]
         missing_indexes = [
@@ -323,7 +324,7 @@ class _Writer:
             )
             for stored in (hooked, imported)
         ]
-        # Nor does a hook get what the assistant says between its tools, which would now come after the answer.
+        # A hook also misses the assistant's remarks between tool calls. Skip them, as they would now follow the answer.
         remarks = {
             index for index, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"
         }
@@ -333,7 +334,7 @@ class _Writer:
         return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks - rule_turns)
 
     def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
-        """Return the conversation that a chat continues or begins, and the places of the messages that it lacks."""
+        """Return the conversation that a chat continues or begins, and the indexes of the messages that it lacks."""
         if self._memory is None:
             return chat.name, range(len(chat.messages))
         names = _ConversationNames(chat.name)
@@ -376,7 +377,10 @@ class _Writer:
             self._pending[identity] = place, row
 
     def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
-        """Return what is to be written, or None. Raises Invalid."""
+        """Return the row to write, or None if no write is needed.
+
+        Retires a stored memory that has expired. Raises Invalid.
+        """
         keys = [key for key in dict.fromkeys((item.key, item.former_key)) if key]
         stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
         if stored is not None and not has_expired and _is_same(stored, item):
@@ -431,7 +435,7 @@ class _Writer:
         self._retire(list(stale.values()))
 
     def _follow_moved_notes(self) -> None:
-        """Give each note to the file in which it was last seen, so that a change of that file can retire it."""
+        """Reassign each moved note to the file that now has it, so that a change of that file can retire it."""
         for entry, note in self._moved.values():
             has_moved = entry.metadata.get(ORIGIN) not in self._notes[note.user, note.agent, note.key]
             if has_moved and self._write and self._memory is not None:
@@ -442,7 +446,7 @@ class _Writer:
     def _retire(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
             marks = {IMPORTED_VERSION: entry.version + 1, RETIRED_BY_IMPORT: True}
-            with suppress(Conflict, NotFound):  # Somebody is changing it just now, and has the last word.
+            with suppress(Conflict, NotFound):  # A concurrent change wins.
                 if self._write and self._memory is not None:
                     marked_entry = self._memory.update(
                         entry.id, metadata={**entry.metadata, **marks}, expected=entry.version
@@ -452,7 +456,7 @@ class _Writer:
 
     def flush_memories(self) -> None:
         def add_missing(memory: Memory, batch: list[Row]) -> None:
-            if len(batch) == 1:  # it may have been stored with a batch of which another was refused
+            if len(batch) == 1:  # a retry: the row may have been stored with a batch in which another row was rejected
                 (row,) = batch
                 stored = memory.list(user=row["user"], agent=row["agent"], key=row["key"], limit=1)
                 if [(entry.text, entry.metadata) for entry in stored] == [(row["text"], row["metadata"])]:
@@ -463,7 +467,7 @@ class _Writer:
         self._pending.clear()
 
     def _send(self, rows: Sequence[tuple[str, Row]], store: Callable[[Memory, list[Row]], object]) -> int:
-        """Store rows, and return how many were taken. Those of a refused batch are sent one by one."""
+        """Store rows in batches, and return how many were stored. A rejected batch is retried row by row."""
         stored_count = 0
         for batch in self._split_batches(rows):
             try:
@@ -520,7 +524,7 @@ class _ConversationNames:
 
 
 def _is_hooked(stored: Sequence[Message], chat: Chat) -> bool:
-    """Tell whether a hook has written any of these messages. It does not know the times of the transcript."""
+    """Return whether a hook wrote any of these messages, which shows in a timestamp that the transcript lacks."""
     times = {datetime.fromisoformat(message.created) for message in chat.messages if message.created}
     return any(message.created not in times for message in stored)
 
@@ -543,7 +547,7 @@ def _is_same(stored: Entry, item: ExportedMemory) -> bool:
 
 
 def _build_rows(chat: Chat) -> Iterator[Row]:
-    """Yield the messages. One without a time gets that of the one before it, or the conversation's."""
+    """Yield the messages as rows. A message without a timestamp inherits the previous one, or the conversation's."""
     time = chat.created or next((message.created for message in chat.messages if message.created), None)
     for message in chat.messages:
         time = message.created or time
@@ -556,7 +560,7 @@ def _normalize_text(text: str) -> str:
 
 
 def _mask_as_now(stored: Sequence[Message], chat: Chat) -> list[Message]:
-    """Return stored messages with the texts of their transcript. Earlier releases have masked less of them, or more."""
+    """Return stored messages with secrets masked as in the transcript now. Earlier releases masked more or less."""
     texts = dict.fromkeys((message.role, message.text) for message in chat.messages)
 
     def find_text(message: Message) -> str:
@@ -582,7 +586,7 @@ def _has_pieces(text: str, pieces: Sequence[str]) -> bool:
 
 
 def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
-    """Return the places of the messages that are not stored yet, or None if the stored ones are another chat."""
+    """Return the indexes of the messages that are not stored yet, or None if the stored chat has diverged."""
     if chat.transcript:
         stored = _mask_as_now(stored, chat)
         chat = replace(chat, messages=[replace(message, raw=mask_secrets(message.raw)) for message in chat.messages])
@@ -606,7 +610,7 @@ def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
 
 
 def _match_messages(stored: Sequence[Message], messages: Sequence[ExportedMessage]) -> list[int | None]:
-    """Return for each message the number under which it is stored, or None. Equal messages are counted."""
+    """Return each message's stored number, or None. Each stored message matches at most once."""
     index: defaultdict[tuple[str, str, datetime | None], deque[int]] = defaultdict(deque)
     for stored_message in stored:
         index[stored_message.role, stored_message.text, stored_message.created].append(stored_message.number)

@@ -15,14 +15,14 @@ FORMATS = (
 
 
 class FormatReader(Protocol):
-    """A format whose records are complete by themselves."""
+    """A format whose records are self-contained."""
 
     def accepts(self, record: Fields) -> bool:
         """Tell whether a record has this format."""
         ...
 
     def read(self, record: Fields, source: Source) -> Iterator[Item]:
-        """Yield what is in a record. Raises Malformed."""
+        """Yield the items in a record. Raises Malformed."""
         ...
 
 
@@ -30,7 +30,7 @@ class RowReader(Protocol):
     """A format with a record for each message."""
 
     def find_chat(self, record: Fields) -> str | None:
-        """Return what the records of one conversation share, or None for another format."""
+        """Return the key that groups a conversation's records, or None if the record has another format."""
         ...
 
     def read_rows(self, rows: Sequence[Fields], source: Source) -> Iterator[Item]:
@@ -39,7 +39,7 @@ class RowReader(Protocol):
 
 
 class TranscriptReader(RowReader, Protocol):
-    """A format that is told by its header. All further records of the file are its own, whatever they look like."""
+    """A format that is recognized by its header. All later records of the file belong to it, whatever their shape."""
 
     def begins(self, record: Fields) -> bool:
         """Tell whether a record is such a header."""

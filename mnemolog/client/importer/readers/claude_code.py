@@ -35,11 +35,14 @@ _TITLES = ("customTitle", "aiTitle", "summary")
 _QUEUE = "queue-operation"
 _QUEUE_LENGTH = 20
 _REQUEST_COPY = "api-request-blob"
-"""A message once more, as the model got it: with the system's texts, and with what hooks have added."""
+"""A second copy of a message as the model received it, with system text and the hooks' additions."""
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return the same for all lines of a transcript, as a title's line need not name its session."""
+    """Return "" for each line of a transcript, or else None.
+
+    All lines share a key, as a title's line need not name its session.
+    """
     is_step = "parentUuid" in record or ("type" in record and isinstance(record.get("message"), dict))
     return "" if is_step or record.get("type") in ("summary", "custom-title", "ai-title", _QUEUE) else None
 
@@ -95,7 +98,7 @@ def _parse_speech(message: Fields, step: Fields, source: Source) -> ExportedMess
 
 
 def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
-    """Yield the roles and texts of what a step has outside a plain message."""
+    """Yield the role and text of each utterance that a step holds outside a plain message."""
     attachment = as_dict(step.get("attachment"))
     if any(map(step.get, _INTERNAL)) or attachment.get("isMeta") or as_dict(step.get("message")).get("model"):
         return
@@ -115,7 +118,7 @@ def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
 
 
 def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
-    """Return, by their places, the texts that were typed during work and that no later step has."""
+    """Return, by step index, the texts that were typed while Claude worked and that appear in no later step."""
     queued: dict[int, str] = {}
     recent: deque[int] = deque(maxlen=_QUEUE_LENGTH)
     for index, step in enumerate(steps):

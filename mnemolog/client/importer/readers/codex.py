@@ -1,7 +1,7 @@
 """Codex's transcripts in `~/.codex/sessions`.
 
-A message stands there twice: as the person saw it, in an event, and as the model got it, among much that nobody typed.
-The events are read. Early versions have none.
+Each message appears twice: in an event, as the person saw it, and as model input, mixed with injected text. The reader
+uses the events. Transcripts of early versions have no events.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def begins(record: Fields) -> bool:
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return the same for all lines that matter, and None for the work of tools."""
+    """Return "" for a header, message or rollback, and None for other lines, such as tool calls."""
     is_relevant = begins(record) or find_name(_find_payload(record), "type") in {"message", _ROLLBACK, *_EVENT_ROLES}
     return "" if is_relevant else None
 

@@ -18,7 +18,7 @@ from mnemolog.client.importer.fields import (
 from mnemolog.client.importer.items import ExportedMessage, Item, Skipped
 
 PROMPT_LOG = "logs.json"
-"""The file beside the folder `chats` that has the prompts once more, with other times."""
+"""A file beside the folder `chats` that duplicates the prompts, with different timestamps."""
 _ROLES = {"user": "user", "gemini": "assistant"}
 _FILE_CONTENTS = "\n--- Content from referenced files ---"
 _CONTEXTS = ("<session_context>", "<hook_context>")
@@ -31,7 +31,7 @@ def begins(record: Fields) -> bool:
 
 
 def find_chat(record: Fields) -> str | None:
-    """Return the same for all lines of a session."""
+    """Return "", as all lines of a session form one group."""
     del record
     return ""
 
@@ -83,13 +83,13 @@ class _Transcript:
             pass
 
     def set_history(self, history: dict[str, Fields]) -> None:
-        """Note that the model has only these messages from now on."""
+        """Record that the model's history now has only these messages."""
         for name, message in history.items():
             self.messages.setdefault(name, message)
         self.forget(self.messages.keys() - history.keys())
 
     def forget(self, names: set[str]) -> None:
-        """Note that messages leave the model's history. Only those at its end are taken back."""
+        """Record that messages left the model's history. Only those at the end are removed from the transcript."""
         names = (names & self.messages.keys()) - self._forgotten
         while self.messages and next(reversed(self.messages)) in names:
             names.remove(self.messages.popitem()[0])
@@ -98,7 +98,10 @@ class _Transcript:
             self._forgotten |= names & self.messages.keys()
 
     def _merge_copies(self, removed: set[str]) -> None:
-        """What the model keeps is often written again with new ids and times. Give these ids to the originals."""
+        """Merge rewritten copies into their originals, which take the copies' ids.
+
+        Gemini CLI often writes the messages that the model keeps again, with new ids and timestamps.
+        """
         originals = defaultdict(list)
         later_messages: list[tuple[str, tuple[str, str]]] = []
         for name, message in self.messages.items():

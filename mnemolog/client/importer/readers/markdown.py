@@ -33,7 +33,7 @@ _LONGEST_HEADING_CHARACTERS = 1_000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Section:
-    """The headings over some blocks, by level. `name` is the last one before them, which a note's former key has."""
+    """The headings above some blocks, by level. `name` is the latest heading, which is part of a note's former key."""
 
     headings: dict[int, str] = field(default_factory=dict)
     name: str = ""
@@ -85,8 +85,8 @@ class _Block:
 
 
 def read_notes(lines: Iterable[str], name: str, origin: str = "") -> Iterator[ExportedMemory]:
-    """Yield the notes, each known by its text. `origin` tells their file from others of the same `name`."""
-    # However long a heading is, it is read once, and not for each note under it.
+    """Yield the notes, each keyed by a hash of its text. `origin` distinguishes files with the same `name`."""
+    # Cache the work per heading, so that a long heading is not processed again for each note under it.
     shorten_heading = lru_cache(2 * _BOLD_LEVEL)(_shorten_heading)
     get_hasher = lru_cache(1)(make_hasher)
     for block, lead in _attach_leads(_settle_sections(_split_blocks(_mark_code(_skip_front_matter(lines))))):
@@ -209,7 +209,7 @@ def _recover_statement(bare: _Section) -> Iterator[_Block]:
 
 
 def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield a section's blocks. A bold line that introduces one list or paragraph is no heading of what follows it."""
+    """Yield a section's blocks, ending a bold label's scope after the single list or paragraph that it introduces."""
     outer = section.close()
     first = None
     has_ended = False

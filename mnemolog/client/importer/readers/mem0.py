@@ -24,7 +24,7 @@ from mnemolog.client.importer.owner_hints import find_owner_hints
 _PARSED_FIELDS = {"id", "memory", "content", "text", "agent_id", "agent", *USER_FIELDS, *TIME_FIELDS}
 _BOOKKEEPING = {"hash", "score", "updated_at", "state", "category_ids", "structured_attributes", "embedding", "vector"}
 _NEVER = "2199-12-31"
-"""Databases write a far day for never, and mnemolog stores no expiry beyond this one."""
+"""Databases write a far-future date for "never", and mnemolog stores no expiry beyond this date."""
 _EXPIRY_FIELDS = ("expiration_date", "expires_at", "expires", "expiresAt", "expiry", "valid_until")
 
 
@@ -81,7 +81,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
 
 
 def _find_expiry(fields: Fields, source: Source) -> str | None:
-    """Return when a memory expires. A day lasts to its end."""
+    """Return a memory's expiry timestamp, or None. A date without a time expires at the end of that day."""
     for name in _EXPIRY_FIELDS:
         if time := source.find_time(fields, [name]):
             is_day = time.endswith("T00:00:00+00:00") and not re.search(r"\d:\d|\d{9}", str(fields[name]))

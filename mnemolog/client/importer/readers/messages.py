@@ -37,7 +37,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     speakers = [owner if find_role(turn) == "user" else "" for turn, owner in zip(turns, owners, strict=True)]
     user = user or next(filter(None, (*speakers, *owners)), "")
     for turn, speaker, owner in zip(turns, speakers, owners, strict=True):
-        user = speaker or user  # an answer that names nobody belongs to who has asked
+        user = speaker or user  # an answer that names nobody belongs to the person who asked
         parts.setdefault(owner or user, []).append(parse_message(turn, source))
         hints.setdefault(owner or user, set()).update(find_owner_hints(turn))
     for user, messages in parts.items():
@@ -57,7 +57,10 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _find_owners(records: Sequence[Fields]) -> list[str]:
-    """Return the person that each record names, all in one way. An `email` beside an answer may be a colleague's."""
+    """Return each record's owner, using one method for all records.
+
+    An `email` beside an answer may be a colleague's, and is ignored.
+    """
     owners = [find_name(record, *USER_FIELDS) for record in records]
     if any(owners):
         return owners
