@@ -1,4 +1,4 @@
-"""What `mnemolog clients`, `tokens` and `keys` share: create, revoke and list credentials and signing keys.
+"""Shared code of `mnemolog clients`, `tokens` and `keys`: create, revoke and list credentials and signing keys.
 
 The use cases are in `service.credentials`. A signing key is made here, so its private half reaches no other process.
 """
@@ -35,7 +35,7 @@ _OPTIONS = {"identity_zone": "identityzone", "roles": "role", "ends": "expires"}
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
     """Run `create`, `revoke` or `list` for clients, tokens or keys."""
-    # This is noted first, because `create` makes the folder.
+    # Check this first, because `create` makes the folder.
     folder_existed = settings.runtime == "kafka" or (settings.data / "mnemolog.db").is_file()
     server_url = None if settings.runtime == "kafka" else address(settings.data)
     if options.verb == "create" and options.kind != "keys":
@@ -64,7 +64,7 @@ async def run(settings: Settings, options: argparse.Namespace) -> int:
 
 
 async def _run_verb(call: _CallUseCase, settings: Settings, options: argparse.Namespace) -> str:
-    """Return what the command prints."""
+    """Run the verb, and return its output."""
     match options.verb, options.kind:
         case "create", "tokens":
             return await _create_token(call, options)
@@ -140,7 +140,7 @@ async def _create_key(call: _CallUseCase, settings: Settings, options: argparse.
 
 
 def _read_limits(options: argparse.Namespace) -> dict[str, Any]:
-    """Return what a credential may do, and until when."""
+    """Return a credential's roles and expiry from the options."""
     return {"roles": list(dict.fromkeys(options.role or [])), "ends": _compute_expiry(options.expires)}
 
 

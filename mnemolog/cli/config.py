@@ -83,7 +83,7 @@ def _show(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _find_sources(settings: Settings, named: NamedSettings) -> dict[str, str]:
-    """Return where each value comes from that is not the default."""
+    """Return the source of each value that is not a default."""
     sources = dict(named.sources)
     for name, stored in (read_kept(settings.data) if settings.runtime == "embedded" else {}).items():
         if name not in named:
@@ -102,11 +102,11 @@ def _run_rules(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _check(settings: Settings, options: argparse.Namespace) -> int:
-    """Print hints. Invalid settings have been refused before."""
+    """Print hints. Invalid settings were already rejected when they were loaded."""
     del options
     from mnemolog.monitoring.tracing import create_tracing
 
-    create_tracing("check").close()  # also checks the standard OpenTelemetry variables, which a start would refuse
+    create_tracing("check").close()  # validates the OpenTelemetry variables, as a real start would
     notes = list(hints(settings))
     sys.stdout.write("".join(f"note: {hint}\n" for hint in notes) + "the settings can be used\n")
     return 0

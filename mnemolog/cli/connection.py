@@ -1,4 +1,4 @@
-"""What the commands share that work through `Memory`, on a folder or a server."""
+"""Helpers for the commands that work through `Memory`, on a folder or a server."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def add_connection_options(parser: argparse.ArgumentParser, *, json: bool = True
 
 
 def find_server(options: argparse.Namespace) -> str | None:
-    """Return the URL of the server that is meant, or None for the data folder."""
+    """Return the URL of the selected server, or None for the data folder."""
     return options.to or (None if options.data else read_server_variables().url)
 
 
@@ -42,7 +42,7 @@ def read_client_arguments(settings: Settings, options: argparse.Namespace) -> di
         if options.data:
             _log.warning("--data is not used, because --to names a server")
         return {"where": url, "token": options.token, "tenant": options.tenant}
-    if getattr(options, "dry_run", False):  # a preview does not change what the folder keeps
+    if getattr(options, "dry_run", False):  # a dry run must not persist settings in the folder
         for name in OF_FOLDER:
             options.named.pop(name, None)
     return {"where": settings.data, "settings": options.named, "token": options.token, "tenant": options.tenant}

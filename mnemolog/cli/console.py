@@ -1,4 +1,4 @@
-"""`mnemolog console`: print a link to the console of a data folder. If no server runs there, be one meanwhile."""
+"""`mnemolog console`: print a link to a data folder's console. If no server runs there, serve it until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -46,7 +46,8 @@ def _run(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.folder.server import serve
 
     sys.stderr.write(f"No server runs on {require_folder(settings).path}, so the console runs here until Ctrl-C.\n")
-    # Programs go on through this server, so it uses their embedding model, and learns nothing by itself.
+    # Other programs will send their calls to this server, so it uses their embedding model, and does no learning
+    # itself.
     embedding = {} if "model" in options.named else _find_embedding_model(settings)
     viewer = replace(settings, extract_url="", learn_after=0, chat_url="", **embedding)
     return serve(replace(viewer, host="127.0.0.1", port=0, console="on", no_auth=False), print_link)

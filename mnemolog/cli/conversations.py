@@ -73,7 +73,7 @@ def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:
 
 
 def _format_message(message: Message) -> str:
-    """Indent the text, so that none of its lines can pass for another message's heading."""
+    """Format a message, with its text indented so that no line can pass for another message's heading."""
     speaker = f"{message.role} {message.name}" if message.name else message.role
     heading = f"{_format_time(message.created)}  {speaker}  {message.id}{'  (withdrawn)' if message.withdrawn else ''}"
     text = "\n".join(filter(None, [message.text, *(f"calls {call.name}({call.arguments})" for call in message.calls)]))

@@ -224,5 +224,5 @@ def _run_demo(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _exit_on_signal(number: int, _: object) -> None:
-    """Exit as the signal would end the process, but stop the server first."""
+    """Raise SystemExit with the signal's usual exit code, so that cleanup stops the server."""
     raise SystemExit(128 + number)

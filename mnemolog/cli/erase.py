@@ -22,7 +22,7 @@ from mnemolog.settings.settings import Settings
 
 
 async def erase(settings: Settings, options: argparse.Namespace) -> int:
-    """Erase what the command line names, and wait until it is gone from the facts; return the exit code."""
+    """Erase the named items, and wait until they are gone from the facts; return the exit code."""
     requests = _parse_requests(options)
     async with connect(settings) as connection:
         calls = TenantCalls(connection, options.tenant)
@@ -31,7 +31,7 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
             for request in requests
         }
         learned_ids = {identifier for ids in dependent_ids.values() for identifier in ids}
-        # A memory that goes with another named thing needs no erasure of its own.
+        # A memory that is erased by cascade from another named item needs no erasure of its own.
         requests = [request for request in requests if request["id"] not in learned_ids]
         if options.dry_run:
             await _print_preview(calls, options, requests, dependent_ids)
@@ -51,20 +51,23 @@ async def erase(settings: Settings, options: argparse.Namespace) -> int:
 
 
 async def wait_for_eraser(calls: TenantCalls) -> None:
-    """Wait until what is being erased has left the facts."""
+    """Wait until the running erasures have removed their facts."""
     with ProgressBar() as bar:
         await calls.run("erasures.wait", {}, on_progress=bar.update)
 
 
 def _parse_requests(options: argparse.Namespace) -> Sequence[Json]:
-    """Return the arguments of each erasure. All are checked before the first is made."""
+    """Return the arguments of each erasure. All are validated before the first erasure runs."""
     fields = {name: getattr(options, name, None) for name in ("kind", "agent", "invoker")}
     ids = getattr(options, "ids", [None])
     return [parse_request(ErasureRequest, fields | {"id": identifier}).model_dump() for identifier in ids]
 
 
 async def _erase_each(calls: TenantCalls, requests: Sequence[Json]) -> Erasure:
-    """Return the last erasure. A thing that is held or missing does not stop the others; its error follows them."""
+    """Run the erasures and return the last.
+
+    A held or missing item does not stop the others; the first such error is raised at the end.
+    """
     erasures = []
     refusals = []
     for request in requests:

@@ -65,7 +65,10 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _require_subject(options: argparse.Namespace) -> None:
-    """Raise Invalid unless the options say what to forget. The service would name arguments, and no other command."""
+    """Raise Invalid unless the options select data to erase.
+
+    The service's own error would name arguments instead of options, and suggest no other command.
+    """
     has_condition = options.containing is not None or options.where is not None
     if options.about is not None and has_condition:
         message = "--about cannot be combined with --containing or --where"
@@ -81,12 +84,12 @@ def _require_subject(options: argparse.Namespace) -> None:
 
 
 def _make_code(items: Sequence[ErasureItem]) -> str:
-    """Return the number of a plan's items, with a digest of their ids."""
+    """Return the `--shown` code: the number of a plan's items, with a digest of their ids."""
     return f"{len(items)}-{blake2b(' '.join(item.id for item in items).encode(), digest_size=6).hexdigest()}"
 
 
 def _drop_unseen(items: list[ErasureItem], code: str) -> int:
-    """Remove the items that a preview has not shown, and count them. Those come last, as a plan has the oldest first.
+    """Remove the items that a preview did not show, and return their count. They come last, as plans list oldest first.
 
     Raises Invalid if the plan has changed in any other way.
     """

@@ -1,4 +1,4 @@
-"""`mnemolog hook`, for the help. The entry point runs this command without loading the command line."""
+"""`mnemolog hook`, declared here for the help. The entry point runs this command without loading the CLI."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
 
 
 def add_rules(parser: argparse.ArgumentParser) -> None:
-    """Add the options. They are those of the hooks, so that the same ones lead to the same memory."""
+    """Add the options of `mnemolog hooks rules`. They match the hooks' options, and so select the same memory."""
     parser.add_argument("--drop", metavar="WORDS", help="drop the one rule that contains these words")
     add_hook_options(parser)
     parser.epilog = "Without --data and --to, the options of the installed hooks count."
@@ -52,7 +52,7 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
 
 
 def _adopt_installed_options(options: argparse.Namespace) -> None:
-    """Fill in the options that are not given. Raises MnemologError if the installed hooks leave a choice."""
+    """Fill in missing options from the installed hooks. Raises MnemologError if those use different memories."""
     paths = {values: path for path, values in _list_installed()}
     if len(paths) > 1:
         files = " and ".join(map(str, paths.values()))

@@ -94,7 +94,7 @@ def _remove_former_hooks(path: Path, former_paths: list[Path]) -> Iterator[Path]
 
 
 def _warn_of_second_hook(options: argparse.Namespace, path: Path) -> None:
-    """Say if the user's and the project's settings both have hooks, because the agent runs those of both."""
+    """Warn if the user's and the project's settings both have hooks, because the agent runs both."""
     agent = CODING_AGENTS[options.program]
     for other_path in [agent.locate_user_settings()] if options.project else agent.list_project_settings(Path.cwd()):
         if other_path.resolve() != path.resolve() and has_hooks(other_path):

@@ -23,7 +23,7 @@ def add_index(parser: argparse.ArgumentParser) -> None:
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Index one person after the other. What is done stays done if the command is interrupted."""
+    """Index each person in turn. Progress survives an interruption."""
     indexed = 0
     with ExitStack() as stack:
         memory = stack.enter_context(open_existing(settings, options))

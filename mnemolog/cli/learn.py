@@ -33,7 +33,7 @@ def add_learn(parser: argparse.ArgumentParser) -> None:
 
 
 def _check_timezone(name: str) -> str:
-    """Refuse an unknown zone before anything is read, also in a dry run."""
+    """Validate a time zone before anything is read, also in a dry run. Raises ArgumentTypeError."""
     try:
         parse_timezone(name)
     except ValueError as error:
@@ -42,7 +42,7 @@ def _check_timezone(name: str) -> str:
 
 
 def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
-    """Return 1 if messages have failed."""
+    """Estimate and run the learning; return 1 if any message failed."""
     if not memory_exists(settings, options):
         message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
         raise NotFound(message)
@@ -55,7 +55,7 @@ def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
         try:
             if plan and not options.dry_run:
                 _learn(memory, plan, options, total)
-        finally:  # what was learned before an error stays, so it is reported
+        finally:  # results from before an error are stored, so report them
             sys.stdout.writelines(f"{line}\n" for line in _describe_result(plan, total, options))
     return int(bool(total.failed))
 

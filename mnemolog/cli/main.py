@@ -1,6 +1,6 @@
 """The command line. Each command is in a module of its own, which is loaded when the command is used.
 
-Exit codes: 0 success, 1 refused or failed, 2 wrong command line or configuration, 130 interrupted.
+Exit codes: 0 success, 1 rejected or failed, 2 wrong command line or configuration, 130 interrupted.
 """
 
 from __future__ import annotations
@@ -92,14 +92,14 @@ _SETTINGS = (
 _COMMANDS_KEEPING_SETTINGS = frozenset(
     {"serve", "console", "people", "erase", "erasures", "retention", "tokens", "clients", "publish"}
 )
-"""Commands whose grace and retention settings are kept in the folder. `Memory` does that for those that use it."""
+"""Commands that persist their grace and retention settings in the folder. For other commands, `Memory` does so."""
 _CREATING_TENANTS = frozenset({"add", "import", "mcp", "publish", "hook", "hooks"})
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code.
 
-    Without `arguments`, use the process's own, and possibly end it here.
+    Without `arguments`, read `sys.argv`; the call may then exit the process.
     """
     argv = normalize_arguments(sys.argv[1:] if arguments is None else arguments, _COMMANDS)
     configure_streams(as_json="--json" in argv)
@@ -198,7 +198,7 @@ def _load_settings(options: argparse.Namespace) -> Settings:
 
 
 def _warn_of_unused_folder(settings: Settings, options: argparse.Namespace) -> None:
-    """Say so if a command names a folder that has a log, but a setting sends the command to Kafka."""
+    """Warn if a command names a folder that has a log, but a setting sends the command to Kafka."""
     follows_runtime = hasattr(options, "runtime") or options.command_name in {"tokens", "clients"}
     inherits_kafka = follows_runtime and settings.runtime == "kafka" and not getattr(options, "runtime", None)
     if inherits_kafka and getattr(options, "data", None) and (settings.data / "mnemolog.db").exists():
@@ -209,7 +209,7 @@ def _warn_of_unused_folder(settings: Settings, options: argparse.Namespace) -> N
 
 
 def _warn_of_unknown_tenant(settings: Settings, options: argparse.Namespace) -> None:
-    """Name the cause if a command is going to find nothing. It still runs: scripts rely on its exit code."""
+    """Warn if the tenant is unknown, so the command will find nothing. It still runs: scripts rely on its exit code."""
     tenant = getattr(options, "tenant", None)
     writes = not getattr(options, "dry_run", False)
     reports_itself = writes and getattr(options, "kind", None) == "tenant"  # `erase tenant`

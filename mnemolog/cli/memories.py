@@ -1,4 +1,4 @@
-"""What `mnemolog add`, `search`, `list` and `context` share."""
+"""Helpers shared by `mnemolog add`, `search`, `list` and `context`."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ def find_owner(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def warn_of_default_user(options: argparse.Namespace) -> None:
-    """Say why a command has nothing to show, if it has looked only at the default person."""
+    """Explain an empty result if the command has looked only at the default person."""
     if options.user is None:
         person = "the token's user" if find_server(options) else "the user `local`"
         sys.stderr.write(f"mnemolog: nothing was found for {person}; name the person with --user\n")
 
 
 def open_existing(settings: Settings, options: argparse.Namespace) -> AbstractContextManager[Memory]:
-    """Open the memory to read it, so that a mistyped path makes no folder. Raises Unavailable."""
+    """Open the memory only if it exists, so that a mistyped path creates no folder. Raises Unavailable."""
     if not memory_exists(settings, options):
         message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
         raise Unavailable(message)

@@ -46,7 +46,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
         raise BadConfiguration(message)
     disable_onnx_telemetry()
     if options.attached:
-        logging.getLogger("mnemolog").addHandler(logging.StreamHandler(sys.stdout))  # the server repeats it
+        logging.getLogger("mnemolog").addHandler(logging.StreamHandler(sys.stdout))  # the server relays this output
         with suppress(ImportError):  # On Windows, SciPy hangs while it loads if another thread reads standard input.
             import_module("sentence_transformers")
         threading.Thread(target=_exit_with_parent, daemon=True).start()
@@ -64,7 +64,7 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _exit_with_parent() -> None:
-    """End this process when the one that started it has ended."""
+    """Exit when the parent process closes standard input."""
     sys.stdin.read()
     os._exit(1)
 

@@ -48,7 +48,7 @@ async def people(settings: Settings, options: argparse.Namespace) -> int:
                 _write_output(None, _dump_json(_person_as_json(person)) if options.json else _describe_person(person))
             case "export":
                 copy = (await calls.fetch(PersonCopy, "people.export", arguments)).model_dump()
-                # The copy is handed over, and these may be other people.
+                # The export is handed to the person, and the similar names may be other people's.
                 _warn_of_similar(copy.pop("similar"), "exported", compared=copy.pop("compared"))
                 _write_output(options.out, page(copy) if options.text else _dump_json(copy))
             case "hold":
@@ -79,7 +79,7 @@ async def _erase(settings: Settings, options: argparse.Namespace) -> int:
     from mnemolog.server.retention.auditor_key import load_key
 
     if options.receipt is not None:
-        # Both are checked now, because afterwards it would be too late.
+        # Check both now: after the erasure, a failure would come too late.
         load_key(settings)
         require_writable(options.receipt)
     async with connect(settings) as connection:

@@ -1,6 +1,6 @@
 """`mnemolog projections status|rebuild|drop-old`: show how far the state views are, or rebuild them from the log.
 
-On Redis, a rebuild fills a new version beside the live one, then replaces it without a pause. Partitions are filled in
+On Redis, a rebuild fills a new version beside the live one, then replaces it without downtime. Partitions are filled in
 parallel processes. In a data folder, the new views replace the old in one transaction, with the server stopped.
 """
 

@@ -1,9 +1,9 @@
 """`mnemolog publish FILE|-`: publish commands from JSON Lines, and report their outcomes.
 
-A line is `{"type": "memory.add-memory.v1", "target": {…}, "parts": [{…}], "key": "…"}`. If a line has no key, one is
-made from the run's name, the line's content, and the number of equal lines before it. So publishing the same file twice
-adds nothing, even if its lines have moved, and an interrupted run can be repeated. This holds within the idempotency
-window: 24 hours, or 10,000 commands of a slot.
+A line is `{"type": "memory.add-memory.v1", "target": {…}, "parts": [{…}], "key": "…"}`. If a line has no idempotency
+key, one is derived from the run's name, the line's content, and the number of equal lines before it. So publishing the
+same file twice adds nothing, even if its lines have moved, and an interrupted run can be retried. This holds within the
+idempotency window: 24 hours, or 10,000 commands of a slot.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class _Line:
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Publish a file; return 1 if a line was refused or the run was not completed."""
+    """Publish a file; return 1 if a line was rejected or the run was not completed."""
     options.file = options.file if options.file == "-" else str(expand_home(options.file))
     report = PublishReport(following=options.start)
     complaints: list[str] = []

@@ -8,7 +8,7 @@
 4. All topics but the inbox have the same number of partitions, because related records share a partition number.
 
 `mnemolog topics repartition`: copy the log to new topics with another number of partitions (docs/growing.md).
-`mnemolog topics dead-letters`: print which records were refused, and why.
+`mnemolog topics dead-letters`: print which records were rejected, and why.
 """
 
 from __future__ import annotations

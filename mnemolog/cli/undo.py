@@ -109,7 +109,7 @@ def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
 
 
 def _repeat_options(options: argparse.Namespace) -> str:
-    """Return the options that lead to the same data. A token is a secret, so it is left out."""
+    """Return the options that select the same data. A token is a secret, so it is left out."""
     values = {name: getattr(options, name) for name in ("user", "tenant", "data", "config", "to")}
     return "".join(f" --{name} {shlex.quote(str(value))}" for name, value in values.items() if value)
 

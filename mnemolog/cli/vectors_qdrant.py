@@ -1,4 +1,4 @@
-"""Vectors on a Qdrant server: move them to another embedding model without a pause, and measure the index."""
+"""Vectors on a Qdrant server: migrate them to another embedding model without downtime, and measure the index."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 async def replay(settings: Settings, options: argparse.Namespace) -> int:
-    """Print what could be read then, and what of it has been erased since; return 1 if there was nothing."""
+    """Print the data that was readable at that time, and the items erased since; return 1 if there was nothing."""
     if options.stream is None and options.tenant is None:
         options.tenant = find_only_tenant(settings)
     query = _parse_query(options)

@@ -33,13 +33,15 @@ from mnemolog.settings.settings import Settings
 async def open_audit(
     settings: Settings, tenant: str | None, *, indexed: bool = False
 ) -> AsyncIterator[tuple[Audit, Context]]:
-    """Yield the use cases and the operator's context, for all tenants if none is named. Then store what was read.
+    """Yield the audit use cases and the operator's context, and record the reads in the usage log afterwards.
+
+    Without a `tenant`, the context covers all tenants.
 
     With `indexed`, a folder's views say where the facts are, which spares reading the whole log.
     """
     recorder = Recorder(now, secrets.token_bytes, counts=settings.usage != "off")
     target = deployment(settings)
-    absent = NoIndex()  # it refuses every call, so it also stands for the ports that these use cases do not need
+    absent = NoIndex()  # rejects every call, so it also stands in for the ports that these use cases do not need
 
     async def ready() -> Mapping[str, str]:
         return {}
@@ -62,5 +64,5 @@ async def open_audit(
             prove_erasure=partial(prove_erasure, settings, target),
         )
         yield build_services(backend).audit, operator_context(tenant or "")
-    # A question that found nothing may name a person who was erased, or a tenant that does not exist.
+    # A query that found nothing is not recorded: it may name an erased person, or a tenant that does not exist.
     await store_reads(settings, [record for record in recorder.take() if record.found])

@@ -1,4 +1,4 @@
-"""Record in the usage log what operators' commands have shown of tenants' data, so that auditors see these reads, too.
+"""Record operators' reads of tenants' data in the usage log, so that auditors see these reads, too.
 
 If the record cannot be written, the command only prints a warning, because the data has been shown already.
 """
@@ -51,7 +51,7 @@ async def record_reads(settings: Settings, counts: Mapping[str, int] | None, sco
 
 
 async def store_reads(settings: Settings, records: Sequence[UsageRecord]) -> None:
-    """Write records to the usage log, also beside the folder's holder."""
+    """Write records to the usage log, even while another process holds the folder."""
     if records:
         with _warn_if_unrecorded():
             await (_write if settings.runtime == "kafka" else _write_to_folder)(settings, records)
@@ -71,7 +71,7 @@ async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
 
 
 async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
-    """Give the records to the folder's holder, which is its only writer, or take the lock for a moment."""
+    """Send the records to the folder's holder, its only writer. Without a holder, take the lock and write them."""
     folder = require_folder(settings)
     if folder.is_frozen():  # even taking the lock would change it
         message = "the data folder cannot be written; check its owner and free space"
@@ -81,7 +81,7 @@ async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -
     start_time = time.monotonic()
     try:
         while not lock.acquire():
-            # The holder may end at any moment. Then the next round tries the lock again.
+            # The holder may exit at any time. Then the next iteration retries the lock.
             with suppress(HolderGone):
                 require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _PATIENCE_SECONDS))
                 return

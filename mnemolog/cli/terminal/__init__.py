@@ -1,1 +1,1 @@
-"""What commands share: the parser, options, tables, progress bars, and reading times and files."""
+"""Shared code of the commands: the parser, options, tables, progress bars, and reading times and files."""

@@ -2,7 +2,7 @@
 
 1. Comments (`#`, `//`), blank lines and Markdown fences are ignored, and so are a comma after an object and the
    quotation marks that a spreadsheet puts around a line.
-2. An array, or objects that extend over several lines, are read as a whole: one mistake refuses everything.
+2. An array, or objects that extend over several lines, are read as a whole: one mistake rejects the whole file.
 3. Each object is returned with its line number, and an invalid one with the reason.
 """
 
@@ -90,7 +90,7 @@ def _is_complete_object(line: str) -> bool:
     if not text.startswith("{") or _is_unfinished_object(text):
         return False
     try:
-        return _DECODER.raw_decode(text)[1] == len(text)  # else it also ends what an earlier line began
+        return _DECODER.raw_decode(text)[1] == len(text)  # else the line also closes an earlier object
     except (ValueError, RecursionError):
         return text.endswith("}")
 

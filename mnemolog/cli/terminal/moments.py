@@ -56,11 +56,11 @@ class _Span:
 
 
 class _ExplainedMistake(ValueError):
-    """A text is no time, for a reason that helps the person who wrote it."""
+    """An invalid time, with a reason to show to the person who wrote it."""
 
 
 def instant(option: str, text: str, *, until: bool = False) -> int:
-    """Return the time (µs) in an option, and print how it was understood. Raises BadConfiguration.
+    """Return the timestamp (µs) in an option, and print how it was understood. Raises BadConfiguration.
 
     `until` says that the option names the end of a period.
     """
@@ -86,13 +86,13 @@ def moment(option: str, text: str, *, until: bool = False) -> Moment:
 
 
 def format_limit(timestamp: int) -> str:
-    """Return a limit of a period (µs) as text. One beyond the calendar becomes its first or last moment."""
+    """Format a period's limit (µs), clamped to the range of `datetime`."""
     first, last = (from_datetime(edge.replace(tzinfo=UTC)) for edge in (datetime.min, datetime.max))  # noqa: DTZ901 -- given a zone
     return to_text(min(max(timestamp, first), last))
 
 
 def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
-    """Return the time in a text. `now` (µs) and `zone`, by default the machine's, are used to understand it.
+    """Parse a time relative to `now` (µs), in `zone` or else the machine's zone.
 
     Raises ValueError.
     """
@@ -151,7 +151,7 @@ def _parse_span(text: str, local_now: datetime) -> _Span:
         message = "write the year first: which of the others is the month differs between countries"
         raise _ExplainedMistake(message)
     words = text.replace(" at ", " ").removeprefix("last ").split(" ")
-    # The longest beginning that names a day wins, and the rest is the time. No words at all mean today.
+    # The longest prefix that names a day wins, and the rest is the time. An empty prefix means today.
     for count in range(len(words), -1, -1):
         day = _parse_day(" ".join(words[:count]), local_now)
         if day is not None:
@@ -224,7 +224,7 @@ def _to_midnight(day: date) -> datetime:
 
 
 def _resolve_local_time(local_time: datetime, zone: tzinfo | None, *, late: bool) -> int:
-    """Return the time (µs) at which clocks show this. If they do so twice, `late` selects the second."""
+    """Convert a local time to a timestamp (µs). If the time occurs twice, `late` selects the second."""
     first = _attach_zone(local_time.replace(fold=0), zone)
     second = _attach_zone(local_time.replace(fold=1), zone)
     is_ambiguous = from_datetime(second) > from_datetime(first)  # if clocks are put forward, the order is reversed

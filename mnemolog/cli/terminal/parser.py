@@ -61,7 +61,7 @@ _ADVICE = {
     **{f"mnemolog erase {noun}": _ERASING_A_PERSON for noun in ("person", "people", "user")},
     "mnemolog forget": _ERASING_A_PERSON,
 }
-"""What to say instead of a similar name: by the command with the unknown word, or else by the command alone."""
+"""Advice to print instead of a similar name, keyed by the command with the unknown word, or by the command alone."""
 _GLOBAL_OPTIONS = {"--data", "--config"}
 _TAKES_A_FILE = {"publish", "import", "backup", "restore"}
 _OPTION = re.compile(r"(--|[\u2013\u2014]{1,2})([A-Za-z][A-Za-z_-]*)(=.*)?", re.DOTALL)
@@ -102,18 +102,18 @@ def _normalize_option(text: str) -> str:
 
 
 class Parser(argparse.ArgumentParser):
-    """Accepts other names for its options, and suggests the most similar one for an unknown name."""
+    """A parser that accepts aliases for its options, and suggests the most similar option for an unknown name."""
 
     _deepest: ClassVar[Parser | None] = None
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        """Start without other names."""
+        """Start without aliases."""
         self._aliases: set[str] = set()
         self._named_positionals: dict[argparse.Action, Any] = {}
         super().__init__(*arguments, **options)
 
     def add_argument(self, *names: Any, **options: Any) -> argparse.Action:
-        """Add an argument, also under the other names for it. Help only shows its own names."""
+        """Add an argument and its aliases. The help shows only the declared names."""
         actions = self._option_string_actions
         for name in self._aliases.intersection(names):
             self._aliases.discard(name)
@@ -127,7 +127,10 @@ class Parser(argparse.ArgumentParser):
         return action
 
     def _get_option_tuples(self, option_string: str) -> Any:
-        """Return what an abbreviation may stand for. Other names are ignored, as they would make it ambiguous."""
+        """Return the options that an abbreviation matches.
+
+        Long aliases are ignored, as they would make it ambiguous.
+        """
         candidates: Any = super()._get_option_tuples(option_string)
         return [
             candidate

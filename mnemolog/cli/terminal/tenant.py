@@ -29,7 +29,7 @@ def describe_unknown_tenant(settings: Settings, tenant: str) -> str:
 
 @contextmanager
 def announce_second_tenant(settings: Settings) -> Iterator[None]:
-    """Say so if a folder with one tenant gets another within the block, because that changes what commands need."""
+    """Warn if a folder with one tenant gets another within the block, because commands then need `--tenant`."""
     before = _list_tenants(settings)
     yield
     if len(before) == 1 and (added := [tenant for tenant in _list_tenants(settings) if tenant not in before]):
