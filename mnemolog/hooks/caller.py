@@ -25,7 +25,7 @@ _PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
 
 
 class Refused(MnemologError):
-    """A call was answered with an error. `reason` is that of its problem."""
+    """An error response to a call. `reason` comes from its problem details."""
 
     def __init__(self, reply: Reply) -> None:
         problem: dict[str, str] = {}
@@ -37,7 +37,7 @@ class Refused(MnemologError):
 
 
 class Caller:
-    """The way to a memory for one hook."""
+    """One hook's connection to a folder or a server."""
 
     def __init__(self, memory: Path | str, tenant: str | None, deadline: float, token: str | None = None) -> None:
         """`deadline` is the monotonic time at which the hook gives up. Raises MnemologError for a wrong setting."""
@@ -54,7 +54,10 @@ class Caller:
         self._transport: Transport | None = None
 
     def call(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
-        """Return the result of a use case. Raises Refused, and what opening a memory raises."""
+        """Call a use case with the idempotency `key`, and return its result.
+
+        Raises Refused, or an error of opening the memory.
+        """
         arguments = {name: value for name, value in arguments.items() if value is not None}
         reply = self._ask_holder(operation, arguments, key) or self._ask_client(operation, arguments, key)
         if reply.status >= _FIRST_FAILING_STATUS:
@@ -62,7 +65,7 @@ class Caller:
         return json.loads(reply.body)
 
     def call_patiently(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
-        """Do the same, and repeat the call once if the service is busy for a moment."""
+        """Like `call`, but retry once after a short delay if the service is busy and the deadline allows it."""
         try:
             return self.call(operation, arguments, key)
         except Refused as error:
@@ -72,14 +75,14 @@ class Caller:
         return self.call(operation, arguments, key)
 
     def explain_model_failure(self) -> str:
-        """Return why a folder is searched only by words, or "". A server tells that to its operator."""
+        """Return why a folder is searched only by words, or "". A server reports such failures to its operator."""
         with suppress(HolderGone):
             if self._guest is not None and (reply := self._guest.call(Call(EXPLAIN_MODEL_FAILURE))).status == _OK:
                 return reply.body.decode()
         return ""
 
     def close(self) -> None:
-        """Have the reads recorded and the learning go on. Close the folder, if this process has had to hold it."""
+        """Flush the usage log and keep background learning alive. Close the transport, if this process opened one."""
         if self._transport is not None:
             self._transport.close()
         elif self._guest is not None and self._is_open and self._settings.records_reads:
@@ -88,7 +91,7 @@ class Caller:
         if self._settings.learning_seconds and isinstance(self._memory, Path):
             from mnemolog.hooks.learner import keep_learning
 
-            with suppress(OSError):  # The next hook tries again, and what is unread waits.
+            with suppress(OSError):  # The next hook retries, and unread messages wait.
                 keep_learning(self._memory, self._settings.program, self._settings.learning_seconds)
 
     def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply | None:

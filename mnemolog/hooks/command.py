@@ -1,7 +1,7 @@
 """`mnemolog hook`: answer one event of a coding agent, with JSON on standard input and output.
 
-A hook is never in the way. It exits with 0, since other codes can block the person's prompt. It gives up before the
-agent would kill it. It says once in a conversation that memory is off, and why.
+A hook never fails the agent. It exits with 0, since other codes can block the person's prompt. It times out before the
+agent would kill it. If memory is off, it says why once per conversation.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def _parse_count(text: str) -> int:
 
 
 def parse_hook_options(arguments: Sequence[str], options: argparse.Namespace) -> None:
-    """Set the options of `mnemolog hook`. Raises MnemologError, and those before the wrong one are set by then."""
+    """Parse the arguments into `options`. Raises MnemologError, with the options before the invalid one already set."""
     parser = _Parser(add_help=False)
     add_hook_options(parser)
     parser.parse_args(arguments, options)
@@ -73,7 +73,7 @@ class _Parser(argparse.ArgumentParser):
 
 
 class _Hook(threading.Thread):
-    """Handles the event. It is a thread, so that the process can end while it waits for anything."""
+    """Handles the event in a daemon thread, so that the process can exit on a timeout while the thread is blocked."""
 
     def __init__(self, arguments: Sequence[str]) -> None:
         super().__init__(daemon=True)
@@ -142,7 +142,7 @@ def _read_event() -> dict[str, Any]:
 
 
 def run_hook(arguments: Sequence[str]) -> NoReturn:
-    """Answer the event, and end the process. A write that is under way is stored whole or not at all."""
+    """Answer the event, and exit with 0. A write in progress is atomic."""
     try:
         os.umask(0o077)
         hook = _Hook(arguments)

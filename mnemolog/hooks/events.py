@@ -1,4 +1,4 @@
-"""What each event of a coding agent asks of the memory. A prompt begins a turn, and the answer finishes it."""
+"""Handle each event of a coding agent. A prompt begins a turn, and the answer finishes it."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ STARTS = (START, SUBAGENT_START)
 """The events that begin a model's history. They store nothing."""
 BUDGET_TOKENS = 1_000
 _GREETING = "Hello"
-"""Small talk is not searched for, so its context has only what is given whatever the query."""
+"""Small talk triggers no search, so the context for this query has only the items that every context has."""
 _GIVEN_LIMIT = 100
 _PERSONS_SOURCES = (None, "user", "sdk")
-"""Claude Code may name who has sent a prompt. All others are timers and programs."""
+"""Claude Code may name a prompt's source. These sources are the person; all others are timers and programs."""
 _RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
 _REPORT_NOTE = "mnemolog has handled this prompt, so only tell the user its result: {}"
 _DROP_NOTE = (
@@ -68,7 +68,7 @@ class Conversation:
         self._rules = Rules(caller, user, notes.agent)
 
     def handle_event(self) -> str:
-        """Store what the event says, and return the text to add to the agent's history. Raises MnemologError."""
+        """Store the event's message, and return the text to add to the agent's history. Raises MnemologError."""
         if self._event["hook_event_name"] == SUBAGENT_START or self._event.get("agent_id"):
             return self._start_subagent()
         handlers = {START: self._start, PROMPT: self._take_prompt, ANSWER: self._finish_turn}
@@ -126,7 +126,7 @@ class Conversation:
     def _begin_turn(self, prompt: str, turn: TurnNote) -> str:
         notes = self._notes
         notes.question = None
-        notes.save()  # if this hook runs out of time, the answer must not depend on an earlier question
+        notes.save()  # if this hook times out, the answer must not be attached to an earlier question
         pending_mark = make_pending_mark(turn) if turn["transcript"] else None
         marks = {PENDING: pending_mark, ACCEPTS: notes.accepted_mark, ABOUT_RULES: turn["has_unpinned_rule"]}
         metadata = _make_metadata(marks)
@@ -155,7 +155,8 @@ class Conversation:
         if turn is None or not turn["has_missed_context"] or (prompt := self._read_prompt(turn)) is None:
             return ""
         request = {"query": prompt["text"], "conversation": self._name, "skip_last": self._notes.in_view}
-        # A later prompt's match must beat the running conversation, which has this very prompt by now.
+        # Recall as for a first turn: a later turn's hits must beat the running conversation, which now includes this
+        # prompt.
         context = self._recall("recall.context", request, is_first=True)
         turn["has_missed_context"] = False
         text = self._record_context(context)
@@ -178,7 +179,10 @@ class Conversation:
     # ---- rules -------------------------------------------------------------------------------------------------------
 
     def _handle_rule_order(self, order: RuleOrder | None) -> str:
-        """Note whether the turn is about rules. If the order lists or drops some, return the agent's instruction."""
+        """Record whether the turn is about rules.
+
+        For a list or drop command, run it and return the agent's instruction.
+        """
         notes = self._notes
         # The mark is set before any call can fail, and holds for further prompts within the turn.
         is_in_rule_turn = bool(self._turn_id) and notes.rule_turn == self._turn_id
@@ -204,7 +208,7 @@ class Conversation:
             self.notices[-1] += f"\n{LIST_HINT}"
 
     def _store_rule(self, turn: TurnNote) -> list[str]:
-        """Return the texts of a turn's rules; none if its prompt was erased or undone meanwhile."""
+        """Pin a turn's rules and return their texts; none if its prompt was erased or undone meanwhile."""
         prompt = self._read_prompt(turn)
         order = parse_rule_order(prompt["text"]) if prompt else None
         texts = split_rules(order.text) if order else []
@@ -241,7 +245,7 @@ class Conversation:
     def _store_answer(self, answer: str) -> dict[str, Any] | None:
         key = self._make_key(answer)
         given = self._notes.list_known()[-_GIVEN_LIMIT:]
-        # The notes have no texts, so the first answer after an erasure of what was given is withdrawn in any case.
+        # The notes have no texts to compare, so the first answer after the erasure of a given item is always withdrawn.
         texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
         marks = {ABOUT_RULES: self._notes.rule_turn is not None}
         self._notes.add_message()
@@ -266,7 +270,10 @@ class Conversation:
         return self._recall("recall.context", request, is_first=False)
 
     def _recall(self, operation: str, request: dict[str, Any], key: str | None = None, *, is_first: bool) -> Any:
-        """Call a use case that gathers a context."""
+        """Call a use case that builds a context.
+
+        If an older server rejects a field, downgrade the request and retry.
+        """
         request = {"exclude": self._notes.list_known()} | request | self._owner
         request |= {
             "also": [GENERAL_AGENT],
@@ -294,9 +301,10 @@ class Conversation:
         return text
 
     def _make_key(self, text: str) -> str:
-        """Return the same key for the same event, which comes twice if hooks are installed twice.
+        """Return the event's idempotency key. An event arrives twice if the hooks are installed twice.
 
-        A turn may have several prompts and answers. Their lengths tell them apart, as a key outlives an erasure.
+        A turn may have several prompts and answers. The key uses their lengths instead of their texts, because a key
+        outlives an erasure.
         """
         turn = self._turn_id or os.urandom(16).hex()
         identity = [self._owner, self._name, turn, self._event["hook_event_name"], len(text)]
@@ -304,6 +312,6 @@ class Conversation:
 
 
 def _make_metadata(marks: Mapping[str, object]) -> dict[str, Any]:
-    """Return the field with which a message gets those marks that are set."""
+    """Return a request's `metadata` field with the marks that are set, or {} if none is."""
     metadata = {name: value for name, value in marks.items() if value}
     return {"metadata": metadata} if metadata else {}

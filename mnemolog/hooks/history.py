@@ -1,4 +1,4 @@
-"""Keep the memory and the notes in step with what the agent has in its history.
+"""Keep the memory and the notes in sync with the agent's history.
 
 1. All hooks of a prompt run side by side, so ours stores it before another may block it. It is stored as pending. If
    the end of its turn or the transcript shows that it has reached the model, its answer or the next prompt accepts it.
@@ -19,7 +19,7 @@ from mnemolog.hooks.transcript import PromptStep, Transcript
 
 
 class History:
-    """One conversation, as its agent has it. All methods raise MnemologError."""
+    """Syncs one conversation with its agent's history. All methods raise MnemologError."""
 
     def __init__(self, caller: Caller, notes: Notes, conversation: dict[str, Any], transcript: Transcript) -> None:
         """`conversation` has the `name`, the `user` and the `agent`."""
@@ -29,7 +29,10 @@ class History:
         self._transcript = transcript
 
     def catch_up(self, *, has_answered: bool = False, turn_id: str | None = None) -> None:
-        """Follow what has happened since the last event. `turn_id` is that of the turn that the agent has answered."""
+        """Apply the accepted or blocked prompts, rewinds and forks since the last event.
+
+        `turn_id` names the answered turn.
+        """
         notes = self._notes
         last = notes.turns[-1] if notes.turns else None
         step = None
@@ -63,18 +66,18 @@ class History:
             self._undo(prompt["created"], prompt["created"])
 
     def _recover_prompt(self, turn: TurnNote) -> None:
-        """Note the prompt of a hook that has run out of time, if it was stored."""
+        """Record the prompt of a hook that timed out, if the prompt was stored."""
         prompt = self._read_last_prompt(PENDING, NEEDS_REPLY)
         if prompt and all(other["question"] != prompt["id"] for other in self._notes.turns):
             turn["question"], turn["stored"] = prompt["id"], prompt["created"]
 
     def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
-        """Return the conversation's last message, if it stands and has one of these marks."""
+        """Return the conversation's last message, if it is not withdrawn and has one of these marks."""
         messages = self._caller.call_patiently("conversations.messages", self._conversation | {"last": 1})["items"]
         return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
     def _follow_branch(self, turn: TurnNote, step: PromptStep) -> None:
-        """Withdraw the turns that Claude Code has rewound. It writes that down only with the next prompt."""
+        """Withdraw the turns that Claude Code has rewound. Its transcript shows a rewind only with the next prompt."""
         notes = self._notes
         steps = [earlier["step"] for earlier in notes.turns[:-1]]
         if turn["stored"] and (bypassed := Transcript(turn["transcript"]).list_bypassed(step, steps)):
@@ -134,7 +137,7 @@ def _count_before(turns: list[TurnNote], end: int) -> int:
 
 
 def _step_back(time: str) -> str:
-    """Return the last moment before a time."""
+    """Return the timestamp one microsecond earlier."""
     from datetime import datetime, timedelta
 
     return (datetime.fromisoformat(time) - timedelta(microseconds=1)).isoformat()

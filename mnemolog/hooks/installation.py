@@ -1,4 +1,4 @@
-"""Add the hooks to the settings of a coding agent, and remove them. All else in those files stays."""
+"""Install and uninstall the hooks in a coding agent's settings, leaving all other settings unchanged."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _INDENT = re.compile(r"^[ \t]+(?=\")", re.MULTILINE)
 
 
 class CodingAgent(NamedTuple):
-    """Where a program has its hooks: in `file` of `folder` at home, or of the folder that `variable` names.
+    """Where a coding agent's hooks are configured: in `~/folder/file`, or `file` in the folder that `variable` names.
 
     It reads the `project_file` of a repository's main work tree wherever it starts: in any subfolder and work tree.
     With `names_shell`, an entry can say which shell runs it.
@@ -88,7 +88,7 @@ def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
 
 
 def install_hooks(path: Path, command: str, timeout_seconds: int, shell: str | None = None) -> bool:
-    """Give each event one hook of ours, and return whether the file has changed. Raises MnemologError, OSError.
+    """Install one hook per event, and return whether the file changed. Raises MnemologError, OSError.
 
     The entries name the `shell`, if one is given.
     """
@@ -96,7 +96,7 @@ def install_hooks(path: Path, command: str, timeout_seconds: int, shell: str | N
     hook = {"type": "command", "command": command, "timeout": timeout_seconds} | ({"shell": shell} if shell else {})
     for event in EVENTS:
         groups = settings.setdefault("hooks", {}).setdefault(event, [])
-        # An earlier one keeps its place, by which Codex knows the hooks that the person has approved.
+        # Update an existing hook in place: Codex identifies approved hooks by their position.
         if installed := _find_own_hooks(groups):
             if shell is None:
                 installed[0].pop("shell", None)
@@ -144,7 +144,7 @@ def _find_own_hooks(groups: list[Any]) -> list[dict[str, Any]]:
 
 
 def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:
-    """Remove these very hooks, and the groups that they leave empty."""
+    """Remove these hooks by identity, and the groups that become empty."""
     removed_ids = set(map(id, hooks))
     for group in groups.copy():
         if not removed_ids.isdisjoint(map(id, group.get("hooks", []))):
@@ -186,7 +186,10 @@ def _check_shape(settings: object) -> None:
 
 
 def _write_settings(path: Path, settings: dict[str, Any], former_text: str) -> bool:
-    """Replace a file in one step if its settings differ. It keeps its indentation and mode, and a link its target."""
+    """Replace the file atomically if the settings changed, and return whether they did.
+
+    Indentation, mode and symlinks are preserved.
+    """
     if former_text.strip() and json.loads(former_text) == settings:
         return False
     indent = _INDENT.search(former_text)

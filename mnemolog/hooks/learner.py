@@ -1,8 +1,8 @@
-"""A small process that stands in for the hooks while their conversations rest.
+"""A small background process that keeps learning enabled after the hooks have exited.
 
-A holder learns for a program only while that is connected, and a hook has ended long before `learn_after`. So hooks
-leave this process behind, one for each folder and settings. Each hook touches its lock file, and it ends when none has
-done so for a while, or with the holder. The settings come through a pipe, as they may have a key.
+A holder learns for a program only while the program is connected, and a hook exits long before `learn_after`. So hooks
+spawn this process, one per folder and settings. Each hook touches the lock file. The process exits when no hook has
+done so for a while, or when the holder exits. The settings come through a pipe, as they may contain an API key.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def _request_learning(folder: Path, program: str) -> None:
 
 
 def main() -> None:
-    """Keep the request open, unless another process does."""
+    """Keep a learning request open until the lock file goes stale. Exit at once if another process has the lock."""
     folder, program, seconds = json.load(sys.stdin)
     lock = _make_lock(Path(folder), program)
     if not lock.acquire():

@@ -1,4 +1,4 @@
-"""Rewrite a request for a server of an earlier release, which refuses the fields that it does not know."""
+"""Rewrite a request for a server of an earlier release, which rejects unknown fields."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mnemolog.hooks.caller import Refused
 
 
 def downgrade_request(request: dict[str, Any], error: Refused) -> bool:
-    """Replace a field that the server has refused, in place. Return whether there was one."""
+    """Replace a field that the server rejected, in place. Return whether there was such a field."""
     refused = {name for name in request if error.reason == "invalid" and name in str(error)}
     if "pending" in refused:  # Up to 0.3.0
         del request["pending"], request["metadata"][PENDING]

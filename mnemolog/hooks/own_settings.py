@@ -1,7 +1,7 @@
-"""The settings that a hook's environment names for a folder. They mean what they mean for any program.
+"""Read a folder's settings from a hook's environment. They have the same meaning as for any other program.
 
-Reading and checking them would double a hook's time. So a hook leaves the result beside the holder's socket, without
-any key, for the next hook with the same variables. It goes when the holder does.
+Reading and validating them would double a hook's run time. So a hook caches the result beside the holder's socket,
+without any API key, for the next hook with the same variables. The cache is deleted when the holder exits.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _LINGER_SECONDS = 300
 _PLAIN_VARIABLES = frozenset(
     f"MNEMOLOG_{name}" for name in ("DATA", "HOOKS", "LINGER", "MODEL", "MODELS", "TOKEN", "URL")
 )
-"""These need no checks beside a holder."""
+"""These variables need no validation when a holder is running."""
 _KEY_VARIABLE = "MNEMOLOG_EXTRACT_KEY"
 
 
@@ -36,16 +36,16 @@ class OwnSettings(NamedTuple):
 
 
 def choose_default_settings() -> dict[str, int]:
-    """Return where a hook's defaults differ from a program's."""
+    """Return the defaults that differ between a hook and a program."""
     return {} if os.environ.get("MNEMOLOG_LINGER") else {"linger": _LINGER_SECONDS}
 
 
 def apply_own_settings(folder: Path) -> OwnSettings:
-    """Have the folder keep the settings that belong to it, and return the others. Raises MnemologError."""
+    """Persist the folder's own settings, and return the program's. Raises MnemologError."""
     variables = {name.upper(): value for name, value in os.environ.items() if name.upper().startswith("MNEMOLOG_")}
     if variables.keys() <= _PLAIN_VARIABLES:
         return OwnSettings(variables.get("MNEMOLOG_MODEL") or ANY_MODEL)
-    # A file may change under its name, and a URL may have a key.
+    # Skip the cache: a file's content may change, and a URL may contain a key.
     if any(name.endswith("_FILE") or "@" in value or "?" in value for name, value in variables.items()):
         return _read_settings(folder)
     key = variables.get(_KEY_VARIABLE)
@@ -61,7 +61,7 @@ def apply_own_settings(folder: Path) -> OwnSettings:
 
 
 def _locate_saved(folder: Path, variables: dict[str, str]) -> Path:
-    """Return the file for these variables. It is another one once somebody has changed what the folder keeps."""
+    """Return the cache file for these variables. Its name changes with the folder's persisted settings."""
     kept = b""
     with suppress(FileNotFoundError):
         kept = (folder / "settings.json").read_bytes()

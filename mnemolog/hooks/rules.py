@@ -22,7 +22,7 @@ Rule = dict[str, Any]
 
 
 class DropResult(NamedTuple):
-    """What the person is told, and how many rules have their words."""
+    """The message for the person, and how many rules matched."""
 
     news: str
     match_count: int
@@ -45,7 +45,7 @@ class Rules:
         self._agent = agent
 
     def pin(self, texts: list[str], conversation: str, key: str) -> list[Rule]:
-        """Pin what the person has typed. A rule that the project has already is only sealed."""
+        """Pin the rules that the person typed, and return them. An existing rule only gets a seal."""
         rules = {_fold(rule["text"]): rule for rule in self._read(self._agent)}
         for number, text in enumerate(texts):
             if (rule := rules.get(_fold(text))) is None:
@@ -58,7 +58,7 @@ class Rules:
         return [rules[text] for text in dict.fromkeys(map(_fold, texts))]
 
     def drop(self, words: str) -> DropResult:
-        """Retire the project's one rule with these words, or say why not."""
+        """Retire the project's rule that matches these words, if exactly one does. Otherwise, explain why not."""
         matches = _find_matches(self._read(self._agent), words)
         if len(matches) == 1:
             self._caller.call_patiently("memories.retire", {"id": matches[0]["id"]})
@@ -145,7 +145,7 @@ def _find_matches(rules: list[Rule], words: str) -> list[Rule]:
 
 
 def shorten(text: str) -> str:
-    """Return a rule as one line that a terminal shows as it is."""
+    """Return a rule as one printable line, truncated for display."""
     line = " ".join("".join(character if character.isprintable() else " " for character in text).split())
     return line if len(line) <= _SHOWN_CHARACTERS else f"{line[:_SHOWN_CHARACTERS]}…"
 

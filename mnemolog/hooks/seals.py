@@ -1,6 +1,6 @@
-"""Tell a rule that the person has typed from a pin that another writer has set or changed.
+"""Distinguish a rule that the person typed from a pinned memory that another writer set or changed.
 
-Whoever may write a memory may also give it any metadata. So a rule has a seal over its project and its text, made with
+Whoever may write a memory may also give it any metadata. So a rule has a seal: a MAC of its project and text, made with
 a key that only this user of this machine can read.
 """
 
@@ -31,7 +31,7 @@ def make_seal(agent: str, text: str) -> str | None:
 
 
 def _write_key(path: Path) -> None:
-    """A link appears whole and replaces nothing, so two hooks at once end up with the same key."""
+    """Create the key file. A hard link is atomic and never overwrites, so concurrent hooks get the same key."""
     make_private_folder(path.parent)
     draft = path.with_suffix(f".{os.getpid()}")
     try:

@@ -1,4 +1,4 @@
-"""Write the command of a hook for the shell that runs it, and know it again."""
+"""Quote a hook's command for the shell that runs it, and recognize and parse such a command."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def read_arguments(command: str, shell: str) -> list[str]:
 
 
 def is_own_command(command: str) -> bool:
-    """Tell whether a command only runs our hook. One in which the person does more belongs to the person."""
+    """Return whether a command runs only our hook. A command that does more belongs to the person."""
     command = command.strip().removeprefix("& ")
     if not re.fullmatch(rf"{_WORD}(?: +{_WORD})*+", command):
         return False

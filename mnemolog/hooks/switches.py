@@ -1,4 +1,4 @@
-"""When a hook does nothing: in a run or a project that is switched off, and in a run that its agent does not keep."""
+"""Decide when a hook does nothing: memory is off for the run or project, or the agent saves no transcript."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ _ON, _OFF = ("", "on", "true", "yes", "1"), ("off", "false", "no", "0")
 
 
 def is_switched_off(event: dict[str, Any]) -> bool:
-    """Tell whether the person wants no memory here. Raises MnemologError, so a misspelt "off" stores nothing either."""
+    """Return whether the person has turned memory off.
+
+    Raises MnemologError for an unknown value, so a misspelt "off" stores nothing either.
+    """
     choice = os.environ.get("MNEMOLOG_HOOKS", "").strip().lower()
     if choice not in (*_ON, *_OFF):
         message = "MNEMOLOG_HOOKS must be on or off"

@@ -1,4 +1,4 @@
-"""Read from a coding agent's transcript what no event tells: that a prompt was accepted, a rewind, a fork's parent.
+"""Read from a coding agent's transcript the facts that no event reports: accepted prompts, rewinds and forks.
 
 Claude Code writes a tree of steps, each with its `uuid` and `parentUuid`. Codex writes numbered rows, and begins a new
 file on top of a part of the old one. A transcript may have many megabytes, so only the lines around a prompt are read.
@@ -47,7 +47,7 @@ class Transcript:
         self.path = path
 
     def measure(self) -> int:
-        """Return the number of bytes."""
+        """Return the file's size in bytes, or 0 if it is unavailable."""
         with suppress(OSError, ValueError):
             return Path(self.path).stat().st_size
         return 0
@@ -67,7 +67,7 @@ class Transcript:
         return step
 
     def list_bypassed(self, prompt: PromptStep, earlier_steps: Sequence[StepId | None]) -> list[str]:
-        """Return those of the earlier prompts' steps that are no ancestors of a prompt of Claude Code."""
+        """Return the `earlier_steps` that are not ancestors of a Claude Code prompt, because they were rewound."""
         remaining = [step for step in earlier_steps if isinstance(step, str)]
         bypassed: list[str] = []
         ancestor = prompt.row
