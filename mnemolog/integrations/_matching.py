@@ -1,4 +1,4 @@
-"""Find the person's messages again after a guard has made them anew, and perhaps dropped some or added its own."""
+"""Match the person's messages to the copies that a guard has rebuilt. The guard may also drop or add messages."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class _Wording:
         return cls(frozenset(words[start : start + 3] for start in range(len(words) - 2)), bool(block_count))
 
     def compare(self, other: Self) -> float:
-        """Return the squared cosine, in which chance counts little, plus 1 if both stand behind the context."""
+        """Return the squared cosine, which discounts chance overlap, plus 1 if both texts have a context block."""
         if not (self.trigrams and other.trigrams):
             return float(self == other)
         likeness = len(self.trigrams & other.trigrams) ** 2 / (len(self.trigrams) * len(other.trigrams))
@@ -33,7 +33,7 @@ class _Wording:
 
 
 def match_texts(originals: Sequence[str], received: Sequence[str]) -> dict[int, int]:
-    """Return the places of the newest originals among the received texts, so that pairs are alike and keep their order.
+    """Map indexes of the newest originals to indexes of `received`, by the best order-preserving alignment.
 
     Where the wording does not decide, a guard is taken to drop the oldest messages, and to add its own at the end.
     """

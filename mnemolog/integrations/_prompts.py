@@ -1,7 +1,7 @@
-"""Put a context beside a question, keep it through a run, and find out what a model got of it.
+"""Add a context to a question, keep it stable during a run, and detect which of its items reached the model.
 
-A context is in no framework's history, where an erasure would not reach it. So the next turn's request has the question
-without it, and thinking that a provider has signed for the earlier request must be left out.
+A context is never written to a framework's history, which an erasure cannot reach. So the next turn's request has the
+question without its context, and must omit reasoning that a provider signed for the earlier request.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ class SteadyContext:
     stale_steps: int = 0
 
     def renew(self, fresh: Context, steps: int, hidden_ids: Iterable[str] = ()) -> Context:
-        """Return the context for a call `steps` messages after the question: the last one, while all of it stands.
+        """Return the context for a call `steps` messages after the question.
+
+        The previous context is reused as long as `fresh` still has all of its items.
 
         `hidden_ids` name the messages that the request lacks. A change of these makes earlier steps stale, too.
         """
@@ -49,7 +51,7 @@ class SteadyContext:
 
 
 def add_context(content: Any, context: str, part_type: str) -> Any:
-    """Return a question's text or parts with a context in front. Strict chat templates refuse a message of its own."""
+    """Prepend a context to a question's text or parts. Strict chat templates would reject a separate message."""
     if isinstance(content, str):
         return f"{context}\n\n{content}"
     return [{"type": part_type, "text": f"{context}\n\n"}, *content]
@@ -94,5 +96,5 @@ def list_texts(content: object) -> list[str]:
 
 
 def _flatten(text: str) -> str:
-    """Return a text as a context's line has it."""
+    """Normalize a text as a context does: escape `<` and collapse whitespace."""
     return " ".join(text.replace("<", "&lt;").split())

@@ -1,4 +1,4 @@
-"""What several adapters do with a memory."""
+"""Helpers shared by the adapters: opening a memory, JSON conversion, batching and lookups."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def open_memory(
 
 
 def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a mapping with times, UUIDs, dataclasses and models as JSON has them. Raises NotJson."""
+    """Convert a mapping's datetimes, UUIDs, dataclasses and models to JSON values. Raises NotJson."""
     try:
         return dict(json.loads(json.dumps(dict(value), default=to_jsonable_python)))
     except (TypeError, ValueError, RecursionError) as error:
@@ -60,7 +60,7 @@ def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def measure_json(value: object) -> int:
-    """Return the bytes of a value in a request."""
+    """Return the size of a value in bytes, encoded as JSON."""
     return len(json.dumps(value, ensure_ascii=False).encode(errors="replace"))
 
 
@@ -97,12 +97,12 @@ def dump_json(value: object) -> str:
 
 
 def repair_text(text: str) -> str:
-    """Replace halves of characters, which a text that was cut may end with, and which cannot be stored."""
+    """Replace lone surrogates, which cannot be stored. A truncated text may end with one."""
     return text.encode(errors="replace").decode()
 
 
 def fit_text(text: str, original: object) -> str:
-    """Return the searchable copy of what is stored beside it: whole if there is room, else its beginning."""
+    """Return the searchable text to store beside `original`, truncated if both together exceed the size limit."""
     fits = len(text) <= CUT_LENGTH or measure_json([text, original]) <= _ITEM_BYTES
     return repair_text(text if fits else text[:CUT_LENGTH] + CUT_MARK)
 
@@ -143,13 +143,16 @@ async def iter_entries(
 
 
 async def remove_entry(memory: AsyncMemory, entry: Entry, *, retire: bool) -> None:
-    """Erase or retire a memory, unless somebody else was faster."""
+    """Erase or retire a memory. Do nothing if it is already gone."""
     with suppress(NotFound):
         await (memory.retire(entry.id) if retire else memory.delete(entry.id))
 
 
 async def map_concurrently(call: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
-    """Return the results in order, with few calls at a time. None is still running when an error is raised."""
+    """Call `call` on the items in concurrent batches, and return the results in order.
+
+    An error is raised only after its whole batch has finished.
+    """
     results = []
     for start in range(0, len(items), CONCURRENCY):
         for result in await asyncio.gather(*map(call, items[start : start + CONCURRENCY]), return_exceptions=True):
@@ -170,7 +173,7 @@ def run_blocking(work: Coroutine[Any, Any, T]) -> T:
 
 @cache
 def _start_loop(_pid: int) -> asyncio.AbstractEventLoop:
-    """One for each process: a fork does not inherit the thread."""
+    """Start a background event loop. It is cached by pid, because a forked process does not inherit the thread."""
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, name="mnemolog-adapters", daemon=True).start()
     return loop

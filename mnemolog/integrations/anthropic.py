@@ -7,7 +7,7 @@
 
 1. A file is a memory, and its path, `/memories/…`, is the key. So other agents find its text, and its history has the
    earlier versions.
-2. If a file has changed since Claude read it, a write is refused, and Claude is told so.
+2. If a file has changed since Claude read it, a write is rejected, and Claude is told so.
 3. A directory exists while it has files. Renaming a file creates a new memory with its own history.
 4. Answers are worded as Anthropic documents them for this tool, because Claude knows these words.
 """
@@ -212,7 +212,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
             raise ToolError(message)
 
     async def _check_directory(self, path: str) -> None:
-        """Raise ToolError if a file has the name of a directory in this path: the files below could not be listed."""
+        """Raise ToolError if a parent directory of `path` is a file, since files below it could not be listed."""
         while (path := posixpath.dirname(path)) != _ROOT:
             if await self._find_file(path) is not None:
                 message = f"{path} is a file, not a directory: take another name"
@@ -277,7 +277,7 @@ class MnemologMemoryTool(BetaAbstractMemoryTool):
 
 
 def _parse_path(raw_path: str) -> str:
-    """Return a path in its shortest form. Raises ToolError if it is not below `/memories`."""
+    """Return the normalized path. Raises ToolError if it is outside `/memories` or contains `..`."""
     path = posixpath.normpath(raw_path) if raw_path else raw_path
     if f"{path}/".startswith(f"{_ROOT}/") and ".." not in raw_path.split("/"):
         return path

@@ -114,11 +114,14 @@ class MnemologMemoryStore(MemoryStore):
             )
             for item, text in await recall_messages(self._memory, query, self._user, self._agent, timezone)
         ]
-        # The two kinds take turns, as their scores cannot be compared.
+        # Interleave the two kinds, as their scores are not comparable.
         return pinned_entries + [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
-        """Store a text. If it exists already, only given metadata is replaced: a correction stays. Raises Invalid."""
+        """Store a text.
+
+        For a duplicate, replace only the metadata, if given, so that a correction survives. Raises Invalid.
+        """
         if not self.writable:
             message = f"{self.name}: this store is not writable"
             raise Invalid(message)
@@ -166,7 +169,7 @@ def _to_memory_entry(entry: Entry) -> MemoryEntry:
 
 
 def _name_tool(store: str) -> str:
-    """Return a name that models accept. If the store's had to be changed, a hash keeps it apart from others."""
+    """Return a tool name that models accept. If the store's name had to be changed, a hash keeps it unique."""
     name = f"delete_from_{store}"
     valid = re.sub(r"[^A-Za-z0-9_-]+", "_", name)[:_MAX_TOOL_NAME]
     return name if valid == name else f"{valid[: _MAX_TOOL_NAME - 7]}_{hashlib.sha256(name.encode()).hexdigest()[:6]}"

@@ -1,4 +1,4 @@
-"""Select the events of a session that count, and describe them as messages."""
+"""Select the events of a session to store, and convert them to messages."""
 
 from __future__ import annotations
 
@@ -40,19 +40,20 @@ def drop_rewound(events: Sequence[Event]) -> list[Event]:
 
 
 def extract_text(content: types.Content | None) -> str:
-    """Return the text of a content, without thoughts and calls of tools."""
+    """Return the text of a content, without reasoning and tool calls."""
     return repair_text("\n".join(part.text for part in _list_parts(content) if part.text and not part.thought))
 
 
 def has_words(event: Event) -> bool:
-    """Tell whether somebody says something in an event."""
+    """Return whether an event has non-blank text."""
     return bool(extract_text(event.content).strip())
 
 
 def describe_event(event: Event, metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the messages of an event as `Conversation.sync` takes them: its results, then its words and calls."""
+    """Convert an event to messages for `Conversation.sync`: its tool results, then its text and tool calls."""
     shared: dict[str, Any] = {"metadata": metadata, "is_new": True}
-    # A message with a time of its own counts as imported, and background learning would pass over a live chat.
+    # A message with an explicit timestamp counts as imported, and background learning would skip it. So only old events
+    # get one.
     if (time := datetime.fromtimestamp(event.timestamp, UTC)) < datetime.now(UTC) - _LIVE_AGE:
         shared["created"] = time.isoformat()
     messages: list[dict[str, Any]] = [
@@ -80,5 +81,5 @@ def _list_parts(content: types.Content | None) -> list[types.Part]:
 
 
 def _is_error(event: Event) -> bool:
-    """An answer that was cut off at the model's limit has an error's code, too."""
+    """Return whether an event is an error. A truncated answer is not, although it has an error code."""
     return bool(event.error_code) and event.error_code != types.FinishReason.MAX_TOKENS

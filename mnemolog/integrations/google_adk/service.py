@@ -62,7 +62,7 @@ class MnemologMemoryService(BaseMemoryService):
         self._has_warned = False
 
     async def add_session_to_memory(self, session: Session) -> None:
-        """Store the new events of a session. Of rewound ones, withdraw the messages and erase the memories."""
+        """Store a session's new events. For rewound events, withdraw their messages and erase their memories."""
         live_events = drop_rewound(session.events)
         live_ids = {event.id for event in live_events}
         rewound = [event for event in session.events if event.id not in live_ids]
@@ -87,7 +87,7 @@ class MnemologMemoryService(BaseMemoryService):
         session_id: str | None = None,
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        """Store events, each once."""
+        """Store events. Events that are already stored are skipped."""
         metadata = to_json_values(custom_metadata or {})
         writer = SessionWriter(self._memory, user_id, self._agent or app_name, session_id)
         if self._as_conversations:
@@ -103,7 +103,7 @@ class MnemologMemoryService(BaseMemoryService):
         memories: Sequence[MemoryEntry],
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        """Store memories. An `id` names one of this person to replace, or becomes the key of a new one."""
+        """Store memories. An `id` selects a memory of this person to replace, or else becomes the new memory's key."""
         agent = self._agent or app_name
         for entry in memories:
             existing = await self._find(user_id, agent, entry.id)
@@ -125,7 +125,7 @@ class MnemologMemoryService(BaseMemoryService):
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
-        """Return the pinned memories, then the best others. A search for nothing finds nothing: a model may ask."""
+        """Return the pinned memories, then the best matches. A blank query, which a model may send, finds nothing."""
         if not query.strip():
             return SearchMemoryResponse()
         agent = self._agent or app_name
@@ -176,7 +176,7 @@ def _drop_empty(**fields: str | None) -> dict[str, str]:
 
 
 def _parse_past_time(timestamp: str | None) -> str | None:
-    """Return a time that a memory can have been created at, or None: ADK allows any text."""
+    """Return the ISO timestamp if it lies between 1970 and now, or else None. ADK allows any text here."""
     with suppress(ValueError, OverflowError):
         time = datetime.fromisoformat(timestamp or "")
         time = time if time.tzinfo else time.replace(tzinfo=UTC)

@@ -49,7 +49,7 @@ class SessionWriter:
         return sum(held.state == "gone" for held in states)
 
     async def store_memories(self, events: Sequence[Event], metadata: Mapping[str, Any]) -> None:
-        """Store the texts of events as memories. That goes in order, so that a failure leaves no gap."""
+        """Store the events' texts as memories, one after another, so that a failure leaves no gap."""
         earlier, new = await self._split_unknown(events)
         for event in new:
             await self._add_memory(event, metadata)
@@ -60,7 +60,7 @@ class SessionWriter:
         return f"{self._session_id}/{event.id}"
 
     async def _split_unknown(self, events: Sequence[Event]) -> tuple[list[Event], list[Event]]:
-        """Return the events with words that have no receipt: those that were stored all the same, and the new ones.
+        """Split the text events that have no receipt into those already stored and new ones.
 
         Releases up to 0.3.0 kept no receipts. An event before the last one that has a memory was stored, too.
         """
@@ -85,7 +85,7 @@ class SessionWriter:
         return states
 
     async def _add_memory(self, event: Event, metadata: Mapping[str, Any]) -> None:
-        """Store an event's text. For a day, the request's key also keeps it out after its person has been erased."""
+        """Store an event's text. For a day, the idempotency key also blocks it after its person has been erased."""
         key = self.make_key(event)
         idempotency_key = uuid.uuid5(uuid.NAMESPACE_URL, f"google-adk\n{self._user}\n{self._agent}\n{key}")
         fields = {"author": event.author, "role": event.content.role if event.content else None}
@@ -108,5 +108,5 @@ class SessionWriter:
 
 
 def _make_stub(event: Event) -> dict[str, Any]:
-    """Return a message that is compared by its ref alone. As a question, it does not share the fate of another."""
+    """Return a stub that is matched by ref alone. Its role is `user`, so its state depends on no other message."""
     return {"role": "user", "text": "[message]", "ref": make_ref(event.id), "is_new": True}

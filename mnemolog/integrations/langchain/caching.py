@@ -1,7 +1,7 @@
 """Keep Anthropic's prompt cache working.
 
-That cache is written only at a mark, and the setting `cache_control` marks the last message. No later request repeats
-a question together with its context, so the message before the question needs a mark, too.
+The cache is written only at a mark (a cache breakpoint), and the setting `cache_control` marks the last message. No
+later request repeats a question together with its context, so the message before the question needs a mark, too.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def choose_mark(settings: Mapping[str, Any], other_marks: int) -> Any:
 
 
 def mark_last_text(messages: Sequence[AnyMessage], mark: Any) -> list[AnyMessage]:
-    """Return the messages with a mark on their last text block. Anthropic refuses one on thinking or an empty text."""
+    """Return the messages with a mark on the last text block. Anthropic rejects marks on reasoning or empty text."""
     marked = list(messages)
     for place, message in reversed([*enumerate(messages)]):
         content = [message.content] if isinstance(message.content, str) else message.content

@@ -1,4 +1,4 @@
-"""A thread's messages as the memory takes them, and the thread without the messages that were undone or erased."""
+"""Convert a thread's messages for storage, and mask those that were undone or erased."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def list_last_steps(chat: Sequence[BaseMessage]) -> list[BaseMessage]:
 
 
 def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
-    """Return a message as `Conversation.sync` compares it."""
+    """Convert a message to the form that `Conversation.sync` compares."""
     entry = _describe(message)
     if not is_spoken(message):
         entry["text"] = entry["text"][:_COMPARED_STEP_CHARACTERS]
@@ -44,7 +44,7 @@ def describe_held(message: BaseMessage, *, is_new: bool) -> dict[str, Any]:
 
 
 def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]) -> list[dict[str, Any]]:
-    """Return the steps to store, as the last steps of the `received` messages have them."""
+    """Return the steps to store, each in the version found among the last steps of `received`."""
     versions = {_get_step_key(step): step for step in list_last_steps(received)}
     entries = []
     for step in steps:
@@ -60,7 +60,7 @@ def describe_steps(steps: Sequence[BaseMessage], received: Sequence[BaseMessage]
 def hide_gone(
     messages: Sequence[AnyMessage], chat: Sequence[BaseMessage], gone_ids: Container[str]
 ) -> list[AnyMessage]:
-    """Return the messages that middleware has made of a chat, with a placeholder for each that is gone."""
+    """Return `messages`, which middleware derived from `chat`, with a placeholder for each one that is gone."""
     gone = {place: message for place, message in enumerate(chat) if message.id in gone_ids}
     chat_ids = {message.id for message in chat}
     places = {place for place, message in enumerate(messages) if message.id in gone_ids}
@@ -73,7 +73,7 @@ def hide_gone(
 
 
 def _hide(message: AnyMessage) -> AnyMessage:
-    """Keep a message's role and the ids of its calls, because APIs refuse a call or a result that stands alone."""
+    """Return a placeholder with the same role and tool call ids, because APIs reject an unpaired call or result."""
     if isinstance(message, ToolMessage):
         return ToolMessage(_HIDDEN, id=message.id, tool_call_id=message.tool_call_id, name=message.name)
     if isinstance(message, AIMessage):
@@ -93,5 +93,5 @@ def _describe(message: BaseMessage) -> dict[str, Any]:
 
 
 def _get_step_key(step: BaseMessage) -> str | None:
-    """Return what a step keeps if middleware rebuilds it. The one reply among the last steps needs no key."""
+    """Return a key that survives when middleware rebuilds a step. The last steps have one reply, which needs none."""
     return step.tool_call_id if isinstance(step, ToolMessage) else None

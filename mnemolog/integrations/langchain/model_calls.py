@@ -1,4 +1,4 @@
-"""See what a model really gets, after all middleware that stands later in the list has changed the request."""
+"""Observe the request that a model actually receives, after all later middleware has changed it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mnemolog.integrations.langchain.caching import choose_mark, count_marks
 from mnemolog.integrations.langchain.prompts import Prompt
 
 _HANDLER_NAME = "_execute_model"
-"""How the names of the innermost handlers of `create_agent` begin. They are private."""
+"""The name prefix of the innermost handlers of `create_agent`. They are private to LangChain."""
 _observer: ContextVar[BaseCallbackHandler | None] = ContextVar("mnemolog_model_calls", default=None)
 register_configure_hook(_observer, inheritable=True)
 _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", default=None)
@@ -31,12 +31,12 @@ _agent_chain: ContextVar[UUID | None] = ContextVar("mnemolog_agent_chain", defau
 
 
 class ModelCalls(BaseCallbackHandler):
-    """The calls of models within one step of an agent. A guard may ask a model of its own, and then refuse the step."""
+    """Records the model calls within one agent step. A guard may call its own model, and then reject the step."""
 
     run_inline = True
 
     def __init__(self, prompt: Prompt, store: Callable[[list[BaseMessage]], Coroutine[Any, Any, None]]) -> None:
-        """`store` runs before the agent's model answers, so that an erasure meanwhile finds the question."""
+        """`store` runs before the agent's model answers, so that a concurrent erasure finds the question."""
         self._prompt = prompt
         self._store = store
         self._is_agents: dict[UUID | None, bool] = {}
@@ -48,7 +48,7 @@ class ModelCalls(BaseCallbackHandler):
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Have the calls within the block reported."""
+        """Receive LangChain's callbacks for the calls within the block."""
         token = _observer.set(self)
         try:
             yield
@@ -56,16 +56,19 @@ class ModelCalls(BaseCallbackHandler):
             _observer.reset(token)
 
     def on_chain_start(self, *_arguments: Any, **details: Any) -> None:
-        """Note whose a chain is. It may be a model with fallbacks, or an agent that a guard asks."""
+        """Record whether the agent started a chain.
+
+        It may be a model with fallbacks, or an agent that a guard calls.
+        """
         if self._note_caller(details) and _agent_chain.get() not in self._is_agents:
             _agent_chain.set(details["run_id"])
 
     def on_chain_end(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
-        """Keep later calls from counting as the chain's."""
+        """Stop attributing calls to the chain."""
         self._has_agents_reply |= self._is_agents.pop(run_id, False)
 
     def on_chain_error(self, *_arguments: Any, run_id: UUID, **_details: Any) -> None:
-        """Keep later calls from counting as the chain's."""
+        """Stop attributing calls to the chain."""
         self._is_agents.pop(run_id, None)
 
     def on_chat_model_start(
@@ -74,12 +77,12 @@ class ModelCalls(BaseCallbackHandler):
         messages: list[list[BaseMessage]],
         **details: Any,
     ) -> Any:
-        """Note a request."""
+        """Record a request, and store its messages if it is the agent's own."""
         if self._note_request(messages[0], details):
             run_blocking(self._try_storing(messages[0]))
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **_details: Any) -> None:
-        """Note its reply."""
+        """Record the reply to a request."""
         generation = next((generation for choices in response.generations for generation in choices), None)
         if run_id in self._requests and isinstance(generation, ChatGeneration):
             self._answered.append((self._requests[run_id], self._is_agents[run_id], generation.message))
@@ -97,14 +100,14 @@ class ModelCalls(BaseCallbackHandler):
         return requests[-1] if requests else None
 
     def has_missed_call(self, response: ModelResponse[Any]) -> bool:
-        """Tell whether a response without a known request may still be a model's answer, and no guard's refusal."""
+        """Return whether a response with no recorded request may be a model's answer rather than a guard's refusal."""
         reply_ids = {reply.id for _, _, reply in self._answered}
         return self._has_agents_reply or any(
             message.id in reply_ids or message.response_metadata for message in response.result
         )
 
     def _note_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
-        """Keep a request, and tell whether it is the agent's own."""
+        """Record a request, and return whether it is the agent's own."""
         self._requests[details["run_id"]] = messages
         is_agents = self._note_caller(details)
         if is_agents or not can_see_caller():
@@ -113,13 +116,16 @@ class ModelCalls(BaseCallbackHandler):
         return is_agents
 
     def _note_caller(self, details: dict[str, Any]) -> bool:
-        """Tell whether a call that starts is the agent's own. One within a chain belongs to whoever began that."""
+        """Record and return whether a starting call is the agent's own.
+
+        A call in a chain inherits the chain's owner.
+        """
         is_agents = self._is_agents.get(details.get("parent_run_id"), self._is_agents.get(_agent_chain.get()))
         self._is_agents[details["run_id"]] = _is_called_by_agent() if is_agents is None else is_agents
         return self._is_agents[details["run_id"]]
 
     async def _try_storing(self, messages: list[BaseMessage]) -> None:
-        with suppress(MnemologError):  # It is tried again after the call, where it cannot pass for the model's error.
+        with suppress(MnemologError):  # Retried after the call, where a failure cannot be mistaken for the model's.
             await self._store(messages)
 
 
@@ -132,13 +138,13 @@ class AsyncModelCalls(ModelCalls):
         messages: list[list[BaseMessage]],
         **details: Any,
     ) -> None:
-        """Note a request."""
+        """Record a request, and store its messages if it is the agent's own."""
         if self._note_request(messages[0], details):
             await self._try_storing(messages[0])
 
 
 def can_see_caller() -> bool:
-    """Tell whether this release of LangChain still has the handler by which the agent's own call is known."""
+    """Return whether this LangChain release still has the handler that identifies the agent's own call."""
     constants = inspect.unwrap(create_agent).__code__.co_consts
     return any(isinstance(code, CodeType) and code.co_name.startswith(_HANDLER_NAME) for code in constants)
 

@@ -44,7 +44,7 @@ class OpenTurn(TypedDict):
 
 
 class TurnWriter:
-    """Stores what one model call adds to a turn, or the turn's end."""
+    """Stores the messages that one model call adds to a turn, and the turn's final answer."""
 
     def __init__(self, memory: AsyncMemory, agent: str, turn: OpenTurn, run: Run) -> None:
         self.turn = turn
@@ -99,7 +99,7 @@ class TurnWriter:
         return len(ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
 
     async def store_request(self, prompt: Prompt, messages: Sequence[BaseMessage]) -> None:
-        """Store the run's questions or its last steps as the model's request has them, unless that is done."""
+        """Store the run's questions and last steps that are not stored yet, as they appear in the model's request."""
         if self.turn.get("must_store_question"):
             for message_id, sent in self._list_questions(prompt):
                 if message_id not in self.gone_ids and (content := prompt.extract_content(sent, messages)):
@@ -142,12 +142,12 @@ class TurnWriter:
         return questions + last
 
     async def _store_question(self, message_id: str, content: str | list[Any]) -> None:
-        """Store a question, unless a repeated or forked run has stored it already."""
+        """Store a question, unless a retried or forked run has already stored it."""
         metadata = {REF: make_ref(message_id)} if message_id else {}
         question = prepare_message({"role": "user", "content": content, "metadata": metadata})
         stored_id = self._stored_ids.get(message_id)
         added: Sequence[Message] = ()
-        with suppress(NotFound):  # The run is repeated, and its question has been erased.
+        with suppress(NotFound):  # The run is a retry, and its question has been erased.
             stored = await self._memory.get_message(stored_id) if stored_id else None
             if stored and stored.text.split() == question["text"].split():
                 added = [stored]
@@ -163,7 +163,7 @@ class TurnWriter:
         self.turn["question"] = added[0].id if added else None
 
     async def _store_replies(self, replies: list[dict[str, Any]], texts: Mapping[str, str | None]) -> None:
-        """Store replies under the turn's question. Each is withdrawn if it repeats one of the texts that is gone."""
+        """Store replies under the turn's question. A reply is withdrawn if it echoes a text that is now gone."""
         if not (question := self.turn["question"]):
             return
         given = {"given": self.turn["given"]}
@@ -177,7 +177,7 @@ class TurnWriter:
                 )
 
     def _list_given_texts(self) -> dict[str, str | None]:
-        """The state keeps no texts, so those from before an interrupt are None."""
+        """Return the given items' texts by id. The state has no texts, so those from before an interrupt are None."""
         return {source["id"]: self.run.texts.get(source["id"]) for source in self.turn["given"]}
 
     def _make_key(self, *parts: object) -> str:

@@ -1,4 +1,7 @@
-"""LangGraph's filters. They differ from our conditions in lists and types, so those only narrow what is compared."""
+"""Evaluate LangGraph's filters.
+
+They treat lists and types differently from our conditions, which therefore only prefilter.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from mnemolog.client import Invalid
 _ORDERS = {"$gt": operator.gt, "$gte": operator.ge, "$lt": operator.lt, "$lte": operator.le}
 _OPERATORS = ("$eq", "$ne", "$in", *_ORDERS)
 _MAX_CONDITIONS, _MAX_OPTIONS, _MAX_TEXT = 10, 20, 100
-"""Conditions travel in a URL. What is larger is only compared here."""
+"""Conditions are sent in a URL. Larger filters are evaluated only on the client."""
 
 
 def matches_filter(found: Any, wanted: Any) -> bool:

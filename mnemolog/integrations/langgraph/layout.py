@@ -1,4 +1,4 @@
-"""Under which user and key an item is stored.
+"""Map an item's namespace and key to a memory's user and key.
 
 For the key "diet" in `("memories", "ann")`:
 
@@ -20,7 +20,7 @@ _PERSONAL = "langgraph:"
 
 
 class Layout:
-    """Knows which namespaces belong to a person, by patterns for their beginnings. The first that matches counts."""
+    """Maps namespaces to people by prefix patterns. The first matching pattern wins."""
 
     def __init__(self, user_from: Sequence[str] | Sequence[Sequence[str]]) -> None:
         """Takes one pattern or several. Raises Invalid."""
@@ -39,7 +39,7 @@ class Layout:
         return None
 
     def find_people(self, prefix: Namespace) -> list[str] | None:
-        """Return who can have personal items below a prefix; None if anybody can."""
+        """Return the people who can have personal items below a prefix; None if anybody can."""
         patterns = self._match_patterns(prefix)
         if any(pattern.index(_USER) >= len(prefix) for pattern in patterns):
             return None
@@ -63,7 +63,7 @@ def make_personal_key(namespace: Namespace, key: str) -> str:
 
 
 def locate_entry(entry: Entry) -> tuple[Namespace, str]:
-    """Return the namespace and key of the item that a memory is."""
+    """Return the namespace and key of the item that a memory stores."""
     head, dots, key = (entry.key or "").partition("..")
     if dots and head.startswith(_PERSONAL):
         return tuple(head.removeprefix(_PERSONAL).split(".")), key
@@ -71,5 +71,5 @@ def locate_entry(entry: Entry) -> tuple[Namespace, str]:
 
 
 def list_prefixes(namespace: Namespace) -> list[str]:
-    """Return all beginnings of a namespace. A personal item has them in its metadata, for searches below a prefix."""
+    """Return all prefixes of a namespace. A personal item has them in its metadata, for prefix searches."""
     return [".".join(namespace[:length]) for length in range(len(namespace) + 1)]

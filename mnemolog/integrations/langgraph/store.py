@@ -44,7 +44,7 @@ _PREFIXES = "namespace_prefixes"
 
 
 class _Source(NamedTuple):
-    """A user's personal items below a prefix, or without one the plain items."""
+    """A user's personal items below `prefix`, or the user's plain items if `prefix` is None."""
 
     user: str
     prefix: str | None = None
@@ -70,7 +70,7 @@ class MnemologStore(BaseStore):
         mode: Literal["meaning", "words", "both"] = "meaning",
         retire: bool = False,
     ) -> None:
-        """`user_from` is the beginning of a person's namespaces, such as `("memories", "{user}")`, or a list of such.
+        """`user_from` is the prefix of a person's namespaces, such as `("memories", "{user}")`, or a list of prefixes.
 
         `fields` are the fields of a value that can be searched; by default all. `mode` is that of `Memory.search`; only
         the scores of "meaning" are comparable between people. With `retire`, deleted items can be restored.
@@ -101,7 +101,7 @@ class MnemologStore(BaseStore):
         return results
 
     def migrate(self) -> int:
-        """Move items that were stored without `user_from` to their person; return how many. It can be repeated.
+        """Move items that were stored without `user_from` to their person, and return their count. Idempotent.
 
         Values and times of creation move; earlier versions are erased. Stop the writers that lack `user_from` first.
         """
@@ -113,7 +113,7 @@ class MnemologStore(BaseStore):
         for user in await self._list_users(""):
             if self._layout.find_person(tuple(user.split("."))) is not None:
                 entries = iter_entries(self._memory, user, self._agent, _Source(user).where)
-                # What others wrote stays: "ann.lee" may be a person, not a namespace of "ann".
+                # Other writers' memories stay: "ann.lee" may be a person, not a namespace of "ann".
                 moved_count += len(
                     await map_concurrently(self._move, [entry async for entry in entries if has_value(entry)])
                 )
@@ -152,7 +152,7 @@ class MnemologStore(BaseStore):
             plain = await self._find_plain(namespace, op.key)
             await self._put_personal(namespace, op.key, text, metadata, plain)
             return
-        with suppress(NotFound):  # somebody else has deleted it at the same moment
+        with suppress(NotFound):  # a concurrent writer has deleted it
             if entry := await self._find_keyless(namespace, op.key):
                 await self._memory.update(entry.id, text=text, metadata=metadata)
             else:
@@ -203,7 +203,7 @@ class MnemologStore(BaseStore):
         return keyed or await self._find_keyless(namespace, key)
 
     async def _find_keyless(self, namespace: Namespace, key: str) -> Entry | None:
-        """Return the memory whose id stands for the key that it lacks, unless another has that key."""
+        """Return the keyless memory whose id is `key`, unless another memory has that key."""
         owner = self._memory, ".".join(namespace), self._agent
         entry = await find_by_id(*owner, key)
         return entry if entry and entry.key is None and not await find_by_key(*owner, key) else None

@@ -1,6 +1,6 @@
-"""A value as a memory: itself in the metadata, and a text for searches and people.
+"""Encode a value as a memory: the value goes into the metadata, with a text for search and display.
 
-A digest tells whether somebody has corrected the text. The correction then goes back to the fields that it came from.
+A digest detects whether somebody has corrected the text. A correction is applied to the fields that the text came from.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mnemolog.integrations._shared import CUT_LENGTH, CUT_MARK, fit_text
 
 Value = dict[str, Any]
 TEXT_FIELDS = ("text", "content", "memory")
-"""Where values usually have their sentence."""
+"""The fields that usually hold a value's main text."""
 
 
 def encode_value(value: Value, fields: Sequence[str], *, hidden: bool) -> tuple[str, dict[str, Any]]:
@@ -39,7 +39,7 @@ def has_value(entry: Entry) -> bool:
 
 
 async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequence[str]) -> Value:
-    """Return the value that a memory has now."""
+    """Return a memory's value, with any later correction of its text applied."""
     if not has_value(entry):
         return {"text": entry.text}
     value: Value = entry.metadata["value"]
@@ -52,7 +52,7 @@ async def decode_value(memory: AsyncMemory, entry: Entry, default_fields: Sequen
 
 
 async def _was_corrected(memory: AsyncMemory, entry: Entry) -> bool:
-    """Earlier releases stored no digest, so ask the history whether the last write changed only the text."""
+    """Return whether the last write changed only the text. This is for earlier releases, which stored no digest."""
     if entry.text != json.dumps(entry.metadata["value"], ensure_ascii=False):  # as stored without an index
         with suppress(NotFound):
             return [change["field"] for change in (await memory.history(entry.id))[-1].changes] == ["text"]

@@ -7,7 +7,7 @@
     result = await Runner.run(agent, "Where is my order?", session=session, run_config=session.recall())
 
 1. An item is returned exactly as it was given, including unknown fields.
-2. The items of one call are stored once, even if a response was lost. If some are refused, the others are taken back.
+2. The items of one call are stored once, even if a response was lost. If some are rejected, all are rolled back.
 3. A session is a normal conversation: `Memory.conversation` shows its texts, and `Memory.forget` erases it.
 4. Withdrawn items are left out, and so are those whose call, result or answer is gone.
    An answer is withdrawn if it repeats what was undone or erased during its run.

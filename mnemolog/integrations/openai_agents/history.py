@@ -1,6 +1,6 @@
-"""The items of a session that can still be sent, after an undo or an erasure has taken others.
+"""Select the items of a session that are still valid input after an undo or an erasure has removed others.
 
-OpenAI's API refuses a call without its result, a result without its call, reasoning without the item that followed it,
+OpenAI's API rejects a call without its result, a result without its call, reasoning without the item that followed it,
 and the id of an item without the reasoning before it. An erased message leaves a gap in the messages' numbers.
 """
 
@@ -23,8 +23,8 @@ class StoredItem(NamedTuple):
 def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[StoredItem]:
     """Return the items in the order of adding, without withdrawn ones and those that have lost their partner.
 
-    An erasure can look like `pop_item`, after which a program expects its other items back. So its own calls, and the
-    last reasoning, are left out only `for_model`.
+    An erasure can look like `pop_item`, after which a program expects its other items back. So unpaired tool calls that
+    the program added itself, and trailing reasoning, are left out only with `for_model`.
     """
     # Under a legal hold, 0.3.0 kept a question beside the copy that replaced it.
     replaced_ids = {str(message.metadata.get("replaces")) for message in messages}

@@ -15,7 +15,7 @@ from mnemolog.integrations.openai_agents.items import describe_item, is_question
 
 
 def find_question(items: list[Any]) -> int | None:
-    """Return the place of the person's last item."""
+    """Return the index of the person's last item, or None."""
     return next((place for place in reversed(range(len(items))) if is_question(items[place])), None)
 
 
@@ -43,7 +43,7 @@ def list_request_texts(request: ModelInputData) -> list[str]:
 
 
 def match_rewritten(questions: list[str], sent: list[str], received: list[str], context: Context) -> dict[str, str]:
-    """Return what a filter has made of each question that it changed; "" if it has left nothing in its place.
+    """Map each question that a filter changed to its new text, or to "" if the filter removed it.
 
     `sent` has the questions as the filter got them, with the context, and `received` as it returned them.
     """
@@ -61,7 +61,10 @@ def match_rewritten(questions: list[str], sent: list[str], received: list[str], 
 
 
 def _is_signed_thinking(item: Any) -> bool:
-    """OpenAI's own reasoning is not bound to a request, and its API refuses an answer without it."""
+    """Return whether an item is reasoning that another provider has signed.
+
+    OpenAI's own reasoning is not bound to a request, and its API rejects an answer without it.
+    """
     if not isinstance(item, dict) or item.get("type") != "reasoning":
         return False
     if (item.get("provider_data") or {}).get("thinking_blocks"):
