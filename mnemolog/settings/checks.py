@@ -87,7 +87,7 @@ def _check_values(settings: Settings) -> Iterator[str]:
             yield f"{variable(name)} must be {minimum} or more, not {number}"
     if not 0 <= settings.command_hours <= _YEAR_HOURS:
         yield f"MNEMOLOG_COMMAND_HOURS must be 0 to {_YEAR_HOURS}, not {settings.command_hours}"
-    # Unlike `<= 0`, this also refuses NaN.
+    # Unlike `<= 0`, this also rejects NaN.
     if not settings.audit_every > 0:
         yield f"MNEMOLOG_AUDIT_EVERY must be more than 0 seconds, not {settings.audit_every}"
     try:

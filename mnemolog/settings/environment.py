@@ -1,4 +1,4 @@
-"""What a client reads from its environment: a server's address and token, or the settings for a folder."""
+"""Read a client's environment: a server's address and token, or the settings for a folder."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def read_server_variables() -> ServerAddress:
 
 
 def read_program_settings(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings that a program names for a folder, by its arguments or else by variables.
+    """Return the folder settings that a program sets, by its arguments or else by environment variables.
 
     A variable that has no effect is reported in the log, because it may be meant for a server with the same
     environment. Raises BadConfiguration for such an argument, and for a value that cannot be used.

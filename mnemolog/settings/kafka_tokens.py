@@ -24,7 +24,7 @@ FetchToken = Callable[[], tuple[str, float]]
 
 
 class TokenCache:
-    """One token for all connections of a process. If its renewal fails, it is used for as long as it is valid."""
+    """Caches one token for all connections of a process. If renewal fails, the old token is used until it expires."""
 
     def __init__(self, fetch: FetchToken, clock: Callable[[], float] = time.monotonic) -> None:
         """`clock` returns seconds."""
@@ -59,7 +59,7 @@ def create_async_provider(settings: Settings) -> Any:
         async def token(self) -> str:
             try:
                 return await asyncio.to_thread(_get_cache(settings).get_token)
-            except Unavailable as error:  # The client logs this error, and tries again.
+            except Unavailable as error:  # The Kafka client logs this error and retries.
                 raise KafkaConnectionError(str(error)) from None
 
         def extensions(self) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 1. The sources are defaults, a TOML file, `MNEMOLOG_*` variables and options. Later ones override earlier ones.
 2. A secret may be read from a file: `MNEMOLOG_TOKEN_KEY_FILE` names the file.
-3. Unknown, invalid or contradictory settings are refused, with the name under which they were given.
+3. Unknown, invalid or contradictory settings are rejected, with the name under which they were given.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
 
 
 class NamedSettings(dict[str, Any]):
-    """The values of the settings that some source names, and in `sources` how each was named."""
+    """The explicitly set settings. `sources` has the variable, option or file entry that set each."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,12 +40,12 @@ def load(options: Mapping[str, Any], file: Path | None = None) -> Settings:
 
 
 def read_named(options: Mapping[str, Any], file: Path | None = None) -> NamedSettings:
-    """Return what a command's file, variables and options name. Raises BadConfiguration."""
+    """Return the settings that a command's file, variables and options set. Raises BadConfiguration."""
     return _merge(_from_file(file), _from_environment(), _from_options(options))
 
 
 def read_arguments(arguments: Mapping[str, Any], usable: Collection[str]) -> NamedSettings:
-    """Return what a program names in its code. Raises BadConfiguration, also for a setting that is not `usable`."""
+    """Return the settings that a program passes in code. Raises BadConfiguration, also for one that is not `usable`."""
     named_settings = _merge(
         [(name, _normalize_name(name), value) for name, value in arguments.items() if value is not None]
     )
@@ -143,7 +143,7 @@ def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
 
 
 def _guess_mistake(text: str, error: str) -> str:
-    """Return the usual mistake in such a line of TOML, without quoting it, because it may contain a secret."""
+    """Return a hint for the TOML line that failed to parse. The line is not quoted, as it may contain a secret."""
     place = re.search(r"at line (\d+)", error)
     if place is None:
         return ""
@@ -222,7 +222,7 @@ def _require_type(raw: Any, *kinds: type) -> Any:
 
 
 def kind(default: object) -> str:
-    """Return in words what a setting with this default must be."""
+    """Describe the type of a setting with this default, for an error message."""
     kinds: dict[type, str] = {
         bool: "true or false",
         int: "a whole number",

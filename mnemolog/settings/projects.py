@@ -1,6 +1,6 @@
-"""Which project a folder belongs to, and whether its person has switched the memory off there.
+"""Identify a folder's project, and store whether the person has switched memory off there.
 
-The hooks of coding agents and the import of their transcripts both go by this.
+The hooks of coding agents and the import of their transcripts both use this module.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ _NAME_CHARACTERS = 60
 def find_work_tree(folder: Path) -> Path:
     """Return the top of the Git work tree in which a folder is, or else the folder.
 
-    A repository of the home folder keeps its owner's settings. It does not make one project of all that is below it.
+    A repository in the home folder itself is ignored: it holds dotfiles, and does not make everything below it one
+    project.
     """
     folder = Path(os.path.realpath(folder))
     home = Path(os.path.realpath(os.path.expanduser("~")))  # noqa: PTH111 -- it does not raise without a home
@@ -32,7 +33,7 @@ def find_work_tree(folder: Path) -> Path:
 
 
 def find_project(folder: Path) -> Path:
-    """Return what all work trees of a folder's project share: the main one, or the bare repository."""
+    """Return the folder that all work trees of a project share: the main work tree, or the bare repository."""
     root = find_work_tree(folder)
     try:
         git_folder = root / os.fsdecode((root / ".git").read_bytes()).removeprefix("gitdir:").strip()

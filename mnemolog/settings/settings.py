@@ -1,6 +1,6 @@
 """All settings, with their defaults and meanings. They are read once, when a process starts.
 
-`loading` reads them, `checks` refuses invalid ones, `reference` describes them.
+`loading` reads them, `checks` rejects invalid ones, `reference` describes them.
 """
 
 from __future__ import annotations
@@ -266,7 +266,7 @@ class Settings:
         return f"{self.embed_url.rstrip('/')} {form}"
 
     def tag_extract_url(self) -> str:
-        """Return what stands for the language model's endpoint in the log; empty if there is none.
+        """Return a hash that identifies the language model's endpoint in the log; empty if there is none.
 
         A URL's user and query are left out, because they may contain a key.
         """
@@ -298,8 +298,8 @@ def _read_descriptions() -> dict[str, str]:
 MEANINGS = _read_descriptions()
 """The meaning of each setting, for the documentation and `mnemolog config show`."""
 OF_FOLDER = frozenset({"never", "command_days", "grace_days", "retention_at", "retention_zone", "retention_rate"})
-"""Settings that a data folder keeps: they hold for whoever opens it."""
+"""Settings that are persisted in a data folder, and apply to every program that opens it."""
 OF_PROGRAM = frozenset(name for name in MEANINGS if name.startswith(("extract_", "learn_", "usage")))
-"""Settings that apply to the calls of the program that names them, whoever holds the folder."""
+"""Settings that apply to the calls of the program that sets them, whichever process holds the folder."""
 OF_EMBEDDING = frozenset(name for name in MEANINGS if name.startswith(("model", "embed")))
 """Settings of the embedding model, which all programs on a folder share."""

@@ -1,4 +1,4 @@
-"""Where a user's settings and state are. Every hook needs both, so on Linux it is spared the import of platformdirs."""
+"""Locate a user's config and state folders. Every hook needs both, so on Linux this avoids importing platformdirs."""
 
 from __future__ import annotations
 
