@@ -1,6 +1,6 @@
 """Record metrics, traces and log lines about a process's work.
 
-Each process has one `Instrumentation`. The core does not know it, but calls the hooks that it is given.
+Each process has one `Instrumentation`. The core does not import it, and only calls the hooks that it is given.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ class MeasuredRequest:
 
 
 class WatchedSearch:
-    """The port `Search`, with measurement of its time."""
+    """A wrapper of the port `Search` that measures latency."""
 
     def __init__(self, search: ScopedSearch, metrics: Metrics) -> None:
         """`search` does the searching."""
@@ -145,7 +145,7 @@ class WatchedSearch:
             return await self._search.search(scope, query, threshold, top)
 
     async def find(self, scope: Scope, question: SearchQuestion) -> SearchAnswer:
-        """Answer a question, and measure the time."""
+        """Run a search request, and measure the time."""
         with self._time_search():
             return await self._search.find(scope, question)
 

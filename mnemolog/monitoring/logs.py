@@ -47,7 +47,7 @@ def configure(level: str, form: str) -> None:
 
 
 def _is_worth_logging(record: logging.LogRecord) -> bool:
-    """Leave out kafka-python's message about each attempt: the publisher's error contains the reason.
+    """Filter out kafka-python's message about each retry: the publisher's error contains the reason.
 
     The level of its loggers is unchanged, because the publisher reads the reason from them.
     """
@@ -55,13 +55,13 @@ def _is_worth_logging(record: logging.LogRecord) -> bool:
 
 
 class _RepeatFilter(logging.Filter):
-    """Leave out warnings that were written a moment ago: aiokafka logs hundreds a second while Kafka is away.
+    """Suppresses warnings already logged in the last ten seconds: aiokafka logs hundreds a second while Kafka is down.
 
     Lines about requests and lines with a traceback are always written.
     """
 
     def __init__(self) -> None:
-        """Nothing has been written yet."""
+        """Start with no recorded warnings."""
         super().__init__()
         self._written: dict[str, float] = {}
         self._lock = threading.Lock()
@@ -83,7 +83,7 @@ class _RepeatFilter(logging.Filter):
 
 
 def _is_not_printed(record: logging.LogRecord) -> bool:
-    """Leave out what is already printed on the same terminal, such as that the server has started."""
+    """Filter out messages that are already printed on the same terminal, such as the server's start."""
     return record.levelno > logging.INFO or not (record.name.startswith("uvicorn.") or hasattr(record, "printed"))
 
 
@@ -99,7 +99,7 @@ def bind_trace_id(*, trace: str) -> Iterator[None]:
 
 
 class Text(logging.Formatter):
-    """A line for people. An error's message is only shown if that is allowed."""
+    """A human-readable formatter. An error's message is shown only if it cannot contain a caller's text."""
 
     def formatException(self, ei: _ExcInfo) -> str:  # noqa: N802 -- logging's name
         """Return the traceback and type of an error."""
@@ -128,7 +128,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def _format_error(error: BaseException | None) -> tuple[str, list[str], str]:
-    """Return an error's type, its places, and its message if that may be shown."""
+    """Return an error's type, its stack frames, and its message if that cannot contain a caller's text."""
     if error is None:
         return "", [], ""
     places = [f"{frame.filename}:{frame.lineno} in {frame.name}" for frame in traceback.extract_tb(error.__traceback__)]

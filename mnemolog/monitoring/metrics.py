@@ -189,7 +189,7 @@ class Metrics:
         latency.observe(seconds)
 
     def _get_route_metrics(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
-        """Return the metrics of a route. Looking them up by their labels each time would take longer than counting."""
+        """Return a route's metrics from a cache, because a lookup by labels costs more than the counting."""
         route_metrics = self._routes.get((method, route, status))
         if route_metrics is None:
             route_metrics = self.requests.labels(method, route, str(status)), self.latency.labels(method, route)
@@ -200,7 +200,7 @@ class Metrics:
         """Count the results of a batch."""
         self.transactions.observe(seconds)
         self.facts.inc(len(transaction.facts))
-        # A refusal by a legal hold is no fault, and must not raise the alert.
+        # A rejection because of a legal hold is not a fault, and must not trigger the alert.
         self.dead_letters.inc(sum(not letter.reason.startswith(Reason.HELD) for letter in transaction.dead_letters))
         tally = Tally[tuple[str, str]]()
         reasons = Tally[tuple[str, str]]()

@@ -18,7 +18,10 @@ from mnemolog.domain.values.times import SECOND
 from mnemolog.monitoring.metrics import Metrics
 
 _SILENCE_SECONDS = 20.0
-"""Seconds without a report after which a task counts as hanging. A step takes milliseconds; idle tasks report, too."""
+"""The heartbeat timeout: a task without a report for this long counts as hung.
+
+A step takes milliseconds, and idle tasks report too.
+"""
 
 
 @dataclass(slots=True)
@@ -56,7 +59,7 @@ class PartitionHealth:
         self.report_blocked("")
 
     def report_caught_up(self, newest: int | None = None) -> None:
-        """Report that nothing more is there now, or the time (µs) of the newest handled record."""
+        """Report the timestamp (µs) of the newest handled record, or with None that no records are left."""
         self._as_of = time.time() if newest is None else newest / SECOND
 
     def report_blocked(self, reason: str) -> None:
@@ -85,7 +88,7 @@ class TopicWatcher(Protocol):
 
 
 class MonitoredRole(TopicWatcher, Protocol):
-    """What the metrics need to know about a role with partitions."""
+    """The interface that the metrics need from a role with partitions."""
 
     @property
     def joined(self) -> bool:
@@ -94,17 +97,17 @@ class MonitoredRole(TopicWatcher, Protocol):
 
     @property
     def idle(self) -> bool:
-        """Whether the deployment has no work for it, so that its lack of partitions must raise no alert."""
+        """Whether the deployment has no work for this role, so that its lack of partitions must raise no alert."""
         ...
 
     @property
     def waiting(self) -> str:
-        """What it waits for while it has no partitions."""
+        """The reason why the role has no partitions yet."""
         ...
 
     @property
     def standbys(self) -> Mapping[int, bool]:
-        """Whether it is a standby that has caught up, for each partition that should have one."""
+        """For each partition that should have a standby, whether this role is a standby that has caught up."""
         ...
 
     def conditions(self) -> Sequence[PartitionHealth]:
@@ -141,7 +144,7 @@ class LocalRole:
 
 
 class PartitionMetrics:
-    """The metrics about partitions, made anew for each request."""
+    """The metrics about partitions, rebuilt for each scrape."""
 
     def __init__(self) -> None:
         """Create the metrics."""
@@ -173,11 +176,11 @@ class PartitionMetrics:
         )
 
     def show_changed_settings(self, watcher: TopicWatcher) -> None:
-        """Read how many settings of a role's topics have been changed."""
+        """Set the gauge of a role's changed topic settings."""
         self._changed_settings.labels(watcher.name).set(watcher.changed_settings)
 
     async def look(self, roles: Sequence[MonitoredRole]) -> None:
-        """Read the state of all roles. If the length of a topic is unknown, the gap is left out.
+        """Set the gauges from the state of all roles. If a topic's end is unknown, its gap is left out.
 
         A transaction marker of a publisher at the end of the command topic counts as one offset.
         """

@@ -26,7 +26,7 @@ class Health:
         metrics: Metrics,
         watchers: Sequence[TopicWatcher] = (),
     ) -> None:
-        """Take where to listen, whom to ask, what is counted, and the roles without partitions."""
+        """`settings` has the address and the metrics token. `watchers` are the roles without partitions."""
         self._address = (settings.host, settings.health_port)
         self._token = settings.metrics_token
         self._roles = roles
