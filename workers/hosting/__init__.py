@@ -1,1 +1,1 @@
-"""How a worker process runs: which partitions it works on, and the process around it, by Faust."""
+"""Hosting of workers: partition assignment, and the Faust process that runs them."""

@@ -2,11 +2,11 @@
 
 1. A rebalance keeps the tasks of partitions that stay. Replay runs inside a task, never inside the rebalance.
 2. If a task or the group fails, `run` raises the error: a process must not look healthy while it does no work.
-3. When a partition is revoked, its task is cancelled. The next owner fences it, so it does not matter how long that
-   takes. Only the next task of the same partition waits.
+3. When a partition is revoked, its task is cancelled. The next owner fences that task, so a slow cancellation does no
+   harm. Only the next task of the same partition waits for it.
 4. While stopping, no new task is started, even if a rebalance assigns partitions: it would fence the rightful owner.
-5. With a `Handover`, a task may begin as a standby. It must only read until `is_owner` is True, and report
-   whether it has caught up. And `stop` works on until the others have caught up.
+5. With a `Handover`, a task may begin as a standby. It must only read until `is_owner` is True, and report whether it
+   has caught up. `stop` then keeps working until the other members have caught up.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ PartitionWork = Callable[[int], Awaitable[None]]
 
 
 class Handover(NamedTuple):
-    """For a role with local state: the sizes of its snapshots by partition, and how long a stop waits for others."""
+    """Handover settings of a role with local state: its snapshot sizes by partition, and the timeout of a stop."""
 
     snapshots: Callable[[], Mapping[int, int]]
     seconds: float
@@ -67,7 +67,7 @@ class Assignment:
 
     @property
     def waiting(self) -> str:
-        """What it waits for while it has not joined."""
+        """A description of what this member is waiting for, until it has joined."""
         return self._membership.waiting
 
     @property
@@ -122,7 +122,7 @@ class Assignment:
         return partition in self._share.owned
 
     def is_standby(self, partition: int) -> bool:
-        """Return whether another process owns a partition that this one follows."""
+        """Return whether this process follows a partition that another process owns."""
         return partition in self._share.followed
 
     def is_reserve(self, partition: int) -> bool:
@@ -131,18 +131,18 @@ class Assignment:
 
     @property
     def standbys(self) -> dict[int, bool]:
-        """Whether it is a standby that has caught up, for each of its partitions; empty for a role without state."""
+        """For each of this process's partitions, whether it is a caught-up standby; empty for a stateless role."""
         partitions = self._share.owned | self._share.followed if self._handover else ()
         return {partition: partition in self._caught_up for partition in partitions}
 
     async def wait_for_share(self, seconds: float) -> None:
-        """Wait until the next rebalance has ended, or for so long."""
+        """Wait until the next rebalance has ended, for at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._next_share.wait()
 
     def report_caught_up(self, partition: int) -> None:
-        """Note that a standby can take over. A group that waits hears of it once all of this process can."""
+        """Record that a standby can take over. Rejoin the group once all awaited partitions have caught up."""
         if partition in self._share.followed - self._caught_up:
             self._caught_up |= {partition}
             if partition in self._awaited <= self._caught_up:
@@ -208,7 +208,7 @@ class Assignment:
             self._tasks[partition] = task
 
     async def _work_after(self, partition: int, earlier_tasks: frozenset[asyncio.Task[None]]) -> None:
-        """Work on a partition after earlier tasks for it have ended: they save their state at the end."""
+        """Work on a partition once its earlier tasks have ended, because they save their state when they end."""
         if earlier_tasks:
             await asyncio.wait(earlier_tasks)
         await self._work(partition)

@@ -2,11 +2,11 @@
 
 1. Every partition has exactly one owner, and in the end the shares of the members that stay differ by at most one.
 2. A partition moves only if its owner leaves, or has too many.
-3. It moves only to a member that has caught up with it. Until then that member is its standby, and the owner works on.
-   A partition without an owner cannot wait.
+3. A partition moves only to a member that has caught up with it. Until then that member is its standby, and the owner
+   keeps working. A partition without an owner is assigned at once.
 4. A partition with state also has a reserve: a standby that follows it all the time. If the owner fails or leaves, the
    reserve gets the partition at once, and the shares are evened out afterwards.
-5. A reserve that has caught up is relieved only when its successor has.
+5. A reserve that has caught up is released only when its successor has caught up, too.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from pydantic import BaseModel
 class Share(BaseModel, frozen=True):
     """A member's part of a plan. `outgoing` are those of its `owned` partitions that wait for a standby.
 
-    It follows those in `standby` to take them over soon, and those in `reserve` in case their owner fails. `relieving`
-    are those of its reserves that another member keeps, too, until this one has caught up.
+    The member follows the `standby` partitions to take them over soon, and the `reserve` partitions in case their owner
+    fails. `relieving` are the reserves that another member also follows until this member has caught up.
     """
 
     owned: frozenset[int] = frozenset()
@@ -33,12 +33,12 @@ class Share(BaseModel, frozen=True):
 
     @property
     def followed(self) -> frozenset[int]:
-        """The partitions that it only reads."""
+        """The partitions that the member only reads."""
         return self.standby | self.reserve
 
 
 class Member(BaseModel, frozen=True):
-    """What a member reports when it joins. `snapshots` has their sizes; it is None if the role keeps no state."""
+    """A member's report when it joins. `snapshots` has sizes by partition; it is None for a stateless role."""
 
     share: Share = Share()
     caught_up: frozenset[int] = frozenset()
@@ -48,7 +48,7 @@ class Member(BaseModel, frozen=True):
     """False for roles without state, and for members of release 0.2.0, which would ignore a reserve."""
 
     def rank_readiness(self, partition: int) -> tuple[bool, int]:
-        """Return a key that is greater the less this member has to replay of a partition."""
+        """Return a sort key that is higher the less of a partition this member has to replay."""
         return partition in self.caught_up, (self.snapshots or {}).get(partition, 0)
 
 
@@ -85,7 +85,7 @@ def plan_shares(partitions: Collection[int], members: Mapping[str, Member]) -> d
 def _find_heirs(
     partitions: Collection[int], members: Mapping[str, Member], owners: Mapping[int, str]
 ) -> dict[int, str]:
-    """Return who gets a followed partition whose owner is gone or leaves, however many partitions that member has."""
+    """Return the new owner of each followed partition whose owner is gone or leaving, regardless of balance."""
     heirs: dict[int, str] = {}
     for partition in partitions:
         if not any(partition in member.share.followed for member in members.values()):
@@ -106,16 +106,16 @@ def _find_heirs(
 def _choose_reserves(
     keepers: Mapping[str, Member], owners: Mapping[int, str], targets: Mapping[int, str]
 ) -> dict[int, str]:
-    """Return who shall keep each partition in reserve. It stays where it is, unless that member has too many.
+    """Return the reserve member of each partition. A reserve moves only if its member has too many.
 
-    The partitions of one owner are spread, too, so that its failure burdens all others alike.
+    The partitions of each owner are spread too, so that the owner's failure loads all other members evenly.
     """
     reserves: dict[int, str] = {}
     owned_counts = Counter(targets.values())
     counts, pairs = Counter[str](), Counter[tuple[str, str]]()
 
     def check_room(partition: int, name: str) -> tuple[bool, bool]:
-        """Return whether a member has less than its part of this owner's partitions, and of all."""
+        """Return whether a member has less than its fair share of this owner's partitions, and of all partitions."""
         owner = targets[partition]
         return (
             pairs[owner, name] < owned_counts[owner] / (len(keepers) - (owner in keepers)),
@@ -151,7 +151,7 @@ def _choose_reserves(
 def _find_relieved(
     keepers: Mapping[str, Member], owners: Mapping[int, str], targets: Mapping[int, str], reserves: Mapping[int, str]
 ) -> dict[int, str]:
-    """Return who goes on following a partition until its new reserve has caught up: the old one, or its last owner."""
+    """Return the member that follows each partition until its new reserve catches up: the old reserve or last owner."""
     return {
         p: name
         for name, member in sorted(keepers.items())
@@ -165,7 +165,7 @@ def _find_relieved(
 def _choose_targets(
     partitions: Collection[int], members: Mapping[str, Member], owners: Mapping[int, str]
 ) -> dict[int, str]:
-    """Return who shall have each partition in the end. Of those with room, it is whoever has the least to replay."""
+    """Return the final owner of each partition: of the members with room, the one with the least to replay."""
     targets = {p: name for p, name in owners.items() if name in members}
     counts = Counter(targets.values())
     base_share, spare = divmod(len(partitions), len(members))

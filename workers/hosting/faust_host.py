@@ -5,8 +5,8 @@ switched off (ADR 0023).
 
 1. Anything with `run` and `stop` can be hosted. All services start and stop together.
 2. If a service raises, the process ends with exit code 1. SIGTERM and SIGINT stop the services, with exit code 0.
-3. If a service does not stop in time, the process ends with 1 without waiting for it. Otherwise a supervisor would take
-   a process that neither works nor ends for a running worker.
+3. If a service does not stop in time, the process exits with code 1 without waiting for it. Otherwise a supervisor
+   would mistake a hung process for a running worker.
 4. A failure is logged once, here. Faust would repeat it with the error's message, which may quote a caller's text.
 """
 
@@ -28,7 +28,7 @@ _log = logging.getLogger(__name__)
 _muted_log = logging.getLogger(f"{__name__}.services")
 _muted_log.disabled = True
 PATIENCE_SECONDS = 45.0
-"""Seconds that stopping may take. The supervisors in `deploy` wait longer before they kill."""
+"""The shutdown timeout. The supervisors in `deploy` wait longer before they kill the process."""
 
 
 class WorkerService(Protocol):
@@ -60,7 +60,7 @@ class _Worker(faust.Worker):
     """Faust's worker without its logging and banner: the process has configured its own logging."""
 
     async def on_stop(self) -> None:
-        """Say that the process stops."""
+        """Log that the process is stopping."""
         _log.info("the worker stops")
         await super().on_stop()
 

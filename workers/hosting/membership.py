@@ -1,10 +1,10 @@
-"""Be a member of a consumer group, which distributes partitions. The member reads no records.
+"""Membership of a consumer group, used only to distribute partitions. The member reads no records.
 
-1. The member has a thread and an event loop of its own, so that heartbeats are sent however busy the process is. It
-   polls only while the process's loop still turns: one that hangs leaves the group.
-2. If Kafka names no coordinator for the group, the client asks forever without a word: `waiting` says what is wrong.
+1. The member has its own thread and event loop, so that heartbeats are sent however busy the process is. It polls only
+   while the process's main loop is responsive, so a hung process leaves the group.
+2. If Kafka names no coordinator for the group, the client retries forever, silently. `waiting` reports the problem.
 3. The protocol is aiokafka's `sticky` with our report appended, so members of earlier releases can be in the group.
-4. It commits its role's positions, so that Kafka's tools show the lag. No role ever starts from these offsets.
+4. The member commits its role's positions, so that Kafka's tools show the lag. No role ever starts from these offsets.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
 _log = logging.getLogger(__name__)
 HEARTBEAT_SECONDS = 1.5
 _JOIN_MARGIN_SECONDS = 4.0
-"""Seconds that the coordinator may take beyond a session: it answers once all others have joined or timed out."""
+"""Extra time beyond the session timeout for a join: the coordinator answers once all others joined or timed out."""
 _POLL_SECONDS = 5.0
 _HANGING_SECONDS = 120.0
 _PATIENCE_SECONDS = 40.0
@@ -46,7 +46,7 @@ class Assignor:
     name = "sticky"
 
     def __init__(self, topic: str, report: Callable[[Share], Member]) -> None:
-        """`report` describes this member, given its last share."""
+        """Store the topic and `report`, which builds this member's report from its last share."""
         self._topic = topic
         self._report = report
         self.reported = Member()
@@ -103,9 +103,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         on_rebalance: Callable[[], None],
         on_share: Callable[[Share, Member], None],
     ) -> None:
-        """`report` is called in the member's thread, the others in the loop of `run`.
+        """Store the callbacks. `report` is called in the member's thread, the others in the event loop of `run`.
 
-        `on_share` gets a share, and the report that it answers.
+        `on_share` receives the new share and the report that led to it.
         """
         self._cluster = cluster
         self._topic = cluster.topic(topic)
@@ -117,7 +117,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._committed: dict[TopicPartition, int] = {}
         self.positions: Positions = dict
         self.waiting = _WAITING
-        """What it waits for while it has no share."""
+        """A description of what the member is waiting for, while it has no share."""
 
     async def run(self) -> None:
         """Stay in the group until cancelled, then leave it. Raises the group's errors."""
@@ -143,7 +143,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         self._caller_loop.call_soon_threadsafe(self._on_rebalance)
 
     def on_partitions_assigned(self, assigned: Iterable[TopicPartition]) -> None:
-        """Pass the new share on."""
+        """Pass the new share to `on_share`, and pause fetching."""
         # This consumer only holds the membership, and must fetch no records.
         self._consumer.pause(*assigned)
         self._committed = {}
@@ -191,13 +191,13 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
             if offsets and offsets != self._committed:
                 try:
                     await self._consumer.commit(offsets)
-                except KafkaError as error:  # A rebalance is the usual reason, and the next round makes up for it.
+                except KafkaError as error:  # Usually a rebalance; the next round retries.
                     _log.debug("%s did not commit its positions: %r", self._group, error)
                 else:
                     self._committed = offsets
 
     def _check_coordinator(self) -> None:
-        """Notice that nobody coordinates the group, and say it once."""
+        """Log an error, once, if the group has had no coordinator for too long."""
         now = time.monotonic()
         if getattr(self._consumer._coordinator, "coordinator_id", None) is not None:  # noqa: SLF001 -- nothing else tells
             self._coordinator_seen_at = now

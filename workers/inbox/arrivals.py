@@ -17,7 +17,7 @@ class Arrivals:
     """The inbox's positions in the last record of each partition. Use it in one event loop."""
 
     def __init__(self, log: Log, partitions: int) -> None:
-        """Nothing is read yet."""
+        """Store the log and its partition count, without reading."""
         self._log = log
         self._partitions = partitions
         self._lock = asyncio.Lock()

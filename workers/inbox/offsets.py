@@ -1,6 +1,6 @@
-"""How far the routers have forwarded the inbox. They commit that as the offsets of a consumer group.
+"""The routers' progress through the inbox, committed as the offsets of a consumer group.
 
-A router's commit has a time in its metadata. Any other, such as that of an operator's reset, does not count.
+A router's commit has a timestamp in its metadata. Other commits, such as an operator's offset reset, are ignored.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 _log = logging.getLogger(__name__)
 GROUP = "inbox"
-"""It has no members, so that a commit never fails because the routers' own group is rebalancing."""
+"""This group has no members, so a commit never fails because the routers' own group is rebalancing."""
 _PAUSE_SECONDS = 0.05
 _COORDINATOR_SECONDS = 5.0
-"""How long a coordinator is waited for that has just moved, or is loading its groups."""
+"""How long to retry while the coordinator has just moved or is loading its groups."""
 
 
 async def has_inbox(cluster: Cluster) -> bool:
@@ -40,7 +40,7 @@ async def has_inbox(cluster: Cluster) -> bool:
 
 
 async def identify_inbox(cluster: Cluster) -> str:
-    """Return what tells this inbox from those of other clusters and prefixes. Raises Unavailable."""
+    """Return an id that distinguishes this inbox from those of other clusters and prefixes. Raises Unavailable."""
     async with _open_admin(cluster) as admin:
         cluster_id = (await admin.describe_cluster()).get("cluster_id")
     return hashlib.sha256(f"{cluster_id} {cluster.topic(INBOX)}".encode()).hexdigest()[:8]
@@ -53,14 +53,14 @@ async def fetch_commits(cluster: Cluster) -> dict[int, OffsetAndMetadata]:
 
 
 async def forwarded_offsets(cluster: Cluster) -> dict[int, int]:
-    """Return, by partition, the offset below which all is forwarded; nothing without an inbox. Raises Unavailable."""
+    """Return each partition's first unforwarded offset; empty if there is no inbox. Raises Unavailable."""
     if not await has_inbox(cluster):
         return {}
     return {partition: commit.offset for partition, commit in (await fetch_commits(cluster)).items()}
 
 
 async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]:
-    """Wait at most `seconds` for the routers to pass what the inbox holds now; return what is left, by partition.
+    """Wait at most `seconds` for the inbox's current records to be forwarded; return the remainder by partition.
 
     Acknowledged records count even if they lie behind an open transaction. Raises Unavailable.
     """
@@ -85,7 +85,7 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
 
 
 async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
-    """Wait until all that the inbox holds now is forwarded or refused. Raises Unavailable after `seconds`."""
+    """Wait until the inbox's current records are forwarded or rejected. Raises Unavailable after `seconds`."""
     if waiting := await find_unforwarded(cluster, seconds):
         message = (
             f"{cluster.topic(INBOX)} has records that are not forwarded yet, in partitions {sorted(waiting)};"

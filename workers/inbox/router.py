@@ -2,12 +2,13 @@
 
 1. A batch is acknowledged by Kafka before its offset is committed, and before the next is sent. So nothing is lost, and
    records with one key reach each sequencer in their order.
-2. It uses no transactions: an open one of a killed router would hold up every partition of the command topic. Instead,
-   each command has its inbox position, by which the sequencer recognises a repetition (ADR 0035).
-3. A refused record becomes a dead letter, and delays no other.
-4. An inbox that was made again, or has lost its end, uses offsets again. The router then finds its place by the time.
-5. The log keeps the positions that it has seen. Without a commit, the router continues from these.
-6. While the store has no room, it stops before the next addition (`domain/additions.py`). Deletions before that pass.
+2. The router uses no transactions: a killed router's open transaction would block every partition of the command topic.
+   Instead, each command carries its inbox position, by which the sequencer detects duplicates (ADR 0035).
+3. A rejected record becomes a dead letter, and delays no other record.
+4. An inbox that was recreated or truncated reuses offsets. The router then finds its position by timestamp.
+5. The log stores the inbox positions that it has seen. Without a committed offset, the router resumes from these.
+6. While the store is full, the router stops before the next addition (`domain/additions.py`). Deletions ahead of that
+   addition are forwarded.
 """
 
 from __future__ import annotations
@@ -46,16 +47,16 @@ _BATCH_OFFSETS = 200
 _CLOCK_SKEW_MS = 10_000
 """Milliseconds by which the clocks of routers and brokers may differ."""
 _RECOMMIT_SECONDS = 10.0
-"""Seconds after which an idle router commits again: Kafka forgets old offsets, and a frozen router may set one back."""
+"""How often an idle router commits again: Kafka expires old offsets, and a frozen router may overwrite a newer one."""
 _FIRST_CHECK_SECONDS, _CHECK_SECONDS = 2.0, 600.0
-"""Seconds between looks whether the log has the positions, which a sequencer of an earlier release drops."""
+"""First and longest delay between checks that the log has the positions; sequencers of earlier releases drop them."""
 
 
 @asynccontextmanager
 async def open_router(
     cluster: Cluster, partition: int, rules: Rules, encode: Encode, arrivals: Arrivals
 ) -> AsyncIterator[Router]:
-    """Provide a router at its position. After Unavailable, open another: it may have sent half a batch."""
+    """Yield a started router. After Unavailable, open a new router: this one may have sent half a batch."""
     opened_at = time.monotonic()
     try:
         async with AsyncExitStack() as stack:
@@ -85,7 +86,7 @@ class Router:
         offsets: AIOKafkaConsumer,
         producer: AIOKafkaProducer,
     ) -> None:
-        """`encode` signs where the rules require it; `offsets` only asks for offsets and commits them."""
+        """Set up the router. `encode` signs if the rules require it; `offsets` only queries and commits offsets."""
         self._cluster = cluster
         self._tp = TopicPartition(cluster.topic(INBOX), partition)
         self._rules = rules
@@ -107,7 +108,7 @@ class Router:
         """Whether the last step forwarded nothing because of its allowance."""
 
     async def start(self, opened_at: float) -> None:
-        """Go to the committed offset, or further if the log had seen more at `opened_at` (monotonic)."""
+        """Seek to the committed offset, or further if the log had seen more at `opened_at` (monotonic)."""
         self._offsets.assign([self._tp])
         self._offsets.seek(self._tp, 0)
         self._offsets.pause(self._tp)
@@ -126,7 +127,7 @@ class Router:
 
     @property
     def acknowledged_end(self) -> int:
-        """The offset after all records that Kafka is known to have, also those behind an open transaction."""
+        """The offset after all records that Kafka is known to have, including those behind an open transaction."""
         return self._reader.high_watermark
 
     async def close(self) -> None:
@@ -136,7 +137,7 @@ class Router:
     async def step(self, find_allowance: Callable[[], Awaitable[float]] | None = None) -> Sequence[CommandRecord]:
         """Forward the next batch and return its records; wait a little if there are none.
 
-        The batch ends before the first addition that begins after as many bytes as `find_allowance` returns.
+        `find_allowance` returns a number of bytes. The batch ends before the first addition that starts beyond them.
         """
         if time.monotonic() > self._check_at:
             await self._announce_position(await self._read_arrived(self._check_at - _FIRST_CHECK_SECONDS / 2))
@@ -175,7 +176,7 @@ class Router:
         return not isinstance(envelope, Rejected) and is_addition(envelope.command)
 
     async def _update_end(self) -> None:
-        """Ask where the partition ends. Raises Unavailable if that is before the position, which is then wrong."""
+        """Refresh the partition's end offset. Raises Unavailable if the end is before the position."""
         self._end = (await self._offsets.end_offsets([self._tp]))[self._tp]
         if self._end < self.position:
             message = (
@@ -185,7 +186,7 @@ class Router:
             raise Unavailable(message)
 
     async def _rewind_position(self, committed_at: int) -> None:
-        """Go to the first record that may have come after the last commit, whose time is in ms."""
+        """Seek to the first record that may have arrived after the last commit, made at `committed_at` (ms)."""
         since = max(committed_at - _CLOCK_SKEW_MS, 0)
         first = (await self._offsets.offsets_for_times({self._tp: since}))[self._tp]
         self.position = min(first.offset, self._end) if first else self._end
@@ -198,7 +199,7 @@ class Router:
             position = InboxPosition(self._inbox, self._tp.partition, record.offset, record.time)
             if isinstance(command, Rejected):
                 outgoing.append(self._refuse(record.offset, command))
-            # The sequencer would refuse a repetition, but the command topic would keep an erased text anew.
+            # The sequencer would reject a duplicate, but the command topic would store an erased text again.
             elif not self._arrived[partition_of(int(command.key), self._cluster.partitions)].covers(position):
                 headers = {ORIGIN: f"{self._tp.partition}@{record.offset}", POSITION_HEADER: str(position)}
                 outgoing.append(self._address(command, headers))
@@ -224,7 +225,7 @@ class Router:
         return DEAD_LETTERS, self._tp.partition % self._cluster.partitions, encode_dead_letter(letter)
 
     async def _report_loss(self) -> None:
-        """Write a dead letter if the offsets that a read has passed were deleted, and not just markers."""
+        """Write a dead letter if the offsets that a read skipped were deleted records, not transaction markers."""
         first = (await self._offsets.beginning_offsets([self._tp]))[self._tp]
         if first > self.position:
             detail = f"Kafka has deleted the offsets {self.position} to {first - 1}, which no router had committed"
@@ -237,12 +238,12 @@ class Router:
             for topic, partition, (key, value, headers) in outgoing
         ]
         for (topic, partition, _), stored in zip(outgoing, await asyncio.gather(*deliveries), strict=True):
-            # Kafka may name no offset for a record that it has recognised as a repetition.
+            # Kafka may return no offset for a record that it has recognised as a duplicate.
             if topic == COMMANDS:
                 self.sent[partition] = max(stored.offset + 1, self.sent.get(partition, 0))
 
     async def _commit(self, next_offset: int) -> None:
-        """Commit an offset, with the time (ms)."""
+        """Commit an offset, with the current timestamp (ms) as its metadata."""
         await self._offsets.commit({self._tp: (next_offset, str(round(time.time() * 1_000)))})
         self.position, self._committed = next_offset, time.monotonic()
 
@@ -252,7 +253,7 @@ class Router:
         return [positions.find(self._inbox, self._tp.partition) for positions in self._arrived]
 
     async def _find_last_batch(self, newest: InboxPosition) -> int:
-        """Return an offset before which all was forwarded, judging by the newest position in the log."""
+        """Return an offset below which every record was forwarded, judging by the newest position in the log."""
         first = (await self._offsets.beginning_offsets([self._tp]))[self._tp]
         # Other partitions may lack their part of that batch, but of no earlier one.
         batch_start = max(newest.offset + 1 - _BATCH_OFFSETS, min(first, newest.offset + 1))
@@ -275,7 +276,7 @@ class Router:
 
 
 def _make_notice(position: InboxPosition, slot: int) -> Envelope:
-    """Return a command to carry a position. Sequencers of every release refuse it quietly: its record cannot exist."""
+    """Return a no-op command that carries a position. Every release rejects it quietly: its target cannot exist."""
     secret = secrets.token_bytes(32)
     command = ExpireRecord(target=RecordTarget(kind="memory", id=make_id(0, slot, secret, 0), cutoff=0, policy=0))
     identifier = proposal_id(POSITION_HEADER, str(position), str(slot))

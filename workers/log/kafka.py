@@ -1,12 +1,12 @@
 """The log on Kafka: implements the port `Log` on the topics of a cluster.
 
 1. Reads return committed records from explicit offsets, without a consumer group: the caller keeps the positions.
-2. `take` fences the previous sequencer. `commit` is one Kafka transaction; after it fails, only the next `take` helps.
+2. `take` fences the previous sequencer. `commit` is one Kafka transaction; after a failure, call `take` again.
 3. After this object has committed records or returned an end, its reads reach at least that far.
-4. Times are the broker's, in whole milliseconds, and may go back: `decide` makes them rise in each stream.
-5. `forget` does nothing here: commands go when the retention time of their topic ends, which is part of the time that
-   an erasure may take. Facts go when Kafka's cleaner meets their null records.
-6. Records of the fact topic that are no facts, or that the operator has set aside, are passed over and noted.
+4. Timestamps are the broker's, in whole milliseconds, and may go backwards: `decide` makes them rise in each stream.
+5. `forget` does nothing here: commands are deleted by their topic's retention, which counts towards the time that an
+   erasure may take. Facts are deleted when Kafka's compaction reaches their tombstones.
+6. Records of the fact topic that are not facts, or that the operator has set aside, are skipped and noted.
 
 Each role of a process has a `KafkaLog` of its own: two roles would move each other's readers.
 """
@@ -42,7 +42,7 @@ USED = frozenset({COMMANDS, FACTS, OUTCOMES})
 """The topics needed to write commands and read their outcomes."""
 _MARKER_WAIT_SECONDS = 30.0
 _MARKER_PAUSE_SECONDS = 0.001
-"""Seconds to wait for the markers of an own transaction, and between two checks."""
+"""The timeout for the markers of this process's own transaction, and the delay between checks."""
 _NOTED_STRAYS = 1_000
 _LETTERS_AT_ONCE = 2_000
 
@@ -51,7 +51,7 @@ class KafkaLog:
     """The log on a cluster. Call all coroutines on the event loop that called `start`."""
 
     def __init__(self, cluster: Cluster, for_facts: Cluster | None = None) -> None:
-        """Remember the cluster, and its settings for reading facts if they differ; `start` connects."""
+        """Store the cluster, and separate settings for reading facts if given; `start` connects."""
         self._cluster = cluster
         self._for_facts = for_facts or cluster
         self._offset_consumer: AIOKafkaConsumer | None = None
@@ -94,8 +94,8 @@ class KafkaLog:
     async def append(self, partition: int, commands: Sequence[CommandRecord]) -> Sequence[int]:
         """Append commands and return their offsets, in order, once all in-sync replicas have them.
 
-        Raises Malformed if a command is too large for the topic. Raises Unavailable if it is unknown what was appended:
-        send the commands again, which is safe.
+        Raises Malformed if a command is too large for the topic. Raises Unavailable if it is unknown which commands
+        were appended; a retry is safe.
         """
         topic = self._cluster.topic(COMMANDS)
         producer: AIOKafkaProducer | None = None
@@ -120,7 +120,7 @@ class KafkaLog:
                 await self._drop(producer)
             message = f"{topic} partition {partition} did not accept the commands: {error!r}; send them again"
             raise Unavailable(message) from error
-        if min(offsets, default=0) < 0:  # a repeated batch whose offsets the broker no longer knows
+        if min(offsets, default=0) < 0:  # a retried batch whose offsets the broker no longer knows
             message = f"{topic} partition {partition} returned no offsets for the commands; send them again"
             raise Unavailable(message)
         return offsets
@@ -152,9 +152,9 @@ class KafkaLog:
     async def end(self, partition: int) -> int:
         """Return the offset after the last committed record of the fact topic.
 
-        Kafka reports the offset of the first open transaction; after `take`, none is open. If an own transaction is
-        committed but its markers are not written yet, this waits for them. If the end is still lower than before after
-        that, Kafka has lost records: Unavailable.
+        Kafka reports the offset of the first open transaction; after `take`, none is open. If this process has
+        committed a transaction whose markers are not written yet, wait for them. Raises Unavailable if the end is then
+        still lower than before, which means that Kafka has lost records.
         """
         tp = TopicPartition(self._cluster.topic(FACTS), partition)
         deadline = time.monotonic() + _MARKER_WAIT_SECONDS
@@ -173,7 +173,7 @@ class KafkaLog:
             await asyncio.sleep(_MARKER_PAUSE_SECONDS)
 
     async def check_beginning(self, partition: int) -> None:
-        """Raise Corrupt if Kafka has deleted a partition's first facts, which compaction never does; or Unavailable."""
+        """Raise Corrupt if a partition's first facts are deleted, which compaction never does. Raises Unavailable."""
         tp = TopicPartition(self._cluster.topic(FACTS), partition)
         try:
             first = (await (await self._get_consumer()).beginning_offsets([tp]))[tp]
@@ -189,7 +189,7 @@ class KafkaLog:
     # ---- what is neither a command nor a fact ------------------------------------------------------------------------
 
     def list_strays(self, partition: int) -> Sequence[int]:
-        """Return the offsets of the fact topic that reads have passed over so far; at most a thousand."""
+        """Return the offsets of the fact topic that reads have skipped so far; at most a thousand."""
         return sorted(self._strays[partition])
 
     async def find_dead_letters(self, partition: int) -> set[str]:
@@ -268,7 +268,7 @@ class KafkaLog:
     async def _drop(self, producer: AIOKafkaProducer) -> None:
         """Close this producer, so that the next append opens a new one.
 
-        Its sequence numbers may have a gap, after which the broker would refuse every record.
+        The producer's sequence numbers may have a gap, after which the broker would reject every record.
         """
         if producer == self._appending:
             self._appending = None

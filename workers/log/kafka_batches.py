@@ -1,10 +1,10 @@
-"""Unpack fetched batches, whatever is in them.
+"""Unpack fetched record batches, tolerating those on which aiokafka fails.
 
-1. Brokers accept a header's name that is not UTF-8, but aiokafka refuses its whole batch, so no consumer could get past
-   it. Here the name is replaced by `UNREADABLE_HEADER`, and the reader decides what becomes of the record.
+1. Brokers accept a header name that is not UTF-8, but aiokafka rejects the whole batch, so no consumer could get past
+   it. Here the name is replaced by `UNREADABLE_HEADER`, and the reader decides how to handle the record.
 2. Compressed batches may unpack to a thousand times their size. So a fetch ends after `READ_BYTES` of values, and the
    consumer fetches the rest again.
-3. Kafka's cleaner may empty the batch of a transaction's marker, and aiokafka fails on that. Here it is passed over.
+3. Compaction may empty the batch of a transaction marker, and aiokafka fails on that. Here such a batch is skipped.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from aiokafka.record.memory_records import MemoryRecords
 from mnemolog.domain.values.records import READ_BYTES, UNREADABLE_HEADER
 
 _LENGTH = slice(8, 12)
-"""Where a batch says how many of its bytes follow."""
+"""The position of the length field in a batch's header."""
 _RECORD_COUNT = slice(57, 61)
 
 
@@ -27,7 +27,7 @@ class TolerantRecords:
     """The batches of one fetch, in place of aiokafka's `MemoryRecords`."""
 
     def __init__(self, fetched: bytes) -> None:
-        """Nothing is unpacked yet."""
+        """Wrap the fetched bytes, without unpacking them."""
         self._batches = MemoryRecords(fetched)
         self._unread = memoryview(fetched)
         self._unpacked_bytes = 0

@@ -17,17 +17,17 @@ from mnemolog.domain.values.topics import FACTS, LARGEST_REQUEST
 from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 _PATIENCE_SECONDS = 5.0
-"""Seconds that closing a client may take. Without a limit, it would wait for an unreachable broker."""
+"""The timeout for closing a client. Without it, closing would wait for an unreachable broker."""
 _CUT_OFF_SECONDS = 0.25
-"""Seconds that a caller waits while its client is cut off. After them, that goes on in the background."""
+"""How long a caller waits while its client is force-closed. After that, closing continues in the background."""
 FETCH_BYTES = 1 << 20
 _POLL_MS = 200
-"""Milliseconds after which a consumer looks by itself for what to fetch; it is also woken."""
+"""The interval at which a consumer checks for partitions to fetch, if nothing wakes it earlier."""
 _REQUEST_TIMEOUT_MS = 5_000
-"""Milliseconds that a broker may take for an answer, longer than any wait that we ask it for.
+"""The timeout of a request to a broker; longer than any wait that we ask the broker for.
 
-Then the client closes the connection and looks for the new leader. All requests can be repeated. With the client's own
-limit of 40 s, partitions of a broker that hangs or has lost its network could not be used for minutes.
+On timeout, the client closes the connection and looks for the new leader. All requests can be retried. With the
+client's default of 40 s, the partitions of a hung or disconnected broker would be unusable for minutes.
 """
 
 _KafkaClient: TypeAlias = AIOKafkaConsumer | AIOKafkaProducer | AIOKafkaAdminClient
@@ -55,18 +55,18 @@ class Cluster:
     session: int = 6
     """Seconds without a heartbeat after which a group gives a member's partitions to others."""
     skipped: frozenset[tuple[int, int]] = frozenset()
-    """Partition and offset of the damaged facts that the operator has told all readers to pass over."""
+    """Partition and offset of the damaged facts that the operator has told all readers to skip."""
     client_id: str = "mnemolog"
     """The name of every client in the brokers' metrics, logs and quotas."""
 
     def __post_init__(self) -> None:
-        """Prepare the client library."""
+        """Apply the patches to aiokafka."""
         patch_aiokafka()
 
     def for_followers(self) -> Cluster:
-        """Return the settings for clients that follow topics all the time: long waits let them idle.
+        """Return the settings for clients that follow topics continuously: long polls keep them cheap when idle.
 
-        An idle worker reports this often that it is up to date, which alerts rely on.
+        An idle worker reports once per poll that it is up to date, and alerts rely on that.
         """
         return replace(self, fetch_wait=2_000, poll=2.0)
 
@@ -76,9 +76,9 @@ class Cluster:
 
     @property
     def known(self) -> list[str]:
-        """The servers that are named, and all brokers that a client of this process has found through them.
+        """The configured servers, and all brokers that a client of this process has discovered through them.
 
-        Later clients start with these: the servers that are named may be down by then.
+        Later clients bootstrap from this list, because the configured servers may be down by then.
         """
         brokers = _found[self.servers].brokers() if self.servers in _found else ()
         configured_servers = self.servers.split(",")
@@ -142,7 +142,7 @@ class Cluster:
         return with_timeout(AIOKafkaAdminClient(bootstrap_servers=self.known, client_id=self.client_id, **self.options))
 
     async def start_client(self, client: _Client) -> _Client:
-        """Start a client and remember the brokers that it knows; close it if that fails."""
+        """Start a client and cache the brokers that it discovers; close the client if the start fails."""
         try:
             await client.start()
         except BaseException:
@@ -153,11 +153,11 @@ class Cluster:
 
 
 _found: dict[str, ClusterMetadata] = {}
-"""What the last client knows of the brokers, by the servers that it was started with."""
+"""The cluster metadata of the most recently started client, by its configured servers."""
 
 
 def with_timeout(client: _AnyClient, answer: int | None = None) -> _AnyClient:
-    """Limit how long this client waits for one broker, in milliseconds; the default is `_REQUEST_TIMEOUT_MS`."""
+    """Set a client's timeout for one request to a broker, in ms (default `_REQUEST_TIMEOUT_MS`); return the client."""
     _get_inner_client(client)._request_timeout_ms = answer or _REQUEST_TIMEOUT_MS  # noqa: SLF001 -- the public setting also ends whole calls
     return client
 
@@ -173,11 +173,11 @@ def _format_host(name: str) -> str:
 async def let_go(act: Callable[[], Awaitable[object]]) -> None:
     """Close or abort a client that may be broken already: wait at most a few seconds, and ignore errors.
 
-    It runs in a task of its own: the clients swallow a cancellation while they close, and one that is meant for the
-    caller must reach the caller, or a worker told to stop would go on.
+    `act` runs in its own task, because the clients swallow a cancellation while they close. A cancellation must reach
+    the caller, or a worker that was told to stop would keep running.
 
-    A client whose closing is late, cancelled or broken off is cut off. Otherwise it would keep its connections and
-    tasks, and a producer could still deliver records that the caller has given up.
+    If closing times out, is cancelled or fails, the client is force-closed. Otherwise it would keep its connections and
+    tasks, and a producer could still deliver records that the caller has given up on.
     """
     closing = asyncio.create_task(_attempt(act))
     try:
@@ -198,7 +198,7 @@ _cutting: set[asyncio.Task[None]] = set()
 
 
 async def _cut_off(client: _KafkaClient) -> None:
-    """End a client's tasks and then its connections. Its own `stop` leaves out whatever follows a failed step."""
+    """Force-close a client: end its tasks, then its connections. Its own `stop` skips all steps after a failure."""
     parts = []
     if isinstance(client, AIOKafkaProducer):
         client._message_accumulator.fail_all(KafkaError("given up"))  # noqa: SLF001 -- the client does the same on an error

@@ -1,4 +1,4 @@
-"""Connections to brokers that notice what aiokafka's own overlook. `kafka_patches` makes every client use them."""
+"""Broker connections that detect errors which aiokafka overlooks. `kafka_patches` makes every client use them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class _KeptConnection(AIOKafkaConnection):  # type: ignore[misc]  # aiokafka has
 
 
 async def _require_offsets(pending: Awaitable[Any]) -> Any:
-    """Raise the error of a whole response, such as that the coordinator is still loading the group.
+    """Await an offset response and raise its top-level error, such as a coordinator that is still loading the group.
 
     The clients only look at the errors of partitions, and such a response has no partitions. They would report that
     nothing was ever committed, and a router would forward its whole inbox again.

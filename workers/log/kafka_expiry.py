@@ -1,4 +1,4 @@
-"""Ask which records a topic still has, and delete old ones before its retention does."""
+"""Query the offsets that a topic still has, and delete old records ahead of the topic's retention."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
 
 
 async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: Mapping[int, int]) -> None:
-    """Delete the records written by a time (µs), as far as they have been handled.
+    """Delete the records written up to the timestamp `until` (µs), as far as they have been handled.
 
     `handled_offsets` has the offset below which each partition is handled. A partition without one keeps everything.
     Raises Unavailable.
@@ -62,6 +62,6 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
 
 
 async def _count_partitions(consumer: AIOKafkaConsumer, topic: str) -> int:
-    """Ask a broker, because the inbox may have any number of partitions, and may get more at any time."""
+    """Return a topic's partition count, fresh from a broker: the inbox may have any number, and gain more any time."""
     metadata = await consumer._client.fetch_all_metadata()  # noqa: SLF001 -- the consumer offers only what it has cached
     return len(metadata.partitions_for_topic(topic) or ())

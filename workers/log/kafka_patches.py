@@ -1,12 +1,13 @@
 """Changes to aiokafka where it has no setting. Every `Cluster` applies them, so no client is made without them.
 
 1. Asking for a topic does not create it, as it would with the broker's defaults: one partition, deleted after a week.
-2. The pause between two transactions is 1 ms instead of 20 ms. The broker confirms the end of a transaction before it
-   has written the markers, and then asks the client to repeat the start of the next one.
+2. The retry backoff between two transactions is 1 ms instead of 20 ms. The broker confirms the end of a transaction
+   before it has written the markers, and then asks the client to retry the start of the next transaction.
 3. A fetch that is not read to its end is freed at once. It and its generator refer to each other, so each seek would
    keep up to 1 MiB until the cycle collector runs, which is rare in our processes.
 4. Neither a header's name that is not UTF-8 nor an empty control batch stops a reader (`kafka_batches`).
-5. A broker that is not ready yet is not taken at its word, and a cancelled start leaks nothing (`kafka_connections`).
+5. A broker that is not ready yet causes an error instead of an empty answer, and a cancelled start leaks no connection
+   (`kafka_connections`).
 """
 
 from __future__ import annotations

@@ -2,15 +2,15 @@
 
 1. A read that returns fewer records than its limit has reached the end of what was committed at some moment during the
    read. So the facts of a command, which are committed together, are returned together unless the limit separates them.
-2. A read returns nothing only if the broker has confirmed that there is nothing, and if it has reached the end that the
-   caller knows of: a slow broker does not look like an end. Positions pass over markers and aborted records.
-3. After records comes their transaction's marker. The next read, and the next after `known_end` has grown, return
-   nothing as soon as they have passed it. So it is soon known that views are up to date.
+2. A read returns nothing only if the broker has confirmed that there is nothing, and the read has reached the end that
+   the caller knows of. So a slow broker does not look like the end. Markers and aborted records are skipped.
+3. A transaction's marker follows its records. The read after a page, and the first read after `known_end` has grown,
+   return empty as soon as they have passed the marker. So callers soon learn that the views are up to date.
 4. Between reads at the end, fetching is paused, so an idle partition costs nothing.
 5. A fetch is as large as the read's limit suggests, and at least one of the writer's batches. A read that moves forward
    within the fetched records fetches nothing. Only large, consecutive reads fetch ahead.
-6. Large pages are handed out one at a time in an event loop. Callers work on a page without a pause, and with a backlog
-   in many partitions, connections would otherwise time out before the loop attends to them.
+6. Large pages are returned one at a time per event loop. Callers process a page without yielding, so with a backlog in
+   many partitions, connections would otherwise time out before the loop serves them.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
 from mnemolog.workers.log.kafka_records import FetchedRecord
 
 _MARKER_WAIT_SECONDS, _MARKER_POLL_SECONDS = 0.5, 0.02
-"""Seconds in which a marker should follow its records, and between looks for it."""
+"""How long to expect a marker after its records, and the poll interval meanwhile."""
 _SILENCE_SECONDS = 30.0
-"""Seconds that a read waits for an answer of the broker."""
+"""The timeout of a read while the broker does not answer."""
 _RECORD_BYTES = 2_100
-"""What is fetched at first for each record that a read asks for."""
+"""The initial fetch size for each record that a read asks for."""
 _FRESH_SECONDS = 5.0
-"""Seconds for which fetched records are used again: the broker may have deleted them since."""
+"""How long fetched records are cached. Later, the broker may have deleted them."""
 _LARGE_PAGE_BYTES = 32 << 10
 _BETWEEN_TURNS_SECONDS = 0.001
 _turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValueDictionary()
@@ -49,7 +49,7 @@ class PartitionReader:
     def __init__(
         self, cluster: Cluster, topic: str, partition: int, admit: Callable[[FetchedRecord], bool] | None = None
     ) -> None:
-        """The first read connects. Records that `admit` refuses are passed over, as markers are."""
+        """Set up the reader; the first read connects. Records that `admit` rejects are skipped, like markers."""
         self._admit = admit
         self._cluster = cluster
         self._tp = TopicPartition(cluster.topic(topic), partition)
@@ -88,7 +88,7 @@ class PartitionReader:
 
     @property
     def high_watermark(self) -> int:
-        """The partition's end in the broker's latest answer, with what lies behind an open transaction."""
+        """The partition's end in the broker's latest answer, including records behind an open transaction."""
         return (self._consumer.highwater(self._tp) or 0) if self._consumer else 0
 
     async def close(self) -> None:
@@ -108,12 +108,12 @@ class PartitionReader:
         consumer = await self._open()
         wait_start = time.monotonic()
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
-        # Whoever repeats a read wants to know what the broker has now.
+        # A caller that repeats a read wants the broker's current data, so the cache is bypassed.
         consecutive = start == self._next or (start > self._start and is_full_page(records, limit))
         if not consecutive or (records and wait_start - self._fetched_at > _FRESH_SECONDS):
             records = []
             consumer.seek(self._tp, start)
-        self._fetched, self._start, self._next = [], start, -1  # unless this read ends well
+        self._fetched, self._start, self._next = [], start, -1  # stays so if this read fails
         reused = bool(records)  # they may reach the end: then there is nothing to wait for
         size = limit * _RECORD_BYTES
         previous_poll = consumer.last_poll_timestamp(self._tp)
@@ -156,7 +156,7 @@ class PartitionReader:
     async def _read_from_first_offset(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
         """Read from the first offset that the log still has, if that is after `start`.
 
-        Return nothing if `start` is after the end of the log. Raises Unavailable if what is missing are facts.
+        Return nothing if `start` is after the end of the log. Raises Unavailable if the deleted records are facts.
         """
         consumer = await self._open()
         consumer.pause(self._tp)

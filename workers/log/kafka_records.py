@@ -3,7 +3,7 @@
 1. Anybody may publish commands, so a command is read whatever it contains: invalid UTF-8 in a header must not stop a
    partition (guarantee 10).
 2. Facts must be exactly what the sequencer wrote, or the read fails: their links cover these very texts.
-3. Kafka's times are in milliseconds, ours in µs.
+3. Kafka's timestamps are in milliseconds, ours in µs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from mnemolog.domain.values.topics import DEAD_LETTERS, FACTS, OUTCOMES
 
 _MICROSECONDS = 1_000
 _HEADER_BYTES = 1 << 20
-"""Where a command's header is cut. Its id is written again with its outcome, which must fit into a record."""
+"""The length at which a command's header is truncated. Its id is repeated in the outcome, which must fit a record."""
 
 
 class FetchedRecord(Protocol):
@@ -58,7 +58,7 @@ def headers_of(headers: Mapping[str, str]) -> list[tuple[str, bytes]]:
 
 
 def command_of(record: FetchedRecord) -> CommandRecord:
-    """Convert a record of the command topic, whoever wrote it. Its time is the broker's (LogAppendTime)."""
+    """Convert a record of the command topic, whoever wrote it. Its timestamp is the broker's (LogAppendTime)."""
     key = (record.key or b"").decode("utf-8", "replace")
     headers = {name: raw[:_HEADER_BYTES].decode("utf-8", "replace") if raw else "" for name, raw in record.headers}
     return CommandRecord(key, headers, record.value, record.offset, record.timestamp * _MICROSECONDS)
@@ -103,8 +103,8 @@ def decode_dead_letter(record: FetchedRecord) -> DeadLetter | None:
 def group_by_topic(transaction: Transaction) -> dict[str, list[ProducedRecord]]:
     """Return the records of a transaction by topic; those of the fact topic in the order that the port promises.
 
-    A transaction without facts and null records always gets a control record. Without any record, nothing would be
-    sent, and it would not be noticed that another process has taken the partition.
+    A transaction without facts and tombstones always gets a control record. Without any record, nothing would be sent,
+    and the sequencer would not notice that it has been fenced.
     """
     facts = [ProducedRecord(fact.key.encode(), fact.value, headers_of(fact.headers)) for fact in transaction.facts]
     facts += [ProducedRecord(key.encode(), None, []) for key in transaction.tombstones]

@@ -2,9 +2,9 @@
 
 1. Opening it fences the previous owner, aborts its open transaction, and waits until its committed ones have their
    markers. From then on the end of the fact topic is final, and a replay can read up to it.
-2. A batch is committed only after all its records are acknowledged: the client would also commit without refused ones.
-3. After any error it is closed for good. If it was fenced, another process is the owner now; if a record was refused,
-   the sequence numbers have a gap, after which the broker accepts nothing.
+2. A batch is committed only after all its records are acknowledged: the client would commit despite rejected records.
+3. After any error the producer is closed for good. If it was fenced, another process is the owner now. If a record was
+   rejected, the sequence numbers have a gap, after which the broker accepts nothing.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, Inval
 _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
 """Errors of a failed transaction. The last two mean that the producer had failed before the call."""
 _OPENING_SECONDS = 40.0
-"""Seconds to wait. The broker needs less to abort the transaction of a producer that is gone."""
+"""The timeout for opening the producer. The broker needs less to abort the transaction of a dead producer."""
 _BATCH_BYTES = 64 << 10
-"""A broker sends whole batches, so this is what reading a single fact costs."""
+"""The size of a batch. A broker sends whole batches, so reading a single fact costs this much."""
 _TIMEOUT_MS = 30_000
 """Milliseconds after which the broker aborts the transaction of a dead producer. Readers wait until then."""
 
@@ -43,7 +43,7 @@ class Writer:
     """Commits the transactions of one partition."""
 
     def __init__(self, cluster: Cluster, partition: int) -> None:
-        """Remember the partition; `open` connects."""
+        """Store the cluster and the partition; `open` connects."""
         self._cluster = cluster
         self._partition = partition
         self._producer: AIOKafkaProducer | None = None
@@ -134,7 +134,7 @@ class Writer:
         for (topic, batch), answer in zip(batches, answers, strict=True):
             if isinstance(answer, BaseException):
                 raise answer
-            if answer.offset < 0:  # a repeated batch: written, but the broker no longer knows where
+            if answer.offset < 0:  # a retried batch: written, but the broker no longer knows where
                 message = f"partition {self._partition} returned no offset for a batch"
                 raise Unavailable(message)
             ends[topic] = answer.offset + batch.record_count()

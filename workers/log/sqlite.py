@@ -2,12 +2,12 @@
 
 1. `commit` flushes to disk before it returns (`synchronous=FULL` with WAL). `append` does not: a command without an
    outcome has not been acknowledged.
-2. Taking the partition raises its generation. A commit with an older generation raises Fenced.
+2. Taking the partition increments its generation. A commit with an older generation raises Fenced.
 3. Erasure is physical: the rows of erased facts and of their commands are overwritten (`secure_delete`). Copies in the
    write-ahead log go soon (`cut_off`), those in unused parts of pages when the file is rewritten (`rewrite`).
-4. Times always rise, even if the clock is set back, because lists are ordered by time. Only a log that is a day or more
-   ahead returns to the clock; the times within a stream rise even then. A command that is dated ahead of the clock
-   carries the clock's time in a header, because readers let memories expire by the clock.
+4. Timestamps always rise, even if the clock is set back, because lists are ordered by them. Only a log that is a day or
+   more ahead returns to the clock; the timestamps within a stream rise even then. A command that is dated ahead of the
+   clock carries the clock's time in a header, because readers expire memories by the clock.
 """
 
 from __future__ import annotations
@@ -61,8 +61,10 @@ CREATE TABLE IF NOT EXISTS sequencing (one INTEGER PRIMARY KEY CHECK (one = 1), 
 INSERT OR IGNORE INTO sequencing VALUES (1, 0);
 """
 FORMAT = 4
-"""1 had no packed rows. 2 had no blocks of words, so its releases would leave them behind in an erasure. 3 did not
-pack what an answer was given.
+"""The file format.
+
+Format 1 had no packed rows. Format 2 had no blocks of words, so its releases would leave them behind in an erasure.
+Format 3 did not pack the ids of the memories and messages that an answer was given.
 
 A file is marked when a command is appended or a sequencer takes it. So any program that opens the folder marks it,
 even for a search, which may store blocks. Only what reads the file without a sequencer, such as a backup, does not.
@@ -73,13 +75,13 @@ _PAGE_BYTES = 4_096
 _CHECK_EVERY_ROWS = 500
 """Rows between two checks of the write-ahead log's length."""
 _UNNOTICED_SECONDS = 0.1
-"""Seconds that writes may be blocked at any time of the day."""
+"""The longest block of writes that is acceptable at any time of day."""
 _UNNOTED_LEAD_MICROS = 100_000
 """How far the log's time may be ahead of the clock only because many commands came within one tick."""
 _PRIMARY_CODE_MASK = 0xFF
 _LOCK_WAIT_MS = 30_000
 _SCRUB_WAIT_MS = 100
-"""Milliseconds that `cut_off` waits for a lock. It is short, because writes wait meanwhile."""
+"""The lock timeout of `cut_off`. It is short, because writes are blocked meanwhile."""
 
 
 def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connection:
@@ -167,7 +169,7 @@ class SqliteLog:
         self._marked = self._quick.execute("PRAGMA user_version").fetchone() == (FORMAT,)
         self._rows = 0
         self._rewritten: int | None = None
-        """The end of the facts at the last rewrite, until the write-ahead log has been cut off, too."""
+        """The end of the facts at the last rewrite; None once the write-ahead log has been truncated, too."""
         self._generation = -1
         self._head: Sequence[CommandRecord] = ()
         self._tail: Sequence[FactRecord] = ()
@@ -187,7 +189,7 @@ class SqliteLog:
                 "INSERT INTO commands (id, key, headers, value, time) VALUES (?, ?, ?, ?, ?)",
                 map(_make_command_row, records),
             )
-        self._head = records  # they are usually read next, to be decided, and keeping them saves a query
+        self._head = records  # cached to save a query: the sequencer usually reads them next
         return [record.offset for record in records]
 
     async def commands(self, partition: int, start: int, limit: int) -> Sequence[CommandRecord]:
@@ -278,16 +280,16 @@ class SqliteLog:
         if self._rows >= _CHECK_EVERY_ROWS:
             self._rows = 0
             self._shorten_log()
-        # Usually they are read next, by the views: keep them, which saves a query.
+        # Cache the facts to save a query: the views usually read them next.
         self._head, self._tail = (), _list_written_facts(transaction, end)
         return end
 
     async def expire(self, commands_before: int, outcomes_before: int, seconds: float = math.inf) -> bool:
-        """Remove commands and outcomes older than these instants (µs), and their dead letters. This blocks writes.
+        """Remove commands and outcomes older than these timestamps (µs), and their dead letters. This blocks writes.
 
-        Return False if `seconds` ran out: there may be more. Rows go oldest first, up to the first one to keep. The
-        newest command always stays: the position of a quiet log is checked against it. After the clock was set back,
-        outcomes are kept longer by as much.
+        Return False if `seconds` ran out: there may be more. Rows are deleted oldest first, up to the first row to
+        keep. The newest command always stays: the position of an idle log is checked against it. If the clock is set
+        back, outcomes are kept longer by the same amount.
         """
         with all_or_nothing(self._quick) as database:
             deadline, latest_plausible = (
@@ -347,7 +349,7 @@ class SqliteLog:
     async def rewrite(self) -> bool:
         """Rewrite the file, which blocks writes for 25 ms a megabyte.
 
-        Return False if a reader needs the old pages: they go when `cut_off` succeeds.
+        Return False if a reader needs the old pages. They are removed when `cut_off` next succeeds.
         """
         end = await self.end(0)
         sqlite_scrub.rewrite(self._durable)
@@ -360,7 +362,7 @@ class SqliteLog:
             self._marked = True
 
     def _shorten_log(self) -> None:
-        """Checkpoint a long write-ahead log. Where that is safe, SQLite does it within a commit."""
+        """Checkpoint a long write-ahead log, if this version of SQLite cannot safely do so within a commit."""
         log = self._path.with_name(f"{self._path.name}-wal")
         if not can_checkpoint_concurrently() and log.stat().st_size > _FOLD_AT_PAGES * _PAGE_BYTES:
             fold(self._durable, self._quick)
@@ -391,7 +393,7 @@ class all_or_nothing:  # noqa: N801 -- reads as a statement
 
 
 def _date_command(command: CommandRecord, offset: int, clock: int, last: int) -> CommandRecord:
-    """Give a command its place, and a time after `last`. If the clock is noticeably behind that time, note it."""
+    """Give a command its offset and a timestamp after `last`. If the clock is noticeably behind, add it as a header."""
     timestamp = clock if last - clock >= DAY else max(clock, last + 1)
     headers = (
         {**command.headers, CLOCK_HEADER: str(clock)} if timestamp - clock > _UNNOTED_LEAD_MICROS else command.headers
@@ -411,7 +413,7 @@ def _make_fact_row(record: FactRecord) -> tuple[object, ...]:
 
 
 def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> None:
-    """Write the rows of a transaction; null records replace the facts that they erase."""
+    """Write the rows of a transaction; tombstones replace the facts that they erase."""
 
     def execute_many(sql: str, rows: Sequence[tuple[object, ...]]) -> None:
         if rows:
@@ -421,7 +423,7 @@ def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> 
     execute_many(insert, [_make_fact_row(record) for record in transaction.facts])
     execute_many("DELETE FROM facts WHERE key = ? AND value IS NOT NULL", [(key,) for key in transaction.tombstones])
     execute_many(insert, [(key, None, "{}", None) for key in transaction.tombstones])
-    # An undecided repeat with the same id is still needed.
+    # A retry with the same id that is not decided yet must keep its value.
     decided = transaction.position.offset
     forget = 'UPDATE commands SET value = NULL WHERE id = ? AND "offset" <= ?'
     execute_many(forget, [(command, decided) for command in transaction.forget])
@@ -447,7 +449,7 @@ def _list_written_facts(transaction: Transaction, end: int) -> Sequence[FactReco
         records.append(_make_control_record(transaction))
     erased_keys = set(transaction.tombstones)
     begin = end - len(records)
-    # A fact erased by the same transaction was deleted again; its null record stays.
+    # A fact erased by the same transaction was deleted again; its tombstone stays.
     return [
         FactRecord(r.key, r.headers, r.value, begin + n, r.meant)
         for n, r in enumerate(records)

@@ -36,7 +36,7 @@ def can_checkpoint_concurrently(version: tuple[int, ...] = sqlite3.sqlite_versio
 
 
 def fold(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
-    """Checkpoint the write-ahead log while nobody can commit; return whether nothing of it is left over.
+    """Checkpoint the write-ahead log while holding the write lock; return whether all its pages were copied.
 
     `locking` is another connection to the same file: one connection cannot hold the write lock and checkpoint.
     """
@@ -49,7 +49,7 @@ def fold(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
 
 
 def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
-    """Checkpoint the log and restart it, so that its old content is gone. Return False if a reader may need that.
+    """Checkpoint and restart the write-ahead log, which removes its old content. Return False if a reader blocks it.
 
     `commit` is a statement that changes something: the first commit after a complete checkpoint restarts the log, and
     truncates it to its size limit. `wal_checkpoint(TRUNCATE)` does both, but continues without the write lock if it
@@ -85,7 +85,7 @@ class CheckpointThread:
     """Checkpoints the write-ahead log in the background, after another thread has reported its commits."""
 
     def __init__(self, connect: Callable[[], sqlite3.Connection], path: Path, *, beside: bool | None = None) -> None:
-        """`connect` opens a connection to the file at `path`, which any thread may use.
+        """Set up the thread. `connect` opens a connection to the file at `path`, which any thread may use.
 
         `beside` says whether to checkpoint while others commit; by default, if this version of SQLite allows it.
         """
@@ -101,7 +101,7 @@ class CheckpointThread:
         self._thread = threading.Thread(target=self._run, name="mnemolog-folding")
 
     def start(self) -> None:
-        """Open the thread's connections here, so that the caller learns of a failure, and start it."""
+        """Open the connections and start the thread. Opening them here lets the caller see a failure."""
         if not self._beside:
             _log.debug(
                 "SQLite %s cannot checkpoint during commits (https://sqlite.org/wal.html#walresetbug): commits"

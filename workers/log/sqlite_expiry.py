@@ -15,7 +15,7 @@ DELETE FROM commands WHERE time NOT BETWEEN ? AND ? AND "offset" = (SELECT min("
 
 
 def shorten(database: sqlite3.Connection, oldest: str, kept_period: tuple[int, int], deadline: float) -> int:
-    """Delete the oldest row while its time is outside `kept_period`, up to `deadline`; return the number deleted."""
+    """Delete the oldest row while its timestamp is outside `kept_period`, until `deadline`; return the count."""
     deleted_count = 0
     while database.execute(oldest, kept_period).rowcount:
         deleted_count += 1

@@ -43,7 +43,7 @@ class _Registry:
         self.mutex = threading.RLock()  # reentrant, because the garbage collector may close a connection at any time
 
     def reset_after_fork(self) -> None:
-        """Leave the locks to the parent: they would otherwise outlive it."""
+        """Close the inherited descriptors in a child process, or the locks would outlive the parent."""
         for database in self.databases.values():
             _close_descriptors(database)
         self.databases = {}

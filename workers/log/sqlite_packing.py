@@ -15,7 +15,7 @@ from mnemolog.domain.values.errors import Corrupt
 from mnemolog.domain.values.given_packing import unpack_given
 
 REMEDY = "save what the data folder still has with `mnemolog repair`, or restore it from a backup"
-"""What every error about a damaged folder advises."""
+"""The advice in every error about a damaged folder."""
 _PACKED = b"\x01"
 _WINDOW = -11
 """Deflate without a header, looking back 2 KiB."""

@@ -5,8 +5,8 @@ change, and the old bytes stay in the unused part of the page, where somebody wh
 `VACUUM` writes all pages anew from the existing rows, without such copies. Overwriting the bytes without SQLite would
 be faster, but a mistake there could cost the whole log.
 
-1. Every transaction that erases rows counts that in the table `slack`. So the file is rewritten only after an erasure,
-   and the next process knows what a killed one has left to do.
+1. Every transaction that erases rows increments a counter in the table `slack`. So the file is rewritten only after an
+   erasure, and the next process can finish the work of a killed process.
 2. Rewriting blocks all writes and needs as much free space as the file has: the caller decides when.
 3. The table `scrubbed` has, for this file and for the vectors, the fact offset below which no erasure has left a trace.
 """
@@ -25,7 +25,7 @@ CREATE TABLE IF NOT EXISTS scrubbed (place TEXT PRIMARY KEY, below INTEGER);
 ERASED = "UPDATE slack SET erased = erased + 1"
 """Run this in every transaction that erases rows."""
 LOOKED = "UPDATE slack SET looks = looks + 1"
-"""A change without a meaning, for a commit that must change something."""
+"""A no-op update, for a commit that must change something."""
 DATABASE, VECTORS = "database", "vectors"
 _BYTES_A_SECOND = 40_000_000
 

@@ -1,7 +1,7 @@
 """The eraser: removes hidden data that was too large to erase with one command.
 
-It only proposes commands: one `EraseRange` for each waiting stream in each round, until the closing `Erased`. The
-sequencer decides them, with users' commands in between.
+The eraser only proposes commands: one `EraseRange` for each waiting stream in each round, until the closing `Erased`.
+The sequencer decides them, interleaved with users' commands.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def proposals(
 ) -> Sequence[CommandRecord]:
     """Return commands that each erase the next range of a waiting stream, at most 20.
 
-    `facts` is how many they erase together, but at least one each. `encode` turns a command into a record.
+    `facts` is the total number of facts to erase; each command erases at least one. `encode` makes a command's record.
     """
     waiting = sorted(state.erasing)[:_ERASURES_AT_ONCE]
     limit = max(1, facts // max(1, len(waiting)))
@@ -41,7 +41,7 @@ def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelo
     identifier = own_id(name)
     lowest = state.list_facts(name, None, 1)
     owned = state.list_owned(_get_owner_mark(state, name), 1)
-    # The id depends on what is erased next, so a repeat of a round has the same id and progress gives a new one.
+    # The id depends on the next fact to erase, so a retried round is idempotent and progress gives a new id.
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
     command = EraseRange(target=EraseTarget(kind=_classify_stream(name), id=identifier, limit=limit))
     return Envelope(

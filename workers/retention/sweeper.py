@@ -5,10 +5,10 @@
    directly.
 2. `tick` executes the lifecycle strategies that are due, retires expired memories, and erases what was soft-deleted or
    retired longer ago than the grace.
-3. Every proposal has an id made from the sweep's instant and the record. So a second run, two workers at once or a
-   crash change nothing. What is done has left the index, so the next run continues where the last one ended.
-4. Batches are small and limited to a rate, and only few are in flight, so that users' commands come in between. The
-   next batch is read while one is decided.
+3. Proposals are idempotent: their ids are derived from the sweep's timestamp and the record. So a second run, two
+   workers at once or a crash change nothing. Finished records leave the index, so the next run resumes after them.
+4. Batches are small and rate-limited, and few are in flight, so that users' commands are not starved. The next batch is
+   read while the previous batch is decided.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ BATCH = 30
 _BATCHES_AT_ONCE = 2
 """Batches in flight: while one is decided, the next is ready."""
 _LOOK_AFTER = 20 * BATCH
-"""Proposals after which to wait for all outcomes, and check which things are still in the index."""
+"""The number of proposals after which to wait for all outcomes and check which records are still in the index."""
 _HELD_RETRY_SECONDS = 3_600.0
-"""Seconds until something under a legal hold is proposed again."""
+"""The delay before a record under a legal hold is proposed again."""
 _RANGE_FACTS = 20
 """Facts that a proposal erases at once; the eraser removes the rest."""
 _KINDS: dict[Category, Literal["memory", "message"]] = {"memories": "memory", "messages": "message"}
@@ -83,7 +83,7 @@ class _PendingBatch(NamedTuple, Generic[T]):
 
 @dataclass
 class RetentionReport:
-    """The result of a run: by tenant and category, how many were done and how many proposals were refused."""
+    """The result of a run: the numbers of accepted and rejected proposals, by tenant and category."""
 
     done: dict[tuple[str, str], int] = field(default_factory=dict)
     refused: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -95,12 +95,12 @@ class RetentionReport:
 
     @property
     def total(self) -> int:
-        """How many were done in all."""
+        """The total of `done` over all tenants and categories."""
         return sum(self.done.values())
 
 
 class Retention:
-    """Proposes what is due in one deployment. Only one run at a time."""
+    """Proposes the due deletions of one deployment. Only one run at a time."""
 
     def __init__(
         self,
@@ -113,7 +113,7 @@ class Retention:
         rate: float = 10_000.0,
         reported: OnSwept = lambda *_: None,
     ) -> None:
-        """`due` finds what is due, `propose` publishes commands; `rate` is the limit in proposals per second."""
+        """Set up the worker. `due` finds due records, `propose` publishes commands, `rate` is proposals a second."""
         self._due = due
         self._propose = propose
         self._rules = rules
@@ -124,7 +124,7 @@ class Retention:
         self._held_until: dict[object, float] = {}
 
     async def sweep(self, as_of: int, tenant: str | None = None) -> RetentionReport:
-        """Expire what the policies of all tenants, or of one, do not keep at an instant (µs)."""
+        """Expire the records that are past their tenant's policy at `as_of` (µs), for all tenants or for one."""
         report = RetentionReport()
         for policy in await self._due.policies():
             if tenant in {None, policy.tenant}:
@@ -135,7 +135,7 @@ class Retention:
         return report
 
     async def tick(self, as_of: int) -> RetentionReport:
-        """Execute due lifecycle strategies, and begin to erase what has been hidden for longer than the grace."""
+        """Execute due lifecycle strategies, retire expired memories, and start erasing data past its grace period."""
         report = RetentionReport()
         for partition in range(self._due.partitions):
             for kind in strategy.KINDS:
@@ -221,7 +221,7 @@ class Retention:
         classify: Callable[[T], tuple[str, str]],
         report: RetentionReport,
     ) -> None:
-        """Propose page after page, and skip what stays in the index although it was proposed.
+        """Propose the due records page by page, skipping records that stay in the index after their proposal.
 
         1. While batches are in flight, read a page that is longer by their size, and leave out what was already
            proposed.

@@ -1,17 +1,18 @@
-"""Decide a batch of commands and return one transaction with everything that it leaves behind.
+"""Decide a batch of commands and return one transaction with all its results.
 
 This is the sequencer's core. It does no I/O of its own, so tests and simulations run it as it is.
 
 1. Each command is decided against the state that the commands before it have left.
-2. The transaction holds facts, outcomes, dead letters, and null records for the facts that were erased. If the last
+2. The transaction holds facts, outcomes, dead letters, and tombstones for the facts that were erased. If the last
    command left no fact, it also holds the control record, which says up to where commands are decided.
 3. A record that cannot be read, or whose decision fails unexpectedly, becomes a rejected outcome and a dead letter. It
    never blocks the partition (guarantee 10).
 4. If the state itself cannot be read, no command is at fault: the batch fails, and nothing of it is decided.
-5. A batch ends once it has `WORK_LIMIT` facts and null records, which bounds its time and memory.
-6. A decision that would delete data of a held person is refused. It rests on another slot, which an audit does not see
-   when it decides again. So the refusal leaves a dead letter, and a folder's log discards the command (ADR 0034).
-7. So is a decision about a record of the inbox that has arrived before (ADR 0035).
+5. A batch ends once it has `WORK_LIMIT` facts and tombstones, which bounds its time and memory.
+6. A command that would delete data under a legal hold is rejected. The hold is in another slot, which an audit does not
+   see when it replays the decision. So the rejection leaves a dead letter, and a folder's log discards the command (ADR
+   0034).
+7. A duplicate of an inbox record is rejected in the same way (ADR 0035).
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ from mnemolog.workers.sequencer.state import State
 _log = logging.getLogger(__name__)
 _REPLAYED = Rejected(Reason.KEY_REUSED, "this record of the inbox was forwarded before, and counts only once")
 _UNTRUSTED = frozenset({Reason.MALFORMED, Reason.UNSIGNED})
-"""Refusals of commands that no router has sent, so that their inbox position means nothing."""
+"""Reasons that show that no router sent the command, so its inbox position is ignored."""
 _MAY_ERASE_MEMORIES = frozenset({DeleteMemory, ExpireRecord, Erase, EraseRange})
 
 
@@ -61,7 +62,7 @@ class Sequencer:
     def __init__(
         self, state: State, rules: Rules, *, partition: int = 0, partitions: int = 1, inbox_positions: str = ""
     ) -> None:
-        """`state` must include all facts of the partition. `inbox_positions` are those of its last record."""
+        """Start from `state`, which must include all facts of the partition, and its last record's inbox positions."""
         self._inbox = InboxPositions(inbox_positions)
         self.state = state
         self.rules = rules
@@ -69,7 +70,7 @@ class Sequencer:
         self._partitions = partitions
 
     def sequence(self, records: Sequence[CommandRecord]) -> Transaction:
-        """Decide the first of these undecided records, in order; the transaction's position says how many."""
+        """Decide a prefix of these undecided records, in order; the transaction's position says how many."""
         batch = _Batch()
         state = self.state
         envelopes = list(_decode_batch(records))
@@ -139,7 +140,7 @@ class Sequencer:
         batch.outcomes.append(Outcome(state.last_command, result, visible_position, source))
 
     def _advance_inbox(self, record: CommandRecord, result: object) -> bool:
-        """Take a command's inbox position, if it has one; return whether the record has arrived before."""
+        """Record a command's inbox position, if it has one; return whether the record is a duplicate."""
         text = record.headers.get(POSITION_HEADER)
         position = InboxPosition.parse(text) if text else None
         if position is None or (isinstance(result, Rejected) and result.reason in _UNTRUSTED):
@@ -161,7 +162,7 @@ class Sequencer:
         except (Unavailable, Corrupt):  # the state cannot be read: not the command's fault
             raise
         except Exception as error:  # noqa: BLE001 -- whatever it is, the partition goes on
-            # Type and places only: an error's own text may quote the caller's.
+            # Log only the type and the traceback: the error's message may quote a caller's text.
             places = "".join(traceback.format_tb(error.__traceback__))
             _log.error("the command at %s could not be decided: %s\n%s", source, type(error).__name__, places)
             batch.dead_letters.append(_make_dead_letter(self._partition, source, type(error).__name__))
@@ -186,12 +187,12 @@ class Sequencer:
         return hold.deletes_held_data(self.state, envelope.command, facts, self._partition, self._partitions)
 
     def _was_erased_since(self, record: CommandRecord) -> bool:
-        """Return whether facts of a repeated command have been erased. Then the repetition must be removed, too."""
+        """Return whether facts of a retried command have been erased, in which case the retry must be removed, too."""
         acceptance = self.state.acceptance(int(record.key), self.state.last_command)
         return acceptance is not None and not all(fact.of for fact in acceptance.facts)
 
     def _collect_erased(self, fact: Fact, batch: _Batch) -> None:
-        """Collect the keys and commands of erased facts. Call it before the fold, which forgets these commands."""
+        """Collect the keys and commands of erased facts. Call this before the fold, which drops these commands."""
         if isinstance(fact.payload, Erased):
             versions = [erased_fact.version for erased_fact in fact.payload.took]
             batch.tombstones.extend(fact_key(fact.stream, version) for version in versions)
@@ -199,7 +200,7 @@ class Sequencer:
 
 
 class _Batch:
-    """What accumulates while a batch is decided."""
+    """The results that accumulate while a batch is decided."""
 
     def __init__(self) -> None:
         self.facts: list[FactRecord] = []
@@ -239,8 +240,8 @@ def _make_dead_letter(partition: int, source: Position, reason: str) -> DeadLett
 def _prefetch_state(state: State, records: Sequence[CommandRecord], envelopes: Iterable[Envelope]) -> None:
     """Load what a batch of commands is likely to need from the snapshot.
 
-    One read for a batch costs a fraction of one for each command. No decision depends on it: what is missing is read on
-    demand.
+    One read per batch costs a fraction of one read per command. No decision depends on the prefetch: missing rows are
+    read on demand. It loads:
 
     1. Earlier acceptances under the same ids. There are hardly any.
     2. The memories of which the commands erase facts, with these facts and the acceptances that they came from. A

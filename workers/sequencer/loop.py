@@ -2,7 +2,7 @@
 
 It knows the log only as a port, so it is the same for SQLite and for Kafka.
 
-1. `start` takes the partition, which shuts out its former owner, then loads the snapshot and replays newer facts.
+1. `start` takes the partition, which fences its former owner, then loads the snapshot and replays newer facts.
 2. `step` reads a batch of commands, decides it, and commits the result as one transaction.
 3. After a failed transaction the state is dropped; the next `start` rebuilds it from the facts.
 4. A `Standby` replays while the former owner still works, so that `start` has little left to do.
@@ -25,7 +25,7 @@ from mnemolog.workers.sequencer.state import Snapshot, State
 
 BATCH = 500
 _SAVE_AT = 100
-"""Changes that are worth a save. A file shared with the log is saved that often, since a user may wait for it."""
+"""The number of changes that is worth a save. A file shared with the log is saved this often: a user may be waiting."""
 _UNSAVED_LIMIT = 40_000
 """Changes that all partitions together keep in memory, at about 1 kB each. It also bounds the replay after a crash."""
 _SAVE_SECONDS = 30.0
@@ -55,7 +55,7 @@ class SequencerLoop:
         replayed: Replayed = lambda *_: None,
         accept_loss: bool = False,
     ) -> None:
-        """`snapshot` opens the snapshot; `committed` and `replayed` are called after commits and during a replay.
+        """Set up the loop. `snapshot` opens the snapshot; `committed` and `replayed` report commits and replays.
 
         With `accept_loss`, a start continues even if undecided commands were deleted.
         """
@@ -150,7 +150,7 @@ class SequencerLoop:
         sequencer = self._require_sequencer()
         state = self.state
         sequencer.rules = self._rules
-        self._sequencer = None  # restored after the commit: after any error, only `start` helps
+        self._sequencer = None  # restored after the commit; after any error, `start` must be called again
         transaction = make_transaction(sequencer)
         commit_start = time.monotonic()
         state.offset = await self._log.commit(self._partition, transaction)
@@ -171,9 +171,9 @@ class SequencerLoop:
 
 
 def save_if_due(state: State, partitions: int, *, is_idle: bool = False) -> bool:
-    """Save the state of one of so many partitions if that is due; return False if it is, but has to wait.
+    """Save a partition's state if a save is due; return False if a due save had to be postponed.
 
-    If it `is_idle`, it does not wait for more changes to share the pages.
+    With `is_idle`, do not wait for more changes to accumulate.
     """
     if not state.has_own_file:
         is_due = state.unsaved > _SAVE_AT

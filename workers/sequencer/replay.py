@@ -39,9 +39,9 @@ async def replay(
 ) -> int:
     """Fold the facts from the state's offset to the end; return how many records that read.
 
-    `on_page` is called with the next offset and the end. Raises Corrupt if the command log is a different
-    one, or has lost undecided commands; with `accept_loss`, the latter is only logged, and the position moves past
-    them.
+    `on_page` is called with the next offset and the end. Raises Corrupt if the facts came from another command log, or
+    if undecided commands were lost. With `accept_loss`, a loss is only logged, and the position skips the lost
+    commands.
 
     Both facts and the control record say up to where commands are decided; the furthest position counts.
     """
@@ -73,7 +73,7 @@ async def _fold_to_end(log: Log, partition: int, state: State, on_page: Callable
 
 
 async def read_inbox_positions(log: Log, partition: int) -> str:
-    """Return the inbox's positions in a partition's last record. It has none if an earlier release wrote it."""
+    """Return the inbox positions in a partition's last record; "" if an earlier release wrote that record."""
     last = await read_last_record(log, partition, await log.end(partition))
     return last.inbox_positions if last else ""
 

@@ -27,14 +27,14 @@ _UNUSED_SECONDS = 6 * 3_600
 _SPARE_BYTES, _SPARE_FRACTION = 1 << 30, 0.05
 """Disk space that is kept free for the partitions that a process owns: the smaller of the two."""
 _CHECK_STEPS = 1_000_000
-"""Steps of SQLite after which a check looks whether it is still needed."""
+"""The number of SQLite steps after which an integrity check looks whether it was cancelled."""
 
 
 class SnapshotFolder:
     """The snapshot files of one deployment in a folder."""
 
     def __init__(self, path: Path, prefix: str) -> None:
-        """`prefix` is that of the deployment's topics."""
+        """Store the folder and `prefix`, the prefix of the deployment's topics."""
         self._path = path
         self._prefix = prefix
         self._given_up_bytes: dict[int, int] = {}
@@ -42,7 +42,8 @@ class SnapshotFolder:
     async def open(self, partition: int, rules: Rules) -> sqlite3.Connection:
         """Open or create the file of a partition. Raises Unavailable.
 
-        Its check reads all of it, so that gets a thread of its own: the loop's few threads are needed to connect.
+        The integrity check reads the whole file, so it gets its own thread: the loop's few threads are needed to
+        connect.
         """
         try:
             self._path.mkdir(parents=True, exist_ok=True)
@@ -62,13 +63,13 @@ class SnapshotFolder:
             raise
 
     def make_room(self, partition: int, used: Collection[int]) -> bool:
-        """Return whether the disk can spare the space for a partition, if need be after deleting unused files."""
+        """Return whether the disk has space for a partition, deleting unused files first if necessary."""
         if not self._has_room(partition):
             self.remove_unused(used, 0)
         return self._has_room(partition)
 
     def give_up(self, partition: int) -> None:
-        """Delete a closed file. There is room for it again only once more than its size is free."""
+        """Delete a partition's closed file, and note its size: rebuilding it needs more than that much free space."""
         self._given_up_bytes[partition] = self.list_sizes().get(partition, 0)
         try:
             _remove(self._locate(partition))
@@ -79,9 +80,9 @@ class SnapshotFolder:
         try:
             disk = shutil.disk_usage(self._path)
         except OSError:
-            return True  # A save finds out what is wrong.
+            return True  # The next save will report the error.
         spare_bytes = min(_SPARE_BYTES, disk.total * _SPARE_FRACTION)
-        if partition in self._given_up_bytes:  # It must not be given up again as soon as it is rebuilt.
+        if partition in self._given_up_bytes:  # Hysteresis: a rebuilt file must not be deleted again at once.
             return disk.free >= 2 * spare_bytes + self._given_up_bytes[partition]
         return disk.free >= spare_bytes
 
@@ -93,7 +94,7 @@ class SnapshotFolder:
             return {}
 
     def remove_unused(self, used: Collection[int], seconds: float = _UNUSED_SECONDS) -> None:
-        """Delete files that have not been in use for so long: no erasure reaches the digests in them."""
+        """Delete the files that have been unused for `seconds`, because no erasure reaches the digests in them."""
         try:
             for partition, file in self._list_files().items():
                 if partition in used:
@@ -132,7 +133,7 @@ def _remove(file: Path) -> None:
 
 
 def _find_damage(file: Path, rules: Rules | None, is_cancelled: Callable[[], bool]) -> str:
-    """Return what is wrong with a file, "" if it is intact or does not exist."""
+    """Return a description of a file's damage, or "" if the file is intact or does not exist."""
     try:
         database = connect(file, durable=False)
     except Corrupt as error:

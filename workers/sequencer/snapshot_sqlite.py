@@ -53,7 +53,7 @@ from mnemolog.workers.log.sqlite_locks import GuardedConnection
 from mnemolog.workers.sequencer.state import LoadedStream
 
 VERSION = 2
-"""Raise it when existing facts fold to another state than before. Every partition is then replayed once."""
+"""Increment this when existing facts fold to a different state than before. Every partition is then replayed once."""
 _BODIES: tuple[type[Body], ...] = (
     SpaceState, SessionState, MemoryState, GroupState, OwnerState, PolicyState, AccessState, Ended, PersonState,
     BudgetState,
@@ -93,15 +93,15 @@ _HASH_BYTES = 32
 _FORMER_WINDOW_SIZE = b"10000"
 """The size of the window up to 0.3.0, which no setting could change."""
 _PRUNINGS = 40
-"""How often a slot's window is pruned in the time in which all of it is replaced."""
+"""How often a slot's idempotency window is pruned during one full turnover."""
 _TABLES = ("meta", "slots", "streams", "keys", "groups", "tokens", "window", "written", "erasing", "owned")
 _SAVE_AGAIN_SECONDS = 5.0
-"""Seconds until a failed save is tried again, if it can wait."""
+"""The delay before a failed save is retried, if the failure is not fatal."""
 _Key = TypeVar("_Key")
 _translate_snapshot_errors = partial(translate_errors, "the sequencer's snapshot")
 _STREAM = "(SELECT id FROM state_streams WHERE name = ?)"
 _NUMBER_OR_NAME = "coalesce((SELECT id FROM state_streams WHERE name = ?{0}), ?{0})"
-"""A stream in a row for each message: its number is much shorter."""
+"""SQL for a stream in per-message rows: its number, which is much shorter, or else its name."""
 _WRITTEN = "SELECT version, subject, ordinal, link, command, nth, time FROM state_written"
 
 
@@ -132,7 +132,7 @@ def is_outdated(database: sqlite3.Connection, rules: Rules) -> bool:
 
 
 def _raise_error(error: Unavailable) -> None:
-    """Raise the error. With the log in the same file, a disk that does not store the state stores no facts either."""
+    """Raise the error. The log shares the file, so a disk that cannot store the state cannot store facts either."""
     raise error
 
 
@@ -159,13 +159,13 @@ class SqliteSnapshot:
             self.clear()
 
     def start(self) -> tuple[bytes, int, Position, str]:
-        """Return how far the last save had come; see `Snapshot.start`."""
+        """Return the progress at the last save; see `Snapshot.start`."""
         progress = self._read_meta("stand")
         offset, position, last = msgpack.unpackb(progress) if progress else (0, str(START), "")
         return self._read_meta("key") or b"", offset, Position.parse(position), last
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
-        """Save the changes, and how far the fold has come, in one transaction. Return False if that must wait."""
+        """Save the changes and the fold's progress in one transaction. Return False if the save is postponed."""
         if time.monotonic() < self._save_from:
             return False
         try:
@@ -179,7 +179,7 @@ class SqliteSnapshot:
         return True
 
     def scrub(self) -> bool:
-        """Overwrite the old copies of deleted rows. Return False if that must wait."""
+        """Overwrite the old copies of deleted rows. Return False if the caller must retry later."""
         if not self.has_own_file:
             return True  # The log scrubs the file that it shares.
         try:
@@ -190,7 +190,7 @@ class SqliteSnapshot:
             return False
 
     def clear(self) -> None:
-        """Delete everything and make a new key. The tables are created again, as other code may have had others."""
+        """Delete everything and make a new key. The tables are recreated, as another release's may differ."""
         with _translate_snapshot_errors(), all_or_nothing(self._db):
             for table in _TABLES:
                 self._db.execute(f"DROP TABLE state_{table}")
@@ -258,7 +258,7 @@ class SqliteSnapshot:
         return numbers
 
     def _prune(self, slot: int, newest: int) -> None:
-        """Delete what has left a slot's window. As this reads the whole window, it runs only now and then."""
+        """Delete acceptances that left a slot's idempotency window. This reads the whole window, so it is rare."""
         interval = max(1, self._rules.window_size // _PRUNINGS)
         if (
             newest < self._rules.window_size
@@ -321,7 +321,7 @@ class SqliteSnapshot:
         return by_command
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
-        """Return the existing ones of these streams, with all their facts that are not erased.
+        """Return those of these streams that exist, with all their facts that are not erased.
 
         Streams with too many facts to read at once are left out.
         """
@@ -410,7 +410,7 @@ def _replace(
 
 
 def _split_padded(keys: Sequence[_Key]) -> Iterator[Sequence[_Key]]:
-    """Yield what is asked for in groups of a few fixed sizes; the last one is padded with repetitions."""
+    """Yield the keys in batches of a few fixed sizes; the last batch is padded with duplicates."""
     remaining = list(keys)
     while remaining:
         size = next((size for size in _LOOKUP_SIZES if size >= len(remaining)), _LOOKUP_SIZES[-1])

@@ -1,9 +1,9 @@
 """A standby: fold the facts of a partition that another process owns, so that a take-over has little to replay.
 
-1. It only reads the log, and gives its state to the sequencer that takes over in this process.
-2. Each read begins with the record that the previous one ended with. If that is gone, the log may have lost its end and
-   grown again, so the state is made anew.
-3. It saves as often as an owner, so an erasure reaches its snapshot as soon.
+1. The standby only reads the log, and gives its state to the sequencer that takes over in this process.
+2. Each read begins with the last record of the previous read. If that record is gone, the log may have been truncated
+   and grown again, so the state is rebuilt.
+3. The standby saves as often as an owner, so an erasure reaches its snapshot just as soon.
 4. It also saves when the facts stop coming. If the owner has failed, that save is done while the group finds out, and
    does not fall due during the take-over.
 """
@@ -23,9 +23,9 @@ from mnemolog.workers.sequencer.state import Snapshot, State
 _log = logging.getLogger(__name__)
 _PAGE_FACTS = 1_000
 _ROUND_PAGES = 20
-"""A round ends after so many pages. A standby that has not reached the end by then is behind."""
+"""The most pages in a round. A standby that has not reached the end by then is behind."""
 _IDLE_SECONDS = 2.0
-"""Seconds without facts before a save: more than a planned handover takes, and less than a failed owner's session."""
+"""Idle time before a save: longer than a planned handover, and shorter than a failed owner's session timeout."""
 
 
 class Standby:
@@ -39,7 +39,7 @@ class Standby:
         partitions: int = 1,
         on_page: Replayed = lambda *_: None,
     ) -> None:
-        """`snapshot` opens the snapshot; `on_page` is called with the progress."""
+        """Set up the standby. `snapshot` opens the snapshot; `on_page` is called with the progress."""
         self._log = log
         self._open = snapshot
         self._partition = partition
@@ -53,7 +53,7 @@ class Standby:
 
     async def catch_up(self) -> bool:
         """Fold a round of facts; return whether that has reached the end of the log. Raises Unavailable."""
-        self._save_if_due()  # An erasure must reach the file even if the log is quiet or away.
+        self._save_if_due()  # An erasure must reach the file even if the log is idle or unavailable.
         end = await self._log.end(self._partition)
         if end == self._reached_end:
             self._save_if_due(is_idle=time.monotonic() - self._folded_at > _IDLE_SECONDS)
@@ -82,7 +82,7 @@ class Standby:
             self.has_failed_to_save = True
 
     async def hand_over(self) -> State:
-        """Give up the state, for a sequencer that has taken the partition. Later calls load it from the snapshot."""
+        """Hand the state to a sequencer that has taken the partition. Later calls load it from the snapshot."""
         await self._log.end(self._partition)  # Reads reach an end that the log has returned.
         await self._read_from_last_record(1)
         state = await self._load_state()
@@ -99,7 +99,7 @@ class Standby:
         return state, page[1:]
 
     async def _read_from_last_record(self, limit: int) -> Sequence[FactRecord]:
-        """Return a page that begins with the last folded record, or nothing. If that is gone, clear the snapshot."""
+        """Return a page that begins with the last folded record, or nothing. If it is gone, clear the snapshot."""
         if self._last_record is None:
             return ()
         page = await self._log.facts(self._partition, self._last_record.offset, limit)
@@ -111,7 +111,7 @@ class Standby:
         return ()
 
     async def _load_state(self) -> State:
-        """Return the state. Until it has folded a record, it is the snapshot's, and is checked against the log."""
+        """Return the state. Until a record is folded, reload it from the snapshot and check it against the log."""
         if self._state is None or self._last_record is None:
             self._state = await load_state(self._log, self._partition, self._open)
         return self._state

@@ -2,8 +2,8 @@
 
 1. Decisions read it through the port `StateReader`, and `apply` changes it; nothing else touches it.
 2. Changes since the last save are in memory. Everything else is read from the snapshot, and streams are cached.
-3. It contains no text of a caller. Where decisions only compare texts, it has a 16-byte HMAC under a random key of the
-   snapshot. Only the cache of these marks has names, in memory and until the next save.
+3. The state contains no caller's text. Where decisions only compare texts, it has a *mark*: a 16-byte HMAC under a
+   random key of the snapshot. Only the cache of marks holds names, in memory and until the next save.
 4. After a failed transaction it is discarded and rebuilt from the facts, never repaired.
 """
 
@@ -36,18 +36,18 @@ class Snapshot(Protocol):
     """Where a state is loaded from and saved to. If it is lost, the facts are replayed."""
 
     has_own_file: bool
-    """Whether it is stored apart from the log, so that a save is the only reason to write to a disk."""
+    """Whether the snapshot is stored apart from the log, so that only a save writes to its file."""
 
     def start(self) -> tuple[bytes, int, Position, str]:
         """Return the key for marks, the next fact offset, the next command position, and the last command's id."""
         ...
 
     def save(self, changed: Delta, offset: int, position: Position, last: str) -> bool:
-        """Save the changes, and how far the fold has come, in one step. Return False if that must wait."""
+        """Save the changes and the fold's progress atomically. Return False if the save is postponed."""
         ...
 
     def scrub(self) -> bool:
-        """Overwrite the old copies of deleted rows. Return False if that must wait."""
+        """Overwrite the old copies of deleted rows. Return False if the caller must retry later."""
         ...
 
     def clear(self) -> None:
@@ -87,7 +87,7 @@ class Snapshot(Protocol):
         ...
 
     def load_streams(self, names: Sequence[str]) -> dict[str, LoadedStream]:
-        """Return the existing ones of these streams, with all their facts that are not erased.
+        """Return those of these streams that exist, with all their facts that are not erased.
 
         Streams with too many facts to read at once may be left out.
         """
@@ -146,11 +146,11 @@ class State:
         self._unowned: set[bytes] = set()
 
     def expect(self, commands: Sequence[tuple[int, str]], erased: Mapping[str, int] = _NO_STREAMS) -> None:
-        """Load from the snapshot, in one go, what the next commands (each given with its slot) will need.
+        """Prefetch from the snapshot what the next commands, each given with its slot, will need.
 
-        Hardly any of them was accepted before, and looking each up would take a good part of the time of a decision.
-        `erased` are the streams, each with its slot, of which they erase facts: these facts are loaded, and the
-        acceptances that they came from. Later changes (`apply`) take precedence over what was loaded.
+        Hardly any command was accepted before, and a lookup for each would take a good part of a decision's time.
+        `erased` maps the streams whose facts the commands erase to their slots: these facts are loaded, with the
+        acceptances that they came from. Later changes (`apply`) take precedence over prefetched rows.
         """
         self._prefetched_acceptances = {**dict.fromkeys(commands), **self._snapshot.acceptances(commands)}
         self._prefetched_facts = {}
@@ -222,10 +222,9 @@ class State:
     def is_outside_window(self, slot: int, ordinal: int, size: int) -> bool:
         """Return whether an acceptance with this ordinal is older than the newest `size` of its slot.
 
-        The window holds the accepted commands that are remembered, so that a repeat is not carried out again.
-
-        An erasure asks this for each fact that it removes, and counting takes milliseconds. What has left the window
-        stays outside, and nothing leaves it until there is another acceptance, so they are counted again only then.
+        The idempotency window holds recently accepted commands, so that a retry is not executed again. An erasure calls
+        this for each fact that it removes, and counting takes milliseconds, so the window's start is cached. An
+        acceptance never re-enters the window, and only a new acceptance pushes one out, so only that causes a recount.
         """
         window_start, newest_at_count = self._window_bounds.get((slot, size), (0, -1))
         is_stale = newest_at_count < 0 or self._accepted.get(slot, -1) > newest_at_count
@@ -306,8 +305,8 @@ class State:
     ) -> list[_Row]:
         """Return at most `limit` of the snapshot's first rows that have not changed since.
 
-        An erasure in ranges starts with the lowest. Rows that it has removed there are skipped once, not again for each
-        range.
+        A batch erasure starts with the lowest rows. The erased prefix is cached, so that it is skipped once and not
+        again for each batch.
         """
         above = self._erased_up_to.get(listing_key, -1)
         unchanged_rows: list[_Row] = []
@@ -361,7 +360,7 @@ class State:
         return len(self._new.written) + len(self._new.streams)
 
     def save(self) -> None:
-        """Save all changes to the snapshot. If that must wait, they stay in memory."""
+        """Save all changes to the snapshot. If the save is postponed, they stay in memory."""
         self.saved_at = time.monotonic()
         if not self._snapshot.save(self._new, self.offset, self.position, self.last_command):
             return

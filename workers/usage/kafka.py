@@ -1,6 +1,6 @@
 """The usage log on Kafka: the compacted topic `memory.usage`, with the newest record for each key.
 
-1. Each gateway writes its own keys. A deleted record gets a null record under its key.
+1. Each gateway writes its own keys. A deleted record gets a tombstone under its key.
 2. A query reads the partitions that may have an answer from beginning to end: only auditors ask, and seldom.
 3. Kafka starts a new segment, and compacts the old ones, only when something is appended: `mark` does that for
    partitions that get no usage records.
@@ -31,14 +31,14 @@ _MARK = b"mark"
 _USE = b"use/"
 _POLL_MS = 500
 _SILENCE_SECONDS = 30.0
-"""Seconds without a record, before the end is reached, after which a query gives up."""
+"""The timeout of a query that receives no record before it has reached the end."""
 
 
 class KafkaUsage:
     """Implements the port `Usage`. All coroutines belong to one event loop; the first call connects."""
 
     def __init__(self, cluster: Cluster) -> None:
-        """Remember the cluster."""
+        """Store the cluster, without connecting."""
         self._cluster = cluster
         self._topic = cluster.topic(USAGE)
         self._producer: AIOKafkaProducer | None = None
@@ -73,13 +73,16 @@ class KafkaUsage:
         return counts
 
     async def remove(self, *selections: UsageFilter) -> int:
-        """Write a null record for each matching record; return their number. Raises Unavailable."""
+        """Write a tombstone for each matching record; return their number. Raises Unavailable."""
         records = await self._find_records(selections)
         await self._send([(self._find_partition(record.key), record.key.encode(), None) for record in records])
         return len(records)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Write the matching records again; compaction removes what they were. Raises Unavailable."""
+        """Rewrite the matching records with `change`; return how many changed. Raises Unavailable.
+
+        Compaction removes the old versions.
+        """
         changed = [new for old in await self._find_records(selections) if (new := change(old)) != old]
         await self.write(changed)
         return len(changed)
@@ -108,7 +111,7 @@ class KafkaUsage:
             self._producer = None
 
     async def _find_records(self, selections: Sequence[UsageFilter]) -> list[UsageRecord]:
-        """Read each partition at most once, however many selections concern it."""
+        """Return the latest records that match any selection, reading each partition at most once."""
         latest_records: dict[bytes, UsageRecord] = {}
         partitions = self._cluster.partitions
         for partition in range(partitions):

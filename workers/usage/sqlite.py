@@ -31,7 +31,7 @@ CREATE TABLE IF NOT EXISTS last_uses (tenant TEXT, actor TEXT, at INTEGER, PRIMA
 _HAS_QUERIES = """instr(CAST(value AS TEXT), '"queries":[')"""
 _SLOT = "substr(key, 16, 3)"
 _QUERIES_INDEX = f"CREATE INDEX IF NOT EXISTS usage_queries ON usage (tenant, {_SLOT}) WHERE {_HAS_QUERIES}"
-"""It is made at the first redaction, so that an older file can still be read on a read-only disk."""
+"""Created at the first redaction, so that an older file can still be read on a read-only disk."""
 _NOT_SPARED = "(invoker IS NULL OR invoker NOT IN (SELECT atom FROM json_each(?)))"
 _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
@@ -49,7 +49,7 @@ class SqliteUsage:
     """
 
     def __init__(self, path: Path, *, frozen: bool = False) -> None:
-        """Open or create the table. That of a `frozen` file can only be read."""
+        """Open or create the table. A `frozen` file can only be read."""
         self._path = path
         with self._translate_errors():
             self._database = connect_frozen(path) if frozen else connect(path, durable=False)
@@ -84,7 +84,7 @@ class SqliteUsage:
         return sum([await self._delete_records(selection) for selection in selections])
 
     async def _delete_records(self, selection: UsageFilter) -> int:
-        """Delete a few at a time, so that others can write in between."""
+        """Delete the matching records in small batches, so that others can write in between; return their number."""
         clause, values = _build_selection(selection)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {clause} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
         total = 0
@@ -100,7 +100,7 @@ class SqliteUsage:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
-        """Replace the matching records, a few at a time; return how many have changed."""
+        """Replace the matching records in small batches; return how many have changed."""
         total = 0
         for selection in selections:
             with self._translate_errors():
@@ -114,7 +114,7 @@ class SqliteUsage:
         return total
 
     def _redact_rows(self, change: Callable[[UsageRecord], UsageRecord], keys: Sequence[str]) -> int:
-        """Read and write in one transaction, so that no count is lost and no deleted record comes back."""
+        """Redact rows in one transaction, so that no count is lost and no deleted record comes back."""
         with self._translate_errors(), self._database as database:
             database.execute("BEGIN IMMEDIATE")
             records = [decode_usage(*row) for key in keys for row in database.execute(_READ, [key])]
