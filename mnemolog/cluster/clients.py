@@ -48,8 +48,8 @@ def store(
 ) -> RedisStore:
     """Return the store that the settings name, with its own client. Raises BadConfiguration.
 
-    Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`). Whoever answers reads passes
-    `find_end`, which returns the end of a partition's log.
+    Projectors pass `dropping`, which is called when rows are deleted (see `redis_files`). Processes that answer reads
+    pass `find_end`, which returns the end of a partition's log.
     """
     return RedisStore(
         redis(settings), app=app_name(settings), dropping=dropping, find_end=find_end, skipped=parse_skipped(settings)
@@ -77,7 +77,7 @@ async def open_earlier_views(settings: Settings) -> AsyncIterator[EarlierViews]:
 
 
 class UpgradeWatch:
-    """Tells whether Redis has views of an earlier release. Once they are gone, it asks Redis no more."""
+    """Detects views of an earlier release in Redis. Once they are gone, the answer is cached for good."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings

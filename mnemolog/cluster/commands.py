@@ -1,13 +1,13 @@
 """The port `Commands` on Kafka: publish a command, wait for its outcome, and wait until reads show it.
 
 1. Listen for outcomes.
-2. Append the command. If it is unknown whether Kafka has stored it, append it again, which changes nothing.
+2. Append the command. If it is unknown whether Kafka has stored it, retry: commands are idempotent.
 3. Wait for the outcome of the command at this offset.
 4. Wait until the store's checkpoint has reached the position of the outcome.
 
-All this must be done within the write wait, so nothing waits for ever if a server is down.
+The write timeout (`write_wait`) covers all these steps, so nothing waits forever if a server is down.
 
-`CheckpointPoller` waits for the checkpoint: it polls the store once for all who wait for the same partition.
+`CheckpointPoller` waits for the checkpoint: it polls the store once for all waiters of a partition.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 
 _PAUSE_DIVISOR = 8
-"""The longer a caller has waited, the longer the pause: at most an eighth of the time so far."""
+"""The poll interval grows with the wait: it is an eighth of the time so far, within the bounds below."""
 _MIN_PAUSE_SECONDS = 0.001
 _MAX_PAUSE_SECONDS = 0.01
 _AWAY_PAUSE_SECONDS = 0.1
@@ -39,7 +39,7 @@ class CheckpointPoller:
     """Polls the checkpoints of partitions, but only while somebody waits for them."""
 
     def __init__(self, store: Store) -> None:
-        """Use it in one event loop only."""
+        """Set up the poller. Use it in one event loop only."""
         self._store = store
         self._waiters: dict[int, list[tuple[Position, asyncio.Future[None]]]] = {}
         self._poll_tasks: dict[int, asyncio.Task[None]] = {}
@@ -112,7 +112,7 @@ class KafkaCommands:
         encode: Encode = encode_command,
         admit: Callable[[Sequence[Envelope]], Awaitable[None]],
     ) -> None:
-        """`write_wait` limits appending and waiting, in seconds. `encode` also signs, if necessary.
+        """Set up the port. `write_wait` is the write timeout in seconds. `encode` also signs, if necessary.
 
         `admit` raises WriteRefused for commands that must not be appended now.
         """
@@ -139,11 +139,11 @@ class KafkaCommands:
 
     @property
     def has_listened(self) -> bool:
-        """Whether outcomes could be received at some time."""
+        """Whether the outcome consumer has ever been connected."""
         return self._outcomes.has_listened
 
     def check_health(self) -> str | None:
-        """Return what is wrong with Kafka now, or None."""
+        """Return a description of the current problem with Kafka, or None."""
         return self._outcomes.check_health()
 
     async def submit(self, envelope: Envelope) -> Outcome:
@@ -163,7 +163,7 @@ class KafkaCommands:
         return outcome
 
     async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
-        """Append commands; return their places, and the outcomes that reads show within `wait` seconds."""
+        """Append commands; return their offsets, and the outcomes that reads show within `wait` seconds."""
         await self._admit(envelopes)
         partitions = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
         with ExitStack() as listening:
@@ -184,7 +184,7 @@ class KafkaCommands:
         return [PublishResult(*fields) for fields in zip(partitions, offsets, outcomes, strict=True)]
 
     def _read_first_checkpoint(self, partition: int) -> None:
-        """Let the store see that a partition is in use: until then, it takes a lost one for an empty one."""
+        """Read an active partition's checkpoint once. Until then, the store mistakes a lost partition for empty."""
         if partition not in self._first_checkpoints:
             self._first_checkpoints[partition] = asyncio.create_task(self._checkpoints.wait(partition, Position(0, 0)))
 

@@ -29,7 +29,7 @@ class Connections:
     """Connections to Kafka and Redis. Use them only in the event loop that called `start`."""
 
     def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
-        """Does not connect yet. Raises BadConfiguration."""
+        """Create the clients without connecting. Raises BadConfiguration."""
         kafka = cluster(settings, role)
         self.partitions = kafka.partitions
         self.connected = False
@@ -37,7 +37,7 @@ class Connections:
         self._log = KafkaLog(kafka)
         self.store = store(settings, find_end=self._log.end)
         self.capacity = store_capacity(settings)
-        # Extraction finishes work on data that is stored already. After a refusal it would pay a model again.
+        # Extraction finishes work on data that is already stored. After a rejection it would pay for the model again.
         self._admits_all = role == "extraction"
         self.signatory = Signatory(settings)
         encode = self.signatory.encode
@@ -69,7 +69,7 @@ class Connections:
         self.connected = True
 
     async def persist(self) -> None:
-        """Connect, and try again until Kafka is available."""
+        """Connect, retrying until Kafka is available."""
         while not self.connected:
             try:
                 await self.start()
@@ -93,7 +93,8 @@ class Connections:
     async def check_health(self) -> dict[str, str]:
         """Return the servers that prevent correct answers now, each with a reason.
 
-        `WRITES` says that Kafka has gone away since the start, or that the store is full. Reads work all the same.
+        The key `WRITES` means that Kafka has become unavailable since the start, or that the store is full. Reads still
+        work then.
         """
         if not self.connected:
             return {"kafka": self._connect_error}
@@ -104,7 +105,7 @@ class Connections:
             reasons[WRITES if self.commands.has_listened else "kafka"] = trouble
         states = await asyncio.gather(*map(self._check_partition, range(self.partitions)))
         failures = [state for state in states if isinstance(state, str)]
-        # All gateways share a partition's trouble: if it made them unready, nobody would serve the other partitions.
+        # A failed partition affects all gateways: if it made them unready, nobody would serve the other partitions.
         if failures and not any(isinstance(state, Checkpoint) for state in states):
             reasons["store"] = failures[0]
         return reasons

@@ -33,7 +33,7 @@ class KafkaDeployment:
     """The port `Deployment` for the distributed runtime."""
 
     def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
-        """Does not connect yet."""
+        """Store the settings without connecting."""
         self._settings = settings
         self._role = role
         self.inbox = KafkaInbox(settings, role)
@@ -119,7 +119,7 @@ class KafkaDeployment:
         return await self.inbox.command_ends()
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
-        """Return what log, commands and files have of an erasure."""
+        """Return the traces of an erasure that remain in the log, the commands and the files."""
         return await find_remains(self._settings, found, commands, [await self._check_redis_files()], self._role)
 
     async def find_unpurged(self) -> Sequence[NotPurged]:

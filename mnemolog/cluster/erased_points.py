@@ -22,12 +22,12 @@ _log = logging.getLogger(__name__)
 _REMOVALS = frozenset(kind.TYPE for kind in (MemoryDeleted, MemoryErased, MessageErased))
 _PAGE_FACTS = 1_000
 _PAGES_AT_ONCE = 20
-"""How much of a partition one check reads. The next goes on from there."""
+"""The most pages of a partition that one check reads. The next check continues from there."""
 _QDRANT_SECONDS = 5
 
 
 class ErasedPoints:
-    """A place where erased data waits. It looks for removals in the facts after the index's checkpoints."""
+    """Counts erased points still in Qdrant, by looking for removals in the facts after the index's checkpoints."""
 
     def __init__(self, log: KafkaLog, index: QdrantDump, partitions: int) -> None:
         self._log = log
@@ -47,7 +47,7 @@ class ErasedPoints:
         await self._log.close()
 
     async def __call__(self) -> NotPurged:
-        """Return how many points wait, and since when. While a server is away, return what was last known."""
+        """Return how many points await removal, and since when. During an outage, return the last known result."""
         try:
             for partition in range(len(self._offsets)):
                 await self._read_removals(partition)

@@ -1,7 +1,8 @@
-"""What Kafka and Redis' files still have of an erasure, why, and until when, by the topics' real settings.
+"""Report the traces of an erasure in Kafka and in Redis' files: why they remain, and until when.
 
-Any partition of the commands or the inbox may have a record with a person's text that left no fact: refused, misrouted
-or unreadable. Nothing tells whose it was once the name is erased, so all records from before the erasure count.
+The deadlines come from the topics' actual settings. Any partition of the commands or the inbox may have a record with a
+person's text that left no fact: rejected, misrouted or unreadable. Once the name is erased, such a record cannot be
+attributed, so all records from before the erasure count.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _COMPACTION = ("max.compaction.lag.ms", "segment.ms")
 async def find_remains(
     settings: Settings, footprint: Footprint, commands: int | None, files: Sequence[NotPurged], role: str = OPERATOR
 ) -> Sequence[Remainder]:
-    """Return what each topic has, and which of `files` may have something. Raises Unavailable."""
+    """Return the remains of an erasure in each topic, and in each of `files`. Raises Unavailable."""
     kafka = cluster(settings, role)
     topics = await fetch_topics(kafka, (COMMANDS, FACTS, INBOX, USAGE))
 
@@ -59,7 +60,7 @@ async def find_remains(
         counts = await KafkaUsage(kafka).count_uncompacted(erased)
         remains.append(describe("usage", USAGE, counts, "removed records that are not compacted away"))
     for unpurged in files:
-        # Only the oldest removal that waits is known, and projectors may have been late with this one.
+        # Only the oldest pending removal is known, and projectors may have applied this erasure late.
         is_waiting = unpurged.since is not None and unpurged.since <= footprint.time + HOUR
         until = (unpurged.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
         remains.append(Remainder(unpurged.place, int(is_waiting), "Redis has not rewritten them since", until))

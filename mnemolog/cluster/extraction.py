@@ -19,7 +19,7 @@ from mnemolog.workers.hosting.assignment import Assignment
 
 
 class ExtractionRole:
-    """A host calls `run`, and `stop` to end it."""
+    """The extraction role of a worker process. A host calls `run`, and `stop` to end it."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -45,7 +45,10 @@ class ExtractionRole:
         self._stopping.set()
 
     async def _open_loop(self, stack: AsyncExitStack) -> ExtractionLoop:
-        """Without a Qdrant server only gateways have vectors, so similar memories are found by their words."""
+        """Build the extraction loop.
+
+        Without a Qdrant server only gateways have vectors, so similar memories are found by their words.
+        """
         settings = self._settings
         store = self._connections.store
         partitions = self._connections.partitions

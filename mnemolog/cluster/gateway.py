@@ -83,7 +83,7 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             )
 
             async def ready() -> Mapping[str, str]:
-                return await connections.check_health() or index.check_health()  # that waits for the same servers
+                return await connections.check_health() or index.check_health()  # the index depends on the same servers
 
             deployment = KafkaDeployment(settings, "gateway")
             usage_recorder = recorder(settings, now, secrets.token_bytes)

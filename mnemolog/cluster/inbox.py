@@ -24,24 +24,24 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 _log = logging.getLogger("mnemolog.runtime.distributed.inbox")
 _ROUTER_SECONDS = 1.0
-"""How long an erasure waits for the routers. That is enough unless something holds them up."""
+"""How long an erasure waits for the routers. This is enough unless they are stalled."""
 _FRESH_SECONDS = 0.5
 _FOLLOW_SECONDS, _FOLLOW_PAUSE_SECONDS = 300.0, 1.0
 _COMMANDS_AT_ONCE = 100
 
 
 class KafkaInbox:
-    """Connects for each question. `backlog_seen` is set whenever an erasure has met a backlog."""
+    """The port `Inbox`. It connects for each call. `backlog_seen` is set whenever an erasure meets a backlog."""
 
     def __init__(self, settings: Settings, role: str = OPERATOR) -> None:
-        """Does not connect yet."""
+        """Store the settings without connecting."""
         self._cluster = partial(cluster, settings, role)
         self._unforwarded: Mapping[int, range] = {}
         self._fetched_at = -math.inf
         self.backlog_seen = asyncio.Event()
 
     async def read_backlog(self) -> list[int]:
-        """Give the routers a moment; return the ends that they have not passed, or nothing if they have."""
+        """Wait briefly for the routers; return the end offsets they have not reached, or [] without a backlog."""
         waiting = await find_unforwarded(self._cluster(), _ROUTER_SECONDS)
         if not waiting:
             return []
@@ -50,7 +50,7 @@ class KafkaInbox:
 
     async def count_waiting(self, ends: Sequence[int]) -> int:
         """Return how many offsets before these ends the routers have not passed."""
-        # Many erasures may wait at once. An earlier answer can show that these ends wait, but not that they are passed.
+        # Many erasures may wait at once. A cached answer can show a backlog, but not that the backlog is gone.
         if time.monotonic() - self._fetched_at < _FRESH_SECONDS and (count := self._count_before(ends)):
             return count
         self._unforwarded = await find_unforwarded(self._cluster(), 0)
@@ -62,7 +62,7 @@ class KafkaInbox:
         return [offsets.stop for offsets in await fetch_ranges(self._cluster(), COMMANDS)]
 
     async def select_forwarded(self, ends: Sequence[int], partition: int, offsets: Collection[int]) -> set[int]:
-        """Return the offsets whose commands came from before these ends, or may have: Kafka has deleted them."""
+        """Return the offsets of commands forwarded from before these inbox ends, including any Kafka has deleted."""
         log = KafkaLog(self._cluster())
         selected = set(offsets)
         next_offset = 0
@@ -103,7 +103,7 @@ class KafkaInbox:
 
 
 async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
-    """Go on with erasures as their backlog arrives, until cancelled. The retention worker would do it later."""
+    """Resume erasures as their backlog arrives, until cancelled. The retention worker would do so only later."""
     while True:
         await inbox.backlog_seen.wait()
         inbox.backlog_seen.clear()

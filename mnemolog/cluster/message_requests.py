@@ -45,7 +45,7 @@ class RemoteIndexing:
         """Do nothing: the workers see new messages in the log."""
 
     async def wait(self, scope: Scope, seconds: float) -> None:
-        """Pause briefly: only the index shows how far a worker is."""
+        """Sleep for one poll interval, because only the index shows a worker's progress."""
         del scope
         await asyncio.sleep(min(seconds, _VECTORS_POLL_SECONDS))
 
@@ -58,7 +58,7 @@ class RemoteIndexing:
 
 
 async def serve_requests(index: LazyIndex, indexer: MessageIndexer, partitions: Collection[int]) -> None:
-    """Hand the requests of the partitions that this worker has at each moment to its indexer, until cancelled."""
+    """Pass the requests for this worker's current partitions to its indexer, until cancelled."""
     is_prepared = False
     while True:
         await asyncio.sleep(_REQUESTS_POLL_SECONDS)
@@ -70,7 +70,7 @@ async def serve_requests(index: LazyIndex, indexer: MessageIndexer, partitions: 
                 await _open_queue(index).prepare()
                 is_prepared = True
             await _take_requests(_open_queue(index), indexer, sorted(partitions))
-        except MnemologError as error:  # The partitions meet the same trouble, and report it.
+        except MnemologError as error:  # The partitions' own work reports the same error.
             _log.debug("requests for the vectors of messages wait: %s", error)
             is_prepared = False
             await asyncio.sleep(_RETRY_SECONDS)

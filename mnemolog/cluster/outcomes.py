@@ -1,10 +1,10 @@
 """Receive the outcomes of a gateway's commands, with one consumer for all partitions and no consumer group.
 
-1. It listens before the first command is published. If an outcome comes before its command's offset is known, it is
-   kept.
+1. The consumer listens before the first command is published. An outcome that arrives before its command's offset is
+   known is buffered.
 2. The same command id may be sent twice, here or by another gateway. An outcome belongs only to the command at the
    offset that it names.
-3. After an error, it continues where it was, so no outcome is missed.
+3. After an error, reading resumes at the same offsets, so no outcome is missed.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class PendingOutcome:
     """The future outcome of one command. `receive` may be called before `set_offset`."""
 
     def __init__(self) -> None:
-        """Neither offset nor outcome is known yet."""
+        """Start without an offset or an outcome."""
         self._future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._offset: int | None = None
         self._early_outcomes: list[Outcome] = []
@@ -63,7 +63,7 @@ class Outcomes:
     """Reads `memory.outcomes` in a task and passes outcomes to those who wait."""
 
     def __init__(self, cluster: Cluster, on_decided: Callable[[int], None]) -> None:
-        """Does not connect yet. `on_decided` gets each partition with new outcomes, whoever sent the commands."""
+        """Set up the reader. `on_decided` gets each partition with new outcomes, whoever sent the commands."""
         self._on_decided = on_decided
         self._cluster = replace(cluster, fetch_wait=1_000)  # well below `_SILENCE_SECONDS`
         self._topic = cluster.topic(OUTCOMES)
@@ -89,17 +89,17 @@ class Outcomes:
 
     @property
     def has_listened(self) -> bool:
-        """Whether the consumer was connected at some time."""
+        """Whether the consumer has ever been connected."""
         return self._listening.is_set()
 
     def check_health(self) -> str | None:
-        """Return what is wrong now, or None."""
+        """Return a description of the current problem, or None."""
         consumer = self._consumer
         if consumer is None or not self._listening.is_set():
             return "outcomes cannot be received yet: Kafka does not answer"
         poll_times = [consumer.last_poll_timestamp(partition) or 0 for partition in self._next_offsets]
         silent_seconds = time.time() - min(poll_times) / 1_000
-        # A time of 0 means that a partition has not been polled yet, which is no sign of an outage.
+        # A timestamp of 0 means that a partition has not been polled yet, which is no sign of an outage.
         return (
             f"Kafka has not answered for {silent_seconds:.0f} s"
             if all(poll_times) and silent_seconds > _SILENCE_SECONDS

@@ -42,7 +42,7 @@ async def project(
 ) -> None:
     """Project a partition until cancelled. `step` waits at the end of the log, so this loop does not spin.
 
-    It is not ready before the views have what the log had at its start: an upgrade waits for that.
+    The partition is not ready until the views include the log as it was at the start. An upgrade waits for that.
     """
     partition = condition.partition
     projector = Projector(log, views, partition, applied=partial(watch.record_batch, "projector", condition))
@@ -84,8 +84,8 @@ async def project(
 async def _refuse_deleted_facts(log: KafkaLog, views: RedisStore, partition: int) -> None:
     """Raise Corrupt if the views are from before the operator gave up the beginning of the log.
 
-    An erasure takes what the log has, so it would leave these rows, and be reported as done. They are not dropped
-    unasked, because they may be the last copy.
+    An erasure removes only what the log has, so it would leave these rows and still be reported as done. The rows are
+    not dropped automatically, because they may be the last copy.
     """
     later_skips = await views.list_later_skips(partition)
     if later_skips and (await log.bounds(partition, FACTS))[0] - 1 in later_skips:
@@ -114,7 +114,7 @@ async def _drop_abandoned(earlier: EarlierViews, files: RedisFiles, condition: P
     abandoned = AbandonedViews(earlier, condition.partition)
     while True:
         await asyncio.sleep(_TIDY_SECONDS)
-        with suppress(Unavailable):  # The projector reports a Redis that is away.
+        with suppress(Unavailable):  # The projector reports an unavailable Redis.
             if await abandoned.drop_due(condition.at):
                 await files.note_drop()
 

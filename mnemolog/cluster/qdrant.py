@@ -1,8 +1,8 @@
 """Vectors on a Qdrant server: workers fill it, each for some of the partitions, and gateways search it.
 
-If Qdrant is unavailable, writes and other reads still work. Workers wait for it, searches report it, and what was
-missed is then read from the log. A gateway's search waits for Qdrant at most `search_wait` in all, and not at all while
-Qdrant is known to hang.
+If Qdrant is unavailable, writes and other reads still work. Workers wait for Qdrant and then catch up from the log;
+searches report the outage. A gateway's search waits at most `search_wait` in total, and a circuit breaker skips the
+wait while Qdrant is known to hang.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _RETRY_SECONDS = 0.5
 _PAUSE_SECONDS = 5.0
 _POLL_SECONDS = 0.02
 _POLLS_PER_INDEX_CHECK = 50
-"""How often the store is checked before the index is checked, too: it may have been deleted."""
+"""The number of store polls between two checks of the index, which may have been deleted."""
 _FIRST_PAUSE_SECONDS = 0.005
 _MAX_PAUSE_SECONDS = 0.05
 _WRITE_SECONDS = 30
@@ -86,7 +86,7 @@ def open_vectors(settings: Settings, embedder: Embedder, guard: QdrantGuard | No
 async def models_used(settings: Settings) -> Sequence[str]:
     """Return the model of the deployment's index, if there is one and the name in the settings does not fix a revision.
 
-    Wait for Qdrant, because another revision would be refused.
+    Retry until Qdrant answers, because the index would reject another revision.
     """
     if not moves(settings.model):
         return ()
@@ -117,8 +117,8 @@ def group(settings: Settings) -> str:
 class ReservingVectors(IndexedVectors):
     """Stores a message's vector only if the message still exists after its id was reserved.
 
-    The indexer removes a message after the views have. So it either finds the reservation and leaves a marker, which no
-    late write replaces, or the vector is never written.
+    The indexer removes a message after the views have removed it. So either the indexer finds the reservation and
+    leaves a tombstone, which no late write replaces, or the vector is never written.
     """
 
     def __init__(self, index: LazyIndex, views: Store) -> None:
@@ -133,7 +133,7 @@ class ReservingVectors(IndexedVectors):
         await super().add(partition, [point for point, row in zip(points, rows, strict=True) if row is not None])
 
     async def find_reserved(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these messages that have a point, or may still get one."""
+        """Return those of these messages that have a point, or may still get a point."""
         return await self._get_index().find_reserved(identifiers)
 
     def _get_index(self) -> QdrantVectors:
@@ -147,8 +147,8 @@ async def open_index_work(
     """Provide the work of filling Qdrant: one model for all partitions of the process, on its own thread."""
     del assignment
     load = partial(load_indexed, settings, await models_used(settings))
-    # A model with files is loaded now, so that its errors end the worker: waiting would not mend them.
-    # An endpoint is waited for on a thread, so that the other roles go on.
+    # A local model is loaded now, so that its errors end the worker: a retry would not fix them. An endpoint is awaited
+    # on a thread, so that the other roles keep working.
     embedder = await asyncio.to_thread(load) if has_files(settings.model) else None
     lazy = LazyIndex(lambda: embedder or load(), partial(open_vectors, settings), is_remote=True)
     ended = threading.Event()
@@ -239,7 +239,7 @@ class RemoteSearch:
     """What a gateway needs for searches: the model for queries, loaded on a thread, and the index of the workers."""
 
     def __init__(self, loading: LazyIndex) -> None:
-        """Does not load anything yet."""
+        """Wrap the lazy index, without loading anything."""
         self.loading = loading
         self.messages = RemoteIndexing(loading)
         self._outage = ""
@@ -249,7 +249,7 @@ class RemoteSearch:
         DetachedThread(self.loading.load, "mnemolog-model").start()
 
     def check_health(self) -> dict[str, str]:
-        """Return what prevents searches now, for the gateway's health check."""
+        """Return the reasons why searches are not possible now, for the gateway's health check."""
         return self.loading.check_health()
 
     def explain_lag(self) -> str:
@@ -257,7 +257,7 @@ class RemoteSearch:
         return self._outage
 
     async def probe(self) -> None:
-        """Ask Qdrant every few seconds, until cancelled, so that no health check waits for it."""
+        """Probe Qdrant every few seconds until cancelled, so that no health check has to wait for Qdrant."""
         while True:
             try:
                 if self.loading.ready:
@@ -282,7 +282,7 @@ class RemoteSearch:
 
 @asynccontextmanager
 async def open_remote_search(settings: Settings) -> AsyncIterator[RemoteSearch]:
-    """Load the model, and close the client at the end."""
+    """Yield a `RemoteSearch` whose model loads in the background, and close its client at the end."""
 
     def load() -> Embedder:
         return load_indexed(settings, asyncio.run(models_used(settings)))  # in a thread of its own

@@ -62,7 +62,7 @@ async def _fill_in_parallel(settings: Settings, rebuild: str, jobs: int, on_prog
 
 
 def fill_in_process(settings: Settings, rebuild: str, version: str, partition: int, on_progress: OnProgress) -> None:
-    """Fill one partition of a version, in a process of a pool. It holds the lock, too: its parent may be killed."""
+    """Fill one partition of a version in a pool process, which holds the lock too: its parent may be killed."""
 
     async def fill_it() -> None:
         log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)

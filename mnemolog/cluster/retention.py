@@ -1,7 +1,7 @@
 """`mnemolog worker retention`: the retention worker on Kafka and Redis.
 
 `UsageFollower` removes the usage records of erased data, and keeps partitions without new records compacted.
-`expire_commands` deletes decided commands, which contain what was written, sooner than their topic would.
+`expire_commands` deletes decided commands, which contain users' texts, ahead of their topic's retention.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class UsageFollower:
     def __init__(
         self, settings: Settings, usage: KafkaUsage, pause: float = _PAUSE_SECONDS, store: Store | None = None
     ) -> None:
-        """`usage` and `store` belong to the caller, who closes them."""
+        """Set up the follower. `usage` and `store` belong to the caller, who closes them."""
         self._store = store
         self._cluster = cluster(settings, _ROLE).for_followers()
         self._offsets = FollowedOffsets(_locate_erasures_file(settings))
@@ -58,7 +58,7 @@ class UsageFollower:
         self._pause = pause
 
     async def run(self) -> None:
-        """Run until cancelled. If something is unavailable, try again later."""
+        """Run until cancelled, retrying after errors."""
         log = KafkaLog(self._cluster)
         eraser = UsageEraser(log, self._usage, self._offsets, self._cluster.partitions, clock=now, store=self._store)
         marked_at = time.monotonic()
@@ -77,7 +77,7 @@ class UsageFollower:
 
 
 async def expire_commands(kafka: Cluster, store: Store, until: int) -> None:
-    """Delete what was published by a time (µs), as far as the views show that it is decided. Raises Unavailable."""
+    """Delete the commands published up to `until` (µs) that the views show as decided. Raises Unavailable."""
     forwarded = await forwarded_offsets(kafka)
     if forwarded:
         await delete_old(kafka, INBOX, until, forwarded)
@@ -100,7 +100,7 @@ class RetainingRole:
     name = _ROLE
 
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
-        """Does not connect yet."""
+        """Create the clients without connecting."""
         self._settings = settings
         self._connections = Connections(settings, _ROLE)
         self._usage = KafkaUsage(cluster(settings, _ROLE))
@@ -123,7 +123,7 @@ class RetainingRole:
 
     @property
     def changed_settings(self) -> int:
-        """How many settings of the usage log have departed from the declared ones. No other worker uses that topic."""
+        """How many settings of the usage topic have drifted from the declared ones. No other worker uses it."""
         return len(self._topic_watch.changes)
 
     async def _propose(self, envelopes: Sequence[Envelope]) -> Sequence[Outcome]:

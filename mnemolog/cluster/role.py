@@ -1,4 +1,4 @@
-"""A role of a worker process: its share of a topic's partitions, and how the work on each of them goes."""
+"""A role of a worker process: its share of a topic's partitions, and the health of the work on each."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mnemolog.workers.log.kafka_cluster import let_go
 
 _log = logging.getLogger("mnemolog.runtime.distributed.role")
 _STOPPED_SECONDS = 30.0
-"""After how long a partition that has failed is tried again."""
+"""The delay before a failed partition is retried."""
 _CHECK_SECONDS = 30.0
 """How often the topics' settings and the beginning of the facts are checked."""
 _CHECK_TIMEOUT_SECONDS = 5.0
@@ -51,9 +51,9 @@ class WorkerRole:
         group: str = "",
         handover: Handover | None = None,
     ) -> None:
-        """`topic` is the one whose partitions are shared, `open_work` provides the work on them.
+        """Set up the role. The partitions of `topic` are shared, and `open_work` provides the work on them.
 
-        Processes with the same `group` share the partitions. Its default is the role's name.
+        Processes with the same `group` share the partitions. The default group is the role's name.
         """
         self.name = name
         self.idle = False
@@ -95,21 +95,21 @@ class WorkerRole:
 
     @property
     def waiting(self) -> str:
-        """What it waits for while it has no partitions."""
+        """A description of what the role is waiting for, while it has no partitions."""
         return self._assignment.waiting
 
     @property
     def changed_settings(self) -> int:
-        """How many settings of its topics have departed from the declared ones since its start."""
+        """How many settings of the role's topics have drifted from the declared ones since its start."""
         return len(self._topic_watch.changes)
 
     @property
     def standbys(self) -> Mapping[int, bool]:
-        """Whether it is a standby that has caught up, for each partition that should have one."""
+        """For each partition that should have a standby, whether this process is a caught-up standby."""
         return self._assignment.standbys
 
     def conditions(self) -> Sequence[PartitionHealth]:
-        """Return the state of each assigned partition. Those in reserve have no say in whether the process is ready."""
+        """Return the health of each assigned partition, except reserves, which do not affect readiness."""
         return [condition for p, condition in sorted(self._conditions.items()) if not self._assignment.is_reserve(p)]
 
     async def lag(self, condition: PartitionHealth) -> int:
@@ -134,14 +134,17 @@ class WorkerRole:
         condition = self._conditions[partition] = PartitionHealth(partition)
         work = self._partition_work if self._topic == INBOX else partial(self._work_on_whole_log, self._partition_work)
         try:
-            while not await _attempt(self.name, work, condition):  # noqa: ASYNC110 -- nothing tells of a repair
+            while not await _attempt(self.name, work, condition):  # noqa: ASYNC110 -- no event signals a repair
                 await asyncio.sleep(_STOPPED_SECONDS)
         finally:
             del self._conditions[partition]
             await self._log.release(partition)
 
     async def _work_on_whole_log(self, work: MonitoredWork, condition: PartitionHealth) -> None:
-        """Work on a partition as long as its facts have their beginning. Work near their end would never notice."""
+        """Run `work`, checking periodically that the partition's first facts still exist. Raises Corrupt if not.
+
+        The work reads near the end of the log, so it would never notice the loss.
+        """
         await self._check_beginning(condition.partition)
         working = asyncio.ensure_future(work(condition))
         try:
@@ -153,7 +156,7 @@ class WorkerRole:
         working.result()
 
     async def _check_beginning(self, partition: int) -> None:
-        with suppress(Unavailable, TimeoutError):  # The work reports a Kafka that is away.
+        with suppress(Unavailable, TimeoutError):  # The work reports an unavailable Kafka.
             async with asyncio.timeout(_CHECK_TIMEOUT_SECONDS):
                 await self._log.check_beginning(partition)
 

@@ -15,10 +15,10 @@ _EXPANSION = 4
 
 
 class RouterBudget:
-    """A router's share of the store's room. Forwarded records use it up, until the views show them."""
+    """A router's share of the store's free space. Forwarded records count against it until the views show them."""
 
     def __init__(self, capacity: StoreCapacity, views: Store, partitions: int) -> None:
-        """The room is divided by `partitions`, because about so many routers use it at once."""
+        """Start with nothing spent. The space is divided by `partitions`: about that many routers share it."""
         self._capacity = capacity
         self._views = views
         self._partitions = partitions

@@ -1,4 +1,4 @@
-"""The role `router`: forward the inbox. A deployment need not have that topic; then the role idles until it has."""
+"""The role `router`: forward the inbox. The topic is optional, and the role idles until it exists."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class RouterRole(WorkerRole):
     """A role that starts once its topic exists."""
 
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
-        """Does not connect yet."""
+        """Set up the role without connecting."""
         super().__init__(settings, "router", INBOX, partial(_open_work, watch))
         self._stopping = asyncio.Event()
 
@@ -52,7 +52,7 @@ class RouterRole(WorkerRole):
 
     @property
     def joined(self) -> bool:
-        """Whether it has its share, which is empty without an inbox."""
+        """Whether the role has its share of the partitions, which is empty without an inbox."""
         return self.idle or super().joined
 
     async def _find_inbox(self) -> bool:
@@ -70,7 +70,7 @@ class RouterRole(WorkerRole):
 @asynccontextmanager
 async def _open_work(watch: Instrumentation, settings: Settings, *_: object) -> AsyncIterator[MonitoredWork]:
     kafka, encode = cluster(settings, "router").for_followers(), Signatory(settings).encode
-    # The role's own log closes a partition's readers when the inbox's of that number is revoked.
+    # A separate log: the role's own log closes a partition's readers when that partition of the inbox is revoked.
     log = KafkaLog(cluster(settings, "router"))
     arrivals = Arrivals(log, settings.partitions)
     capacity, views = store_capacity(settings), store(settings)

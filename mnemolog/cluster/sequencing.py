@@ -1,8 +1,8 @@
 """The role `sequencer`: decide the commands of a partition for as long as it is assigned to this process.
 
-1. It may begin as a standby, which follows the partition's facts while the owner goes on deciding.
-2. If Kafka or the snapshot is unavailable, it waits, then starts again from the fence.
-3. After being fenced, it waits until the group has said who owns the partition.
+1. The role may begin as a standby, which follows the partition's facts while the owner keeps deciding.
+2. If Kafka or the snapshot is unavailable, the role waits, then takes the partition again.
+3. After being fenced, the role waits until the group has said who owns the partition.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ _log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
 _RETRY_SECONDS = 0.5
 _TIDY_SECONDS = 600.0
 _FENCED_SECONDS = 2 * HEARTBEAT_SECONDS
-"""Seconds to wait after being fenced: by then a heartbeat has told of any rebalance.
+"""The delay after being fenced: by then a heartbeat has reported any rebalance.
 
-If another process owns the partition, this work is then cancelled. If not, nobody else would do it.
+If another process owns the partition, this work is then cancelled. If not, it must resume, as nobody else would.
 """
 _ERASE_SECONDS = 0.05
 """Seconds between two rounds of an erasure, so that it does not disturb users."""
@@ -69,10 +69,11 @@ async def sequence(
     encode: Encode = encode_command,
     standby: Standby | None = None,
 ) -> None:
-    """Sequence a partition until cancelled. `encode` encodes the eraser's commands; `standby` has followed it.
+    """Sequence a partition until cancelled, restarting after Fenced or Unavailable.
 
-    `create` returns a new sequencing. `settled` returns when no rebalance is under way, because a partition that is
-    being moved to another process must not be taken back.
+    `create` returns a new `SequencerLoop`. `encode` encodes the eraser's commands. `standby` has followed the partition
+    so far. `settled` returns when no rebalance is under way, because a partition that is being moved to another process
+    must not be taken back.
     """
     partition = condition.partition
     while True:
@@ -134,18 +135,18 @@ async def _decide(
 async def _erase(
     log: Log, sequencing: SequencerLoop, condition: PartitionHealth, encode: Encode, decided: asyncio.Event
 ) -> None:
-    """Propose the next steps of erasures, after the earlier ones are decided. `decided` is set when commands were.
+    """Propose the next steps of erasures once the earlier steps are decided. `decided` signals each decided batch.
 
     This does not wait until the partition is idle: a busy one never is, but must erase data, too.
     """
     proposed_offset = -1
-    decided.set()  # an earlier process may have left some
+    decided.set()  # an earlier process may have left erasures unfinished
     while True:
         await decided.wait()
         decided.clear()
         await asyncio.sleep(_ERASE_SECONDS)
         if not sequencing.settled:
-            decided.set()  # look again after this transaction, which may be only a mark
+            decided.set()  # check again after this transaction, which may be only a control record
             continue
         # Until the last proposal is decided, the state would yield the same steps again.
         if sequencing.state.position.offset <= proposed_offset:

@@ -1,7 +1,7 @@
 """The role `sequencer` on a partition that another process owns: follow its facts, and be ready to take over.
 
-A reserve must not cost the partitions that this process owns their disk or memory. Without room for its snapshot, it
-deletes the file, which no erasure would reach any more, and waits.
+A reserve must not take disk or memory from the partitions that this process owns. Without space for its snapshot, the
+reserve deletes the file, which no erasure would reach any more, and waits.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from mnemolog.workers.sequencer.standby import Standby
 
 _log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
 _PAUSE_SECONDS = 1.0
-"""Seconds between two looks at the end of the facts. A take-over replays about so much."""
+"""The poll interval for new facts. A take-over replays about this many seconds of facts."""
 _ROOM_SECONDS = 60.0
-"""Seconds between two looks for disk space."""
+"""The interval between checks for disk space."""
 _CATCHING_UP = "catches up, while another sequencer still decides"
 
 

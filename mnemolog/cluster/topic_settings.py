@@ -26,7 +26,7 @@ record's size would not hold for what they send.
 _MAX_MESSAGE_BYTES = "max.message.bytes"
 _INDISPENSABLE = frozenset({"cleanup.policy", "retention.bytes", _MAX_MESSAGE_BYTES})
 _MINIMUM_MS = {"retention.ms": 3_600_000, "segment.ms": 60_000, "max.compaction.lag.ms": 3_600_000}
-"""Times that may be shortened this far, so that erased data goes sooner."""
+"""The lowest accepted values of these durations. Shorter durations remove erased data sooner."""
 _CONSEQUENCES = {
     _COMPRESSION: "it decides the size on disk, and which library a reader needs, such as a publisher for its outcomes",
     "message.timestamp.type": "Kafka 4 refuses what a sequencer writes whose clock is an hour ahead",
@@ -93,7 +93,7 @@ def declare_topics(
 
 
 def differences(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
-    """Return what must be changed, in words that tell an operator what to do."""
+    """Return the differences that must be fixed, as sentences that tell an operator what to do."""
     if existing is None:
         return [] if topic.optional else [f"{topic.name}: is missing; mnemolog topics create makes it"]
     mismatches = []
@@ -110,9 +110,10 @@ def differences(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
 
 
 class TopicWatch:
-    """Notices settings that depart from the declared ones while a worker runs.
+    """Detects topic settings that drift from the declared ones while a worker runs.
 
-    Differences from before its start do not count: it refuses those that lose records, and others may be accepted.
+    Differences present at the start do not count: a worker rejects those that lose records, and the others may have
+    been accepted.
     """
 
     def __init__(self, kafka: Cluster, topics: Collection[str]) -> None:
@@ -122,14 +123,14 @@ class TopicWatch:
         self.changes: set[str] = set()
 
     async def run(self, pause: float) -> None:
-        """Look again after each pause of so many seconds, until cancelled."""
+        """Check the topics every `pause` seconds, until cancelled."""
         while True:
-            with suppress(Unavailable):  # The partitions report a Kafka that is away.
+            with suppress(Unavailable):  # The partitions report an unavailable Kafka.
                 await self.look()
             await asyncio.sleep(pause)
 
     async def look(self) -> None:
-        """Compare the topics with the declared ones, and log what is new. Raises Unavailable."""
+        """Compare the topics with the declared ones, and log new differences. Raises Unavailable."""
         existing = await fetch_topics(self._kafka, self._topics)
         mismatches = {
             mismatch
@@ -145,7 +146,7 @@ class TopicWatch:
 
 
 def advice(topic: TopicSpec, existing: ExistingTopic | None) -> list[str]:
-    """Return what should be changed, with the consequences of leaving it."""
+    """Return the recommended changes, each with the consequence of leaving the setting as it is."""
     if existing is None and topic.optional:
         return [f"{topic.name}: is missing, and all else works without it; mnemolog topics create makes it"]
     return [

@@ -1,8 +1,8 @@
 """`mnemolog worker ROLE`: a process of the distributed runtime, hosted by Faust.
 
-Each role has its own connection to the log, because readers keep a place in each partition.
+Each role has its own connection to the log, because readers keep a position in each partition.
 
-Roles wait out an unavailable server, and say so on the health page. If data contradicts itself, its partition stops.
+Roles retry while a server is unavailable, and report that on the health page. Corrupt data stops its partition.
 """
 
 from __future__ import annotations
