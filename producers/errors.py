@@ -10,8 +10,8 @@ MnemologError
     │   └── NotPublished   some commands were not acknowledged; each of `receipts` raises the reason
     └── Late            some outcomes have not arrived in time; the others are in `known`
 
-If a command got no answer, it can safely be published again with the same key, which changes nothing (guarantee 3).
-If a sequencer refuses a command, no error is raised: its outcome is `Rejected`, with a reason.
+A command that got no answer can be retried with the same key: publishing is idempotent (guarantee 3).
+If a sequencer rejects a command, no error is raised: its outcome is `Rejected`, with a reason.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class NotPublished(Away):
     """Some commands were not acknowledged; `receipts` are theirs."""
 
     def __init__(self, message: str, receipts: Sequence[Receipt]) -> None:
-        """`receipts` are those of the commands without acknowledgement."""
+        """Store the message and the receipts of the unacknowledged commands."""
         super().__init__(message)
         self.receipts = tuple(receipts)
 
@@ -63,6 +63,6 @@ class Late(PublishError):
     """Some outcomes have not arrived in time; `known` has those that have."""
 
     def __init__(self, message: str, known: Mapping[Receipt, Outcome]) -> None:
-        """`known` has the outcomes that have arrived."""
+        """Store the message and the outcomes that have arrived."""
         super().__init__(message)
         self.known = dict(known)

@@ -38,7 +38,7 @@ class PerProcess:
         return transport.flush() if transport else ()
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
-        """Receive outcomes. Raises Invalid if one is missing that only the parent process can receive."""
+        """Receive outcomes. Raises Invalid if a missing outcome can only be received by the parent process."""
         for receipt in receipts:
             if not receipt.heard:
                 require_own_process(receipt.pid)
@@ -56,7 +56,8 @@ class PerProcess:
             if self._closed:
                 message = "this publisher has been closed"
                 raise Away(message)
-            # No lock, as it could be inherited while held. Of two threads that connect at once, the later one yields.
+            # No lock, as a fork could inherit it while held. If two threads connect at once, the loser closes its
+            # transport.
             transport = self._connect()
             if self._by_pid.setdefault(pid, transport) is not transport:
                 transport.close()

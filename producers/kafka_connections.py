@@ -1,7 +1,7 @@
 """Open kafka-python's clients, and find out why Kafka could not be reached.
 
-A client tries again until a timeout, and only logs the reason. So its log is read while it is opened. A wrong password
-is then not reported as an unavailable server.
+A client retries until a timeout, and only logs the reason. So its log is captured while it is opened, and a wrong
+password is not reported as an unavailable server.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Connections:
         return self._connections[-1]
 
     def close(self) -> None:
-        """Close them."""
+        """Close all connections made so far."""
         for connection in self._connections:
             connection.close()
 

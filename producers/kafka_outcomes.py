@@ -1,9 +1,10 @@
 """Receive the outcomes of a publisher's commands from `memory.outcomes`, without a consumer group.
 
-1. It reads from where the topic ended when the publisher was opened, in the thread of the caller who waits. So outcomes
-   that nobody asks for cost nothing.
-2. If the topic has lost records or was created again, it continues with the oldest ones left. Reading an outcome twice
-   has no effect. If the topic's end was not known at first, it starts shortly before the publisher was opened.
+1. Reading starts where the topic ended when the publisher was opened, and runs in the thread of the waiting caller. So
+   outcomes that nobody asks for cost nothing.
+2. If the topic has lost records or was recreated, reading continues with the oldest records left. Reading an outcome
+   twice has no effect. If the topic's end was not known at first, reading starts shortly before the publisher was
+   opened.
 3. An outcome belongs to the command at its partition and offset, because the same id may be published twice.
 4. Outcomes of receipts that no longer exist are ignored.
 """
@@ -48,7 +49,7 @@ def shared_options(options: Mapping[str, Any], known: Mapping[str, Any]) -> dict
 
 
 class KafkaOutcomes:
-    """One consumer for all threads: the one that waits reads for all."""
+    """One consumer for all threads: whichever thread is waiting reads the outcomes of all."""
 
     def __init__(self, servers: str, prefix: str, options: Mapping[str, Any]) -> None:
         """Connect. Raises NotAllowed, Away."""

@@ -1,13 +1,13 @@
 """Publish commands to a mnemolog server over HTTP, by the CloudEvents binding, without Kafka.
 
-1. A thread sends the waiting commands: one alone, several as a batch. During a request, the next batch is collected. So
-   a busy publisher sends few large requests, and an idle one waits only 5 ms.
-2. If no server is there at the start, an error is raised at once. Later, a request without an answer, or with a 5xx, is
-   repeated with the same ids until `_PATIENCE_SECONDS` has passed, which changes nothing twice (guarantee 3). Then all
-   commands that have waited as long are given up.
-3. Each request asks for the outcomes (`Prefer: wait`). If one does not come in time, the caller who waits for it asks
-   again.
-4. If a batch is refused, its commands are sent one by one, so that only the invalid ones are refused.
+1. A thread sends the queued commands, singly or as a batch. During a request, the next batch is collected. So a busy
+   publisher sends few large requests, and an idle publisher lingers only 5 ms.
+2. If no server answers at the start, an error is raised at once. Later, a request without an answer, or with a 5xx, is
+   retried with exponential backoff until the timeout `_PATIENCE_SECONDS`. Retries use the same ids, so they are
+   idempotent (guarantee 3). After the timeout, all commands that have waited as long are given up.
+3. Each request asks for the outcomes (`Prefer: wait`). If an outcome does not come in time, the caller who waits for it
+   asks again.
+4. If a batch is rejected, its commands are sent one by one, so that only the invalid commands fail.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _PATIENCE_SECONDS = 120.0
 _FIRST_PAUSE_SECONDS = 0.1
 _MAX_PAUSE_SECONDS = 5.0
 _LOGGED_PAUSE_SECONDS = 1.0
-"""A pause of at least so many seconds is logged, once for each request, because pauses double."""
+"""The backoff delay at which a warning is logged: once per request, because the delay doubles."""
 _WAIT_SECONDS = 10
 
 __all__ = ["Credentials", "OverHttp"]
@@ -50,7 +50,7 @@ class _SentCommand:
     __slots__ = ("identifier", "placement", "queued", "raw", "receipt", "user")
 
     def __init__(self, identifier: str, raw: bytes, *, user: bool) -> None:
-        """`raw` is the event in JSON; `user` says whether it needs an API token."""
+        """Wrap an event. `raw` is its JSON; `user` says whether it needs an API token."""
         self.identifier = identifier
         self.raw = raw
         self.user = user
@@ -71,7 +71,7 @@ class _SentCommand:
     def answered(self, answer: dict[str, Any]) -> None:
         """Store the receipt, and the outcome if it has come.
 
-        The outcome of a repeated command has a place of its own.
+        A retried command has a new offset, and its outcome refers to that offset.
         """
         placed = Placed(answer["command"], answer["topic"], answer["partition"], answer["offset"], answer["slot"])
         if "outcome" in answer:
@@ -110,9 +110,9 @@ class OverHttp:
 
     def send(self, wish: PreparedCommand) -> Receipt:
         """Queue a command. Blocks while the queue is full."""
-        prepared = wish  # The keyword is released.
+        prepared = wish  # `wish` is the released keyword.
         identifier = prepared.key or self._entropy.new_id()
-        # The slot is not needed here. The call refuses a target that cannot exist, before it is queued.
+        # The slot is not needed here. The call rejects a target that cannot exist, before it is queued.
         slot_for(self._tenant, identifier, prepared.command)
         raw = encode_within_limit(
             prepared,
@@ -173,7 +173,7 @@ class OverHttp:
     # ---- the thread --------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        """Send batches. While the server is unavailable, the time limit starts when a command was queued."""
+        """Send batches. While the server is unavailable, the timeout counts from when a command was queued."""
         is_unavailable = False
         while batch := self._take_batch():
             deadline = (batch[0].queued if is_unavailable else time.monotonic()) + _PATIENCE_SECONDS
@@ -208,7 +208,7 @@ class OverHttp:
                     return []
                 self._changed.wait()
             if len(self._queue) == 1 and not self._closing:
-                # A lone command waits a moment, so that the next one can share its request.
+                # A lone command lingers briefly, so that the next command can share its request.
                 self._changed.wait(_LINGER_SECONDS)
             batch: list[_SentCommand] = []
             size = 0
@@ -245,7 +245,7 @@ class OverHttp:
                 sent.failed(failure)
 
     def _send_with_retry(self, batch: Sequence[_SentCommand], deadline: float) -> Sequence[dict[str, Any]]:
-        """Send a request, with repetitions if necessary; return its items. Raises RequestRefused, Away."""
+        """Send a batch, retrying with backoff until `deadline`; return the answers. Raises RequestRefused, Away."""
         is_single = len(batch) == 1
         body = batch[0].raw if is_single else b"[" + b",".join(sent.raw for sent in batch) + b"]"
         content_type = cloud_event.STRUCTURED if is_single else cloud_event.BATCH

@@ -1,8 +1,8 @@
 """Publish commands to Kafka with kafka-python: idempotent, in batches, acknowledged by all in-sync replicas.
 
 1. The partition is always given: the slot modulo the number of partitions in the cluster.
-2. If the broker does not acknowledge a record, the client sends it again, numbered so that it is not duplicated. It
-   gives up after `delivery_timeout_ms`. Then the command can safely be published again with the same key.
+2. If the broker does not acknowledge a record, the client retries, with sequence numbers that prevent duplicates. It
+   gives up after `delivery_timeout_ms`. The caller can then safely retry the command with the same key.
 3. If a client has given up or was refused, it is closed with its waiting commands. The next command opens a new one.
 4. At most `_MAX_PENDING_COMMANDS` and `_MAX_PENDING_BYTES` are in transit. Faster callers wait for the oldest command.
 """
@@ -91,7 +91,7 @@ class _Acknowledged:
     __slots__ = ("_command", "_future", "_pid", "_placed", "_slot", "size")
 
     def __init__(self, command: str, slot: int, size: int, future: Any) -> None:
-        """`future` is the client's."""
+        """Wrap `future`, which the Kafka client returned for the command."""
         self._command = command
         self._slot = slot
         self.size = size
@@ -173,7 +173,7 @@ class OverKafka:
 
     def send(self, wish: PreparedCommand) -> Receipt:
         """Pass a command to the client, which sends it within 5 ms. Raises Away if no new client can be opened."""
-        prepared = wish  # The keyword is released.
+        prepared = wish  # `wish` is the released keyword.
         identifier = command_id(self._tenant, self._actor, prepared.key) if prepared.key else self._entropy.new_id()
         slot = slot_for(self._tenant, identifier, prepared.command)
         secret = self._entropy.take(_SECRET_BYTES)
@@ -253,7 +253,7 @@ class OverKafka:
                 self._settle_oldest()
 
     def _settle_oldest(self) -> None:
-        """Wait for the answer to the oldest command. If it is lost, `flush` returns it."""
+        """Wait for the answer to the oldest command. If the command failed, keep its receipt for `flush`."""
         receipt, acknowledgement = self._pending.popleft()
         self._bytes -= acknowledgement.size
         if acknowledgement.failed():

@@ -1,6 +1,6 @@
 """A `PreparedCommand` is a command with its key, validated with the domain's models before it is sent.
 
-1. A command in an invalid form is refused here with the same message as by the log, and is not sent.
+1. A malformed command is rejected here with the same message as the log would give, and is not sent.
 2. The command's id is made from the caller's key, if there is one. So the same key always means the same command.
 """
 
@@ -176,7 +176,7 @@ def given(**fields: object) -> dict[str, Any]:
 
 
 def set_only(**fields: object) -> dict[str, Any]:
-    """Return the fields that are not None. For something new, null and absent mean the same."""
+    """Return the fields that are not None. When something is created, null and absent mean the same."""
     return {name: value for name, value in fields.items() if value is not None}
 
 

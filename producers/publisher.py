@@ -1,6 +1,6 @@
 """`Publisher`: a method for each command that an agent can give. It returns a receipt, which leads to the outcome.
 
-1. A command is validated first. If it is refused here, it was not sent.
+1. A command is validated first. If validation fails, the command was not sent.
 2. When the method returns, the command is being sent. `receipt.offset`, `flush()` and the end of `with` wait for that.
 3. If a command could not be published, its receipt raises the error, and so does the next `flush()`.
 4. Commands about the same thing keep the order in which one thread published them.
@@ -107,15 +107,15 @@ class Publisher:
     def publish(self, command: Command, *, key: str = "", trace: str = "") -> Receipt:
         """Publish any command, and return its receipt at once.
 
-        `key` makes the command safe to repeat, here and in the other methods. For 24 hours, a command with the same
-        tenant, actor and key changes nothing. `trace` is a W3C traceparent.
+        `key` is the idempotency key, here and in the other methods. For 24 hours, a retry with the same tenant, actor
+        and key changes nothing. `trace` is a W3C traceparent.
         """
         return self._transport.send(prepare_command(command, key, trace))
 
     def flush(self) -> None:
         """Wait until all commands have been stored in the log.
 
-        Raises NotPublished with those that were not, and the reason.
+        Raises NotPublished with the receipts of the commands that were not stored, and the reason.
         """
         if lost := self._transport.flush():
             text = f"{len(lost)} commands were not acknowledged"
@@ -371,5 +371,5 @@ class Publisher:
 
 
 def _format_time(time: datetime | str | None) -> str | None:
-    """Take a datetime without a zone as this machine's time, as in `Memory.add`."""
+    """Return a datetime as ISO text in UTC, other values unchanged. A naive datetime is local, as in `Memory.add`."""
     return time.astimezone(UTC).isoformat() if isinstance(time, datetime) else time

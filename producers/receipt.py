@@ -58,7 +58,7 @@ class Receipt:
     __slots__ = ("__weakref__", "answer", "heard", "id", "pid")
 
     def __init__(self, identifier: str, answer: Acknowledgement) -> None:
-        """`answer` is the acknowledgement of the log."""
+        """Store the id and `answer`, the log's acknowledgement."""
         self.id = identifier
         self.answer = answer
         self.heard = _OutcomeList()
@@ -98,7 +98,7 @@ class Receipt:
     # ---- for the transport -------------------------------------------------------------------------------------------
 
     def tell(self, outcome: Outcome) -> None:
-        """Add an outcome with this id. It may be that of another command with the same id."""
+        """Add an outcome with this id. It may belong to another command with the same id."""
         self.heard.append(outcome)
 
     def outcome(self) -> Outcome | None:
@@ -106,7 +106,7 @@ class Receipt:
         if not self.heard or not self.answer.settled(0):
             return None
         offset = self.placed().offset
-        if offset < 0:  # a repeated batch whose offset the broker has forgotten; its commands had the same ids
+        if offset < 0:  # a retried batch whose offset the broker no longer knows; its commands had the same ids
             return self.heard[0]
         return next(
             (outcome for outcome in self.heard if outcome.source is not None and outcome.source.offset == offset), None
@@ -121,13 +121,13 @@ class Expected:
         self._outcomes_by_id: weakref.WeakValueDictionary[str, _OutcomeList] = weakref.WeakValueDictionary()
 
     def add(self, receipt: Receipt) -> None:
-        """Expect the outcome of a command. Others may have the same id."""
+        """Expect the outcome of a command. Receipts with the same id share their outcomes."""
         receipt.heard = self._outcomes_by_id.setdefault(receipt.id, receipt.heard)
 
     def tell(self, record: OutcomeRecord) -> None:
         """Pass an outcome to the receipts with its id; ignore it if there are none.
 
-        A record that is no outcome is passed over, as the real one and those of other commands may follow it.
+        A record that is not an outcome is skipped, because the real outcome and those of other commands may follow it.
         """
         if (outcomes := self._outcomes_by_id.get(record.key)) is None:
             return
@@ -138,7 +138,7 @@ class Expected:
 
 
 def await_all(receipts: Sequence[Receipt], deadline: float) -> None:
-    """Wait until all these commands are in the log, or until the deadline. Raises PublishError if one is not."""
+    """Wait until all these commands are in the log, or until the deadline. Raises PublishError if a command failed."""
     for receipt in receipts:
         if not receipt.answer.settled(max(0.0, deadline - time.monotonic())):
             return

@@ -36,7 +36,7 @@ class Credentials:
     client_secret: str = field(default="", repr=False)
 
     def __post_init__(self) -> None:
-        """Refuse values that a header cannot contain, such as a line break at the end. Raises Invalid."""
+        """Raise Invalid for values that a header cannot contain, such as a line break at the end."""
         for name in ("token", "client_id", "client_secret"):
             if not getattr(self, name).isprintable():
                 message = f"{name}: has a line break, or another character that cannot be printed"
@@ -44,10 +44,10 @@ class Credentials:
 
 
 class RequestRefused(PublishError):
-    """The server has refused a request finally. `reason` is the error for the caller."""
+    """The server has rejected a request, and a retry will not help. `reason` is the error for the caller."""
 
     def __init__(self, reason: PublishError) -> None:
-        """`reason` is the error for the caller."""
+        """Wrap `reason`, the error for the caller."""
         super().__init__(str(reason))
         self.reason = reason
 
@@ -64,7 +64,7 @@ class ServerConnection:
     """A connection to a server. Requests of several threads are sent one after the other."""
 
     def __init__(self, url: str, credentials: Credentials) -> None:
-        """Does not connect yet. Raises Invalid."""
+        """Create the HTTP client without connecting. Raises Invalid for a bad URL."""
         try:
             parts = http_client.parse_server_url(url)
         except ValueError as error:
@@ -86,7 +86,7 @@ class ServerConnection:
             raise self._make_unreachable_error(error) from error
 
     def post(self, body: bytes, kind: str, *, wait: int, user: bool) -> Any:
-        """Send commands; return the JSON of the response. Raises RequestRefused, or Away if a repetition may help."""
+        """Send commands; return the JSON of the response. Raises RequestRefused, or Away if a retry may help."""
         with self._lock:
             headers = {"Content-Type": kind, "Prefer": f"wait={wait}"}
             status, answer = self._send("/commands", body, headers | self._authorization(user=user))
@@ -126,7 +126,7 @@ class ServerConnection:
         return {"Authorization": f"Bearer {self._bearer}"}
 
     def _send(self, path: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
-        """Send a request. If the server has closed the connection, connect and try again. Raises Away."""
+        """Send a request. If the server has closed the connection, reconnect and retry once. Raises Away."""
         try:
             try:
                 response = self._client.post(self._url + path, content=body, headers=headers)

@@ -35,7 +35,7 @@ class KeyFile:
     """The contents of a key file: a key with its grant."""
 
     def __init__(self, document: object) -> None:
-        """`document` is the JSON of the file. Raises Invalid with what is wrong."""
+        """Parse `document`, the JSON of a key file. Raises Invalid with the reason."""
         try:
             fields: dict[str, Any] = dict(document)  # type: ignore[call-overload] # whatever it is: checked here
             self.id, self.tenant, self.actor, self.grant = (
@@ -66,7 +66,7 @@ class Signer:
     """Signs commands as the actor of a key. Thread-safe."""
 
     def __init__(self, key: KeyFile, *, renew: Renew | None = None, clock: Callable[[], int] | None = None) -> None:
-        """`renew` returns the next grant; by default, the server in the file is asked. `clock` is in µs.
+        """Set up a signer. `renew` returns the next grant, by default from the file's server. `clock` is in µs.
 
         Raises Invalid if the grant is invalid, or does not match the key, tenant and actor in the file.
         """
@@ -97,7 +97,10 @@ class Signer:
         return signed_headers(self._file.key, self._grant, headers, value, to_text(now))
 
     def _renew_grant(self, now: int) -> None:
-        """Request the next grant if the last try was a minute ago. Only wait for it if the present one has expired."""
+        """Request the next grant, at most once a minute. If the current grant has expired, wait for the new one.
+
+        Raises NotAllowed if there is still no valid grant.
+        """
         with self._lock:
             if self._renew is not None and now >= self._renew_at and now - self._last_attempt_at >= _RETRY_MICROSECONDS:
                 self._last_attempt_at = now
@@ -133,7 +136,7 @@ class Signer:
         now = self._clock()
         self._grant = text
         self._expires_at = expiry
-        # Renewal is due halfway to the expiry, which leaves time to try again if it fails.
+        # Renewal is due halfway to the expiry, which leaves time for retries.
         self._renew_at = now + max(0, expiry - now) // 2
 
 
