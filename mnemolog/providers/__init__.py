@@ -1,1 +1,1 @@
-"""What others provide: the embedding model, endpoints of language models, and OIDC issuers."""
+"""Adapters for external providers: the embedding model, endpoints of language models, and OIDC issuers."""

@@ -2,9 +2,9 @@
 
 1. Texts are only sent to `MNEMOLOG_EXTRACT_URL`. The URL in a memory space is ignored, because anybody with a
    credential can set it.
-2. Endpoints differ in the options that they accept. A refused option is replaced or left out. Only options that have
-   given a whole answer are remembered.
-3. After a failure, a harmless question shows whether the text or the endpoint is at fault.
+2. Endpoints differ in the options that they accept. A rejected option is replaced or left out. Only options that have
+   given a complete answer are cached.
+3. After a failure, a known-good probe request shows whether the prompt or the endpoint is at fault.
 """
 
 from __future__ import annotations
@@ -55,9 +55,9 @@ class _Dialect(NamedTuple):
     system_role: bool = True
 
     def adapt(self, reply: Reply) -> Iterator[_Dialect]:
-        """Yield what may be tried after a refusal, the likeliest first."""
+        """Yield the options to retry with after a rejected request, the likeliest first."""
         if _is_too_long(reply):
-            if self.answer_tokens == _THINKING_TOKENS:  # The room for thoughts may be what does not fit.
+            if self.answer_tokens == _THINKING_TOKENS:  # The allowance for reasoning may be what does not fit.
                 yield self._replace(answer_tokens=None)
             return
         if reply.status not in _MAYBE_AN_OPTION:
@@ -75,7 +75,7 @@ class _Dialect(NamedTuple):
 
 
 class _Failure(NamedTuple):
-    """Why a question got no completion, while it is open who is at fault. `refused`: perhaps by a guardrail."""
+    """A failed request whose cause, prompt or endpoint, is not known yet. `refused`: perhaps by a guardrail."""
 
     reason: str
     refused: bool = False
@@ -83,13 +83,13 @@ class _Failure(NamedTuple):
 
 
 class _Completion(NamedTuple):
-    """A model's text, and whether the limit of tokens has cut it."""
+    """A model's text, and whether the token limit truncated it."""
 
     text: str
     cut: bool
 
     def shows_thinking(self) -> bool:
-        """Tell whether thoughts have used up the tokens. Hidden ones show only in that there is little text."""
+        """Return whether reasoning used up the tokens. Hidden reasoning shows only as a short, truncated text."""
         return self.cut and (len(self.text) < _ANSWER_TOKENS or not self.text.lstrip().startswith("{"))
 
 
@@ -109,13 +109,13 @@ class ChatEndpoint:
         self._dialects: dict[str, _Dialect] = {}
 
     async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
-        """Return the answer; with `vary`, not the likeliest one. Raises ModelUnavailable, InvalidAnswer."""
+        """Return the answer, sampled at a higher temperature with `vary`. Raises ModelUnavailable, InvalidAnswer."""
         outcome = await self._negotiate(model, prompt, meter, vary=vary)
         if isinstance(outcome, _Failure):
             harmless = prompt._replace(question=prompt.examples[0][0])
             if isinstance(await self._negotiate(model, harmless, meter, vary=False), _Failure):
                 raise ModelUnavailable(outcome.reason)
-            if outcome.refused:  # An outage may have ended just before the harmless question.
+            if outcome.refused:  # An outage may have ended just before the probe.
                 outcome = await self._negotiate(model, prompt, meter, vary=vary)
         if isinstance(outcome, _Failure):
             if outcome.refused:
@@ -127,7 +127,7 @@ class ChatEndpoint:
         return outcome.text
 
     async def _negotiate(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> _Completion | _Failure:
-        """Ask with other options until some are accepted. Raises WindowExceeded, ModelUnavailable."""
+        """Send the prompt, adapting the options until they are accepted. Raises WindowExceeded, ModelUnavailable."""
         dialect = self._dialects.get(model, _Dialect())
         tried = set()
         while True:
@@ -138,7 +138,7 @@ class ChatEndpoint:
             except NoReply as error:
                 if not error.reached:
                     raise ModelUnavailable(str(error)) from None
-                # The endpoint may have worked on the request, so it is counted with a whole answer.
+                # The endpoint may have worked on the request, so the tokens of a full answer are counted.
                 meter.tokens += _estimate_tokens(request, "") + _ANSWER_TOKENS
                 return _Failure(str(error), timed_out=error.timed_out)
             if reply.status != HTTPStatus.OK:
@@ -160,7 +160,7 @@ class ChatEndpoint:
             return completion
 
     async def _post_when_free(self, request: Json, prompt: Prompt) -> Reply:
-        """Repeat a request while a rate limit asks for short pauses. Raises NoReply, ModelUnavailable."""
+        """Post a request, retrying while a rate limit asks for short delays. Raises NoReply, ModelUnavailable."""
         patience = PATIENCE_SECONDS
         pauses = 0
         while True:
@@ -183,7 +183,7 @@ class ChatEndpoint:
         return _Failure(reason, refused=reply.status in _MAYBE_THE_TEXT)
 
     def _remember(self, model: str, dialect: _Dialect) -> None:
-        if len(self._dialects) >= _REMEMBERED_MODELS:  # Any memory space may name another.
+        if len(self._dialects) >= _REMEMBERED_MODELS:  # Any memory space may name another model.
             self._dialects.clear()
         self._dialects[model] = dialect
 

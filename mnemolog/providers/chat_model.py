@@ -2,7 +2,7 @@
 
 1. The address and the headers come from the settings alone. Redirects are not followed.
 2. A whole response has a deadline and a size limit, so a model that never ends is cut off.
-3. The key is removed from all that is passed on.
+3. The API key is redacted from the response's body.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _LIMIT_BYTES = 64 << 20
 _CONNECT_SECONDS = 15.0
 _PASSED_HEADERS = ("content-type", "retry-after")
 _LEAST_SECRET_CHARACTERS = 12
-"""Local servers take a word such as `ollama` for a key, and an answer may have that word."""
+"""A shorter key is redacted only in errors: local servers use a word such as `ollama`, which an answer may contain."""
 
 
 class HttpChatModel:
     """Implements the port `ChatModel`. It belongs to one event loop, and keeps its connections open."""
 
     def __init__(self, url: str, key: str, timeout: float) -> None:
-        """A whole response may take `timeout` seconds. This does not connect yet."""
+        """Store the endpoint without connecting. `timeout` limits a whole response, in seconds."""
         self._url = url.replace("/chat/completions", "", 1)
         self._key = key
         self._timeout = timeout

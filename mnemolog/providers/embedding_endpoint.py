@@ -1,10 +1,11 @@
 """Embed texts through an endpoint with OpenAI's protocol, such as Ollama, llama.cpp or vLLM.
 
-1. The protocol does not say how long a text may be, and some servers cut it silently. So long texts are sent in
-   windows, a refused window is halved, and a text's vector is the mean of its parts.
-2. After a refusal, a harmless text shows who is at fault. If that is refused too, Unready is raised: the index waits,
-   and skips no text. A text is only blamed after several refusals, each followed by a harmless text that passed.
-3. An index begins its batch again after an outage. The last vectors are remembered, so that none is paid for twice.
+1. The protocol does not say how long a text may be, and some servers truncate silently. So long texts are sent in
+   windows, a rejected window is halved, and a text's vector is the mean of its parts.
+2. After a rejection, a known-good probe shows whether the text or the endpoint is at fault. If the probe fails too,
+   Unready is raised: the index waits, and skips no text. A text is blamed only after several rejections, each followed
+   by a successful probe.
+3. An index retries its whole batch after an outage. Recent vectors are cached, so that none is paid for twice.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class _Window(NamedTuple):
     text: str
 
     def split(self, count: int) -> list[_Window]:
-        """Return parts of one length. The protocol does not allow an empty text."""
+        """Split the window into `count` equal parts. For 0, return one space: the protocol forbids an empty text."""
         length = len(self.text)
         parts = [self.text[length * n // count : length * (n + 1) // count] for n in range(count)] or [" "]
         return [_Window(self.prefix, part) for part in parts]
@@ -80,7 +81,7 @@ class _Refusal(NamedTuple):
 
 
 class _Outcomes:
-    """What became of the last windows, by their digests."""
+    """A cache of the vector or the rejections of recent windows, by their digests."""
 
     def __init__(self) -> None:
         self._by_digest: OrderedDict[bytes, Matrix | _Refusal] = OrderedDict()
@@ -98,7 +99,7 @@ class _Outcomes:
 
 @dataclass(slots=True)
 class _Call:
-    """The state of one call. A query has outcomes of its own, so that its speed tells nothing of others' texts."""
+    """The state of one call. A query has its own cache, so that its timing reveals nothing about others' texts."""
 
     outcomes: _Outcomes
     is_query: bool = False
@@ -146,7 +147,7 @@ class EndpointEmbedder:
         return [encoding.vector for encoding in encode(self, texts)]
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
-        """Encode texts, with pauses while the endpoint is waited for. A refused query gets a void vector."""
+        """Encode texts, yielding while the endpoint is awaited. A rejected query gets a zero vector."""
         is_query = any(isinstance(text, QueryText) for text in texts)
         prefix = self._settings.embed_query_prefix if is_query else self._settings.embed_text_prefix
         call = _Call(_Outcomes() if is_query else self._outcomes, is_query)
@@ -155,7 +156,7 @@ class EndpointEmbedder:
         return [Encoding(cast("Sequence[float]", _average_vectors(windows, call))) for windows in parts]
 
     def _embed_windows(self, windows: Sequence[_Window], call: _Call) -> _Paused[None]:
-        """Give the call a vector for each window. A refused batch is halved until the window at fault is alone."""
+        """Store each window's vector in `call`. A rejected batch is bisected to find the window at fault."""
         groups = [list(dict.fromkeys(windows))]
         while groups:
             group = groups.pop()
@@ -186,7 +187,10 @@ class EndpointEmbedder:
             groups += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
 
     def _apply_outcome(self, window: _Window, call: _Call) -> _Paused[None]:
-        """Give the call a window's vector if it need not be asked for whole. Raises TextRefused if it is to blame."""
+        """Resolve a window from the cache: use its vector, or embed its halves if it seems too long.
+
+        Raises TextRefused if the window was rejected too often; a query gets a zero vector instead.
+        """
         outcome = call.outcomes.get(window)
         if not isinstance(outcome, _Refusal):
             if outcome is not None:
@@ -207,7 +211,7 @@ class EndpointEmbedder:
             call.vectors[window] = np.zeros(self.dimension, np.float32)
 
     def _probe(self, call: _Call) -> _Paused[Matrix]:
-        """Return the vector of a harmless text. Raises Unready with the endpoint's reason."""
+        """Return the vector of a known-good text. Raises Unready with the endpoint's reason."""
         while (reply := (yield from self._send([_HARMLESS], call))) is None:
             pass
         if vectors := self._read_vectors(reply, 1):
@@ -218,7 +222,7 @@ class EndpointEmbedder:
         raise self._report_outage(reason)
 
     def _send(self, batch: Sequence[_Window], call: _Call) -> _Paused[Reply | None]:
-        """Send a batch as soon as that is allowed. Return None if it met a rate limit. Raises Unready."""
+        """Send a batch once any rate limit has passed. Return None if it hit a rate limit. Raises Unready."""
         if not call.is_query and time.monotonic() < self._resting_until:
             raise Unready(self._outage)
         yield from self._wait_out_limit(call)
@@ -256,14 +260,14 @@ class EndpointEmbedder:
             yield
 
     def _report_outage(self, reason: str) -> Unready:
-        """Leave the endpoint alone for a while, longer each time, and return the error to raise."""
+        """Open the circuit breaker, with exponential backoff, and return the error to raise."""
         self._outage = f"the embeddings endpoint does not work: {reason}"
         self._rest_seconds = min(2 * self._rest_seconds or 0.25, _LONGEST_REST_SECONDS)
         self._resting_until = time.monotonic() + self._rest_seconds
         return Unready(self._outage)
 
     def _read_vectors(self, reply: Reply, count: int) -> list[Matrix] | None:
-        """Return the vectors of a reply, if it has the right ones. That ends an outage."""
+        """Return a reply's normalised vectors, or None if they are invalid. Success closes the circuit breaker."""
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return None
         try:

@@ -59,10 +59,10 @@ def load_embedder(settings: Settings) -> Embedder:
 
 
 def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
-    """Load the model in the settings for an index. `indexes` are the models of those that may be used, the next first.
+    """Load the configured model for an index. `indexes` are the models of the usable indexes, the next one first.
 
-    A name on the hub without a revision stays at the commit of the index. If that cannot be loaded, the newest is, and
-    the index says what to do. Raises what `load_embedder` raises.
+    A hub name without a revision is pinned to the index's commit. If that commit cannot be loaded, the newest is, and
+    the index reports what to do. Raises the errors of `load_embedder`.
     """
     from mnemolog.projections.embedding.model_files import pin_indexed_revision
 
@@ -78,9 +78,9 @@ def load_indexed(settings: Settings, indexes: Iterable[str]) -> Embedder:
 def defer_other_precision(
     settings: Settings, embedder: Embedder
 ) -> Callable[[Sequence[str]], Sequence[Sequence[float]]] | None:
-    """Return what embeds in the precision that `embedder` does not use, loaded at its first call.
+    """Return a function that embeds in the precision that `embedder` does not use. Its first call loads the model.
 
-    Only a built-in model has another precision.
+    Return None unless the model is built in: other models have only one precision.
     """
     from mnemolog.projections.embedding.model_files import find_builtin
     from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
@@ -175,7 +175,7 @@ class Scrubbable(Protocol):
     """An index whose engine keeps erased vectors for a while."""
 
     async def scrub(self) -> bool:
-        """Remove them from the engine's log, if there are any and it is time; return whether that was done."""
+        """Remove erased vectors from the engine's log if that is due; return whether it was done."""
         ...
 
     async def purge(self, gone: Sequence[str]) -> None:
@@ -184,7 +184,7 @@ class Scrubbable(Protocol):
 
 
 class LazyIndex:
-    """Stands for an embedder and an index while they are loaded. Implements the ports `Embedder` and `Vectors`.
+    """A proxy for an embedder and an index that load in the background. Implements `Embedder` and `Vectors`.
 
     If an engine in this process fails during a change, the index is closed, because it would fail again. Then it can be
     opened again.
@@ -193,7 +193,7 @@ class LazyIndex:
     def __init__(
         self, load: Callable[[], Embedder], open_index: Callable[[Embedder], Vectors], *, is_remote: bool = False
     ) -> None:
-        """`load` loads the model, `open_index` opens the index for it. No failure closes a remote index."""
+        """Store `load` for the model and `open_index` for its index. No failure closes a remote index."""
         self._is_remote = is_remote
         self._load = load
         self._open_index = open_index
@@ -203,16 +203,16 @@ class LazyIndex:
         """Held while the index is being opened, and by whoever in this process may open its files in the meantime."""
         self.failed: str | None = None
         self.trouble = ""
-        """Why the model's endpoint is still waited for."""
+        """The last error of the model's endpoint, while loading is retried."""
 
     def load(self, wanted: Callable[[], bool] = lambda: True) -> None:
-        """Load both on the caller's thread. If that fails, searches report it, and writes still work.
+        """Load model and index on the caller's thread. If that fails, searches report it, and writes still work.
 
         If the index is not `wanted` any more once the model is there, it is left closed.
         """
         try:
             self._load_model(wanted)
-            with suppress(Unavailable):  # the indexing thread tries again
+            with suppress(Unavailable):  # the indexing thread retries
                 if wanted():
                     self.open()
         except Exception as error:  # noqa: BLE001 -- searches say so
@@ -222,7 +222,7 @@ class LazyIndex:
             _log.error("search is not available: %s", missing or error, exc_info=None if is_expected else error)
 
     def _load_model(self, is_needed: Callable[[], bool]) -> None:
-        """Load the model. Its endpoint may start later than this process, so that is waited for."""
+        """Load the model, retrying with exponential backoff: its endpoint may start later than this process."""
         pause = _FIRST_PAUSE_SECONDS
         while self._embedder is None and is_needed():
             try:
@@ -255,7 +255,7 @@ class LazyIndex:
         return self._require_model().embed(texts)
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
-        """Encode texts, with pauses if the model supports them. Raises Unready while it is being loaded."""
+        """Encode texts, in steps if the model supports that. Raises Unready while the model is being loaded."""
         return (yield from encode_in_steps(self._require_model(), texts))
 
     @property
@@ -352,7 +352,7 @@ class LazyIndex:
         """Provide the index for a change. If its engine fails, close it."""
         try:
             yield self.require_index()
-        except (Unavailable, ValueError, asyncio.CancelledError):  # refused or given up, so the index is still good
+        except (Unavailable, ValueError, asyncio.CancelledError):  # rejected or cancelled: the index is intact
             raise
         except BaseException:
             if not self._is_remote:
@@ -373,7 +373,7 @@ class WaitingEmbedder:
     """The port `Embedder` for queries. They wait until the model is loaded."""
 
     def __init__(self, loading: LazyIndex, seconds: float) -> None:
-        """A query waits up to `seconds`."""
+        """Wrap the lazy index. A query waits up to `seconds` for the model."""
         self._loading = loading
         self._seconds = seconds
         self._ending = threading.Event()

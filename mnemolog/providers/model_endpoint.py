@@ -1,9 +1,9 @@
 """The HTTP client of a model endpoint with OpenAI's protocol, for embeddings and chat alike.
 
-1. Texts go only to the URL that was named, which may have a query. Proxies and certificates follow `http_client`.
-2. A whole answer has a time limit and a size limit.
-3. A failure has a reason that can be logged: the endpoint's own, without what quotes a text or the key.
-4. A rate limit is waited for, up to `PATIENCE_SECONDS` in one call. Beyond that, the caller comes back later.
+1. Texts go only to the configured URL, which may have a query. Proxies and certificates follow `http_client`.
+2. A whole response has a timeout and a size limit.
+3. A failure has a reason that is safe to log: the endpoint's own, without the parts that quote a text or the key.
+4. A rate-limited request is retried for up to `PATIENCE_SECONDS` in one call. Beyond that, the caller retries later.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ class Reply(NamedTuple):
         return self.status == HTTPStatus.TOO_MANY_REQUESTS and "request too large" in self.text.lower()
 
     def choose_pause(self, earlier_pauses: int) -> float | None:
-        """Return the seconds to wait before the request is repeated, or None if the reply does not ask for that."""
+        """Return the delay before a retry, or None unless the reply is a rate limit or an overload with Retry-After.
+
+        The delay is Retry-After if given, else an exponential backoff. An exceeded quota also gives None.
+        """
         if self.exceeds_quota:
             return None
         limited = self.status == HTTPStatus.TOO_MANY_REQUESTS
@@ -75,7 +78,7 @@ class ModelEndpoint:
     def __init__(
         self, url: str, route: str, key: str, *, wait: float, wait_setting: str, limit_bytes: int, proxies: bool = True
     ) -> None:
-        """An answer may take `wait` seconds, which `wait_setting` names for messages. This does not connect yet."""
+        """Set up the route without connecting. `wait` is the timeout, and `wait_setting` its name in messages."""
         self._url = join_route(url, route)
         self._key = key
         self._headers = {"authorization": f"Bearer {key}"} if key else {}
@@ -83,7 +86,7 @@ class ModelEndpoint:
         self._wait_setting = wait_setting
         self._limit_bytes = limit_bytes
         self._proxies = proxies
-        # Connecting ends first, so that an endpoint that is away can be told from one that is slow.
+        # The connect timeout is shorter, so that an unreachable endpoint can be told from a slow one.
         self._timeout = httpx2.Timeout(wait, connect=min(wait / 2, _CONNECT_SECONDS))
         self._ssl = http_client.create_ssl_context(url)
 
@@ -117,7 +120,7 @@ class ModelEndpoint:
         error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
         parts = [f"it answers with the status {reply.status}"]
         for name in ("code", "type", "param", "message"):
-            # A validation error goes on with the whole request, as JSON.
+            # A validation error continues with the whole request as JSON, which is cut off.
             detail = " ".join(str(error.get(name) or "").partition("{")[0].split())[:_REASON_CHARACTERS]
             if detail and detail.isprintable() and not any(_quotes(detail, secret) for secret in secrets):
                 parts.append(f"{name}: {detail}")
@@ -136,7 +139,7 @@ class ModelEndpoint:
     def _translate_errors(self) -> Iterator[None]:
         """Turn a failed exchange into NoReply.
 
-        The cause is cut off, because a logged traceback would show its message, which may quote the URL or a header.
+        The cause is dropped, because a logged traceback would show its message, which may quote the URL or a header.
         """
         try:
             yield
@@ -199,7 +202,7 @@ def explain_unreachable(error: BaseException) -> str:
 
 
 def _parse_retry_after(headers: Mapping[str, str]) -> float | None:
-    """Return the seconds to wait. The header may also be a date."""
+    """Return the delay in the Retry-After header, which may also be a date; None if it is missing or invalid."""
     text = headers.get("retry-after", "")
     with suppress(ValueError):
         seconds = float(text) if text[:1].isdigit() else parsedate_to_datetime(text).timestamp() - time.time()

@@ -6,7 +6,7 @@
 3. Only one fetch runs at a time.
 4. If the issuer is unavailable, known keys are accepted for an hour. After that, or without any, `Unavailable` is
    raised.
-5. After a failed fetch, a token with a known key does not wait for the next one, because the issuer may hang.
+5. After a failed fetch, a token with a known key does not wait for the retry, because the issuer may hang.
 
 We do not use PyJWT's own client: it sends a request each time while the issuer is unavailable, and ignores keys without
 an id.
@@ -44,7 +44,7 @@ class IssuerKeys:
     def __init__(
         self, fetch: Fetch, *, pause: float, lifetime: float = _LIFETIME_SECONDS, away: float = _OUTAGE_SECONDS
     ) -> None:
-        """Does not fetch anything yet."""
+        """Set up the cache without fetching. `away` is how many seconds keys stay valid during an outage."""
         self._fetch = fetch
         self._pause = pause
         self._lifetime = lifetime
@@ -73,7 +73,7 @@ class IssuerKeys:
     async def _await_refresh(self) -> None:
         """Fetch the keys and wait for that, unless the last fetch was too recent."""
         if fetching := self._start_fetch():
-            # Other requests wait for the same fetch, so a cancelled one must not cancel it.
+            # Other requests wait for the same fetch, so a cancelled request must not cancel it.
             await asyncio.shield(fetching)
 
     def _start_fetch(self) -> asyncio.Task[None] | None:

@@ -1,7 +1,7 @@
-"""Speak with an OIDC issuer over HTTP: its description of itself, its keys, and tokens for people who have signed in.
+"""The HTTP client of an OIDC issuer: its discovery document, its keys, and tokens for people who have signed in.
 
-1. Connections use TLS or stay on this machine. They have limits for time and size, and follow no redirects.
-2. The description is kept for five minutes. While there is none, it is fetched at most every `pause` seconds.
+1. Connections use TLS or stay on this machine. They have a timeout and a size limit, and follow no redirects.
+2. The discovery document is cached for five minutes. After a failure, it is retried at most every `pause` seconds.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class IssuerProvider:
     """The port `Provider`. Use it in one event loop only."""
 
     def __init__(self, settings: Settings, context: ssl.SSLContext) -> None:
-        """Does not fetch anything yet."""
+        """Store the settings without fetching."""
         self.client = settings.oidc_client
         self._settings = settings
         self._context = context
@@ -47,7 +47,7 @@ class IssuerProvider:
         return get_endpoint(await self._fetch_description(), "authorization_endpoint")
 
     async def find_logout_url(self) -> str | None:
-        """Return the URL of the page where people sign out there, or None if none is known. Never raises."""
+        """Return the URL of the issuer's sign-out page, or None if none is known. Never raises."""
         try:
             url = get_endpoint(await self._fetch_description(), "end_session_endpoint")
         except (Unavailable, ValueError):
@@ -62,7 +62,7 @@ class IssuerProvider:
         form = {**form, "client_id": self.client}
         if secret and "client_secret_post" in description.get("token_endpoint_auth_methods_supported", ()):
             form |= {"client_secret": secret}
-        elif secret:  # some refuse a client that is named twice
+        elif secret:  # some issuers reject a client id that is sent twice
             del form["client_id"]
             credentials = f"{quote_plus(self.client)}:{quote_plus(secret)}".encode()  # RFC 6749 §2.3.1
             headers["authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
@@ -97,7 +97,7 @@ def _report_unavailable(error: Exception) -> Unavailable:
 
 
 async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapping[str, Any]:
-    """Fetch the issuer's own configuration. Raises OSError, ValueError."""
+    """Fetch the issuer's discovery document. Raises OSError, ValueError."""
     description = await fetch_json(f"{settings.oidc_issuer.rstrip('/')}/.well-known/openid-configuration", context)
     if description.get("issuer") != settings.oidc_issuer:
         message = f"the issuer describes itself as {description.get('issuer')!r}, not as MNEMOLOG_OIDC_ISSUER says"
@@ -106,7 +106,7 @@ async def fetch_description(settings: Settings, context: ssl.SSLContext) -> Mapp
 
 
 def get_endpoint(description: Mapping[str, Any], name: str) -> str:
-    """Return one of the issuer's URLs. Raises ValueError if it is missing, or others could read what is sent there."""
+    """Return one of the issuer's URLs. Raises ValueError if it is missing, or is neither TLS nor on this machine."""
     url = description.get(name)
     if not isinstance(url, str) or not is_private_connection(url):
         message = f"the issuer's {name} must be an https:// address, not {url!r}"
@@ -117,7 +117,10 @@ def get_endpoint(description: Mapping[str, Any], name: str) -> str:
 async def fetch_json(
     url: str, context: ssl.SSLContext, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
 ) -> Mapping[str, Any]:
-    """Return the JSON object that a URL answers, also if it refuses a form. Raises OSError, ValueError with the URL."""
+    """GET a URL, or POST `form` to it, and return the JSON object in the response. Raises OSError, ValueError.
+
+    The body of a rejected form (400, 401 or 403) is returned too. Errors name the URL.
+    """
     try:
         async with (
             asyncio.timeout(_TIMEOUT_SECONDS),
