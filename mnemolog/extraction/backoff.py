@@ -1,4 +1,4 @@
-"""Rest after failures, longer each time."""
+"""Exponential backoff, from one minute up to one hour."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ _FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 60.0, 3_600.0
 
 @dataclass(slots=True)
 class Backoff:
-    """When a session or conversation may be tried again."""
+    """The earliest time at which to retry a session or conversation."""
 
     seconds: float = 0.0
     until: float = 0.0
 
     @property
     def resting(self) -> bool:
-        """Whether it is too early."""
+        """Whether the current delay is still running."""
         return time.monotonic() < self.until
 
     @property
     def stale(self) -> bool:
-        """Whether the rest ended so long ago that it can be forgotten."""
+        """Whether the delay ended over an hour ago, so that the entry can be evicted."""
         return time.monotonic() > self.until + _MAX_PAUSE_SECONDS
 
     def rest(self, at_least: float = 0.0) -> None:
-        """Note another failure."""
+        """Record a failure and double the delay, to no less than `at_least` seconds."""
         self.seconds = max(min(2 * self.seconds, _MAX_PAUSE_SECONDS), _FIRST_PAUSE_SECONDS, at_least)
         self.until = time.monotonic() + self.seconds

@@ -40,9 +40,9 @@ class Citer:
         self._speakers = {"user", "assistant", *names}
 
     def cite(self, sentence: str, named_numbers: Sequence[int] = ()) -> list[TranscriptLine]:
-        """Return the lines that support a sentence by its words, or else those that the model has named.
+        """Return the lines that share words with a sentence, or else the lines that the model has named.
 
-        If the earlier lines have all of the sentence that the others have, and more, then it comes from them.
+        Earlier lines win if they have all the shared terms of the piece's lines, and more.
         """
         words = {word: _find_terms(word, is_query=True) for word in sentence.split() if self._is_telling(word)}
         shared = [
@@ -60,7 +60,7 @@ class Citer:
         return [line for line in named_lines if not line.earlier][-_MAX_CITATIONS:] or earlier or named_lines
 
     async def cite_by_meaning(self, sentences: Sequence[str], embed: Embed) -> dict[str, TranscriptLine]:
-        """Return the person's nearest line for each sentence that has a near one, and does not copy the assistant."""
+        """Map each sentence to the person's most similar line, unless none is similar or it copies the assistant."""
         # The person's lines come first, so the limit on statements cuts the assistant's before theirs.
         lines = sorted(self._lines, key=lambda line: line.by != "user")
         statements = [(line, text) for line in lines for text in _SENTENCE_END.split(line.text) if text.strip()]

@@ -1,7 +1,7 @@
 """Ask a model which stored memory each new sentence repeats or contradicts.
 
-Similarity cannot tell: "allergic" and "not allergic" are closer than most paraphrases. The answer is a choice and never
-a text, so nothing of a stored memory gets into a new one. `confirming` checks each choice.
+Similarity cannot decide this: "allergic" and "not allergic" are closer than most paraphrases. The answer is a choice
+and never a text, so nothing of a stored memory gets into a new memory. `confirming` checks each choice.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _log = logging.getLogger(__name__)
 _NONE, _SAME, _CHANGED = "none", "same", "changed"
 _CHOICE = re.compile(rf"(?:({_SAME}|{_CHANGED})\W+)?([a-z]+)")
 _FRAME_BYTES = 10
-"""What a candidate takes beside its text."""
+"""The bytes that a candidate adds to the prompt besides its text."""
 _CANDIDATE_LIMIT = 200
 """Endpoints limit the options in a schema."""
 _INSTRUCTIONS = f"""\
@@ -60,7 +60,7 @@ class Choice(NamedTuple):
 
 
 def count_fitting(reader: ModelReader, texts: Sequence[str]) -> int:
-    """Return how many of these texts, from the first on, the model can be offered for one sentence; one at least."""
+    """Return how many of the first texts fit into the question about one sentence; at least one, if there are any."""
     pages = pack(texts, reader.piece - SENTENCE_LENGTH, lambda text: len(text.encode()) + _FRAME_BYTES)
     return min(len(next(pages, [])), _CANDIDATE_LIMIT)
 
@@ -82,7 +82,10 @@ async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: 
 
 
 async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
-    """If the question is too long or is refused, ask about each sentence alone, then with fewer candidates."""
+    """Return the model's choice for each sentence, or {} if its answer is invalid.
+
+    If the question is too long or is refused, ask about each sentence alone, then with fewer candidates.
+    """
     try:
         return await reader.ask(make_comparison(candidates), partial(_parse_choices, candidates), meter)
     except InvalidAnswer as error:
@@ -126,14 +129,14 @@ def _format_question(candidates: Candidates) -> str:
 
 
 def _parse_choices(candidates: Candidates, answer: Mapping[str, object]) -> dict[str, Choice]:
-    """Raises ValueError for a choice that is missing or was not offered."""
+    """Return the choices in an answer. Raises ValueError for a choice that is missing or was not offered."""
     choices = {}
     for number, (new, old) in enumerate(candidates.items(), 1):
         match = _CHOICE.fullmatch(str(answer.get(str(number), "")).strip().lower())
         relation, label = match.groups() if match else (None, "")
         if label != _NONE:
             position = _list_labels(len(old)).index(label.upper())
-            # A model that is held to no schema may give the letter alone.
+            # A model without an enforced schema may give the letter alone.
             repeats = relation == _SAME if relation else _find_stems(new) == _find_stems(old[position])
             choices[new] = Choice(position, repeats)
     return choices

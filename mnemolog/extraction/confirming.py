@@ -1,7 +1,7 @@
 """Confirm that a new sentence repeats or outdates a memory, by a plain question about that one pair.
 
-A small model chooses the first candidate of a list, whatever it says. Another model may give the same answer to every
-pair, so control questions follow, whose answer is known. In doubt, both memories stay.
+A small model chooses the first candidate of a list, whatever that candidate says. Another model may give the same
+answer to every pair, so control questions with known answers follow. In doubt, both memories stay.
 
 Each question has two options. With three, SmolLM2-1.7B-Instruct called nearly every note outdated.
 """
@@ -54,7 +54,7 @@ _CONTROLS = (
     ("The user was born in Oslo.", "The user grows tomatoes."),
     ("The user can swim.", "The user's uncle is a judge."),
 )
-"""The notes of each pair have nothing to do with each other."""
+"""Pairs of unrelated notes, for the control questions."""
 
 
 async def confirm_pair(reader: ModelReader, old: str, new: str, meter: Meter, *, repeats: bool) -> bool:
@@ -94,10 +94,10 @@ async def _ask(reader: ModelReader, old: str, new: str, meter: Meter, *, repeats
 
 
 def _format_pair(old: str, new: str) -> str:
-    """Put each note on one line, so that neither can pass for the other."""
+    """Format two notes with one line each, so that neither can pass for the other."""
     return f"Old: {' '.join(old.split())}\nNew: {' '.join(new.split())}"
 
 
 def _parse_verdict(question: _Question, answer: Mapping[str, object]) -> bool:
-    """Raises ValueError for an answer that was not offered."""
+    """Return whether the answer retires the old note. Raises ValueError for an answer that was not offered."""
     return bool(question.options.index(str(answer.get("old")).strip().lower()))

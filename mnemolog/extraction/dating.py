@@ -1,4 +1,4 @@
-"""Decide which lines the model sees with their date, and notice a time that a sentence has invented.
+"""Decide which lines the model sees with their date, and detect invented dates in its sentences.
 
 A small model copies a line's date into the memory: "I cycle to work" becomes "cycles to work on March 5, 2025". So an
 English line has its date only if it names a time that needs one. Lines in other languages always have it.
@@ -49,8 +49,8 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
 def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:
     """Tell whether a sentence has a time that cannot come from what was `said`.
 
-    Without a date to count from, that is any year, month or weekday that nobody said. With a date, it is a weekly habit
-    on a day that nobody said.
+    If the lines have no date, that is any year, month or weekday that nobody said. If they have a date, it is a weekly
+    habit on a day that nobody said.
     """
     if not is_dated:
         names = _CALENDAR_WORD.findall(sentence)

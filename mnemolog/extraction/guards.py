@@ -1,4 +1,4 @@
-"""Notice sentences that cite the person, but say something that the person did not say.
+"""Detect sentences that cite the person, but say something that the person did not say.
 
 One shared word is enough for a citation. Small models add three things to such a word: the other speaker's facts, a
 statement made of a question, and a time. These checks need no model. They compare words, so they miss a paraphrase.
@@ -43,7 +43,7 @@ class _Statement(NamedTuple):
 
 
 class Guard:
-    """Checks the sentences that a model has made of one piece."""
+    """Checks the sentences that a model has extracted from one piece."""
 
     def __init__(self, lines: Sequence[TranscriptLine]) -> None:
         self._lines = lines
@@ -59,7 +59,7 @@ class Guard:
         self._said = _unite([one for one in self._own if _SELF.search(one.text) or not _OTHER.search(one.text)])
 
     def rejects(self, sentence: str, cited: Sequence[TranscriptLine], named_number: int | None) -> bool:
-        """Tell whether a sentence is to be dropped, although it has `cited` lines. The model has named a line, too."""
+        """Tell whether to drop a sentence despite its `cited` lines. `named_number` is the line the model named."""
         stems = find_stems(sentence) - self._speakers
         positions = {position for position, line in enumerate(self._lines) if line in cited}
         return (
@@ -99,7 +99,7 @@ class Guard:
         )
 
     def _is_only_asked(self, stems: set[str], positions: set[int]) -> bool:
-        """Tell whether the sentence rests on the person's questions, and these do not state it.
+        """Tell whether the sentence is based on questions of the person that do not state it.
 
         "Is my daughter Mia too young for this?" states something, and "Is green tea all right?" does not.
         """

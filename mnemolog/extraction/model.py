@@ -13,15 +13,15 @@ from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.schema import Json
 
 ATTEMPTS = 3
-"""Invalid answers to one question."""
+"""The most attempts at one question while the answers are invalid."""
 INTERRUPTIONS = 5
-"""Tries of one piece that may have cost tokens, but ended without an answer."""
+"""The most attempts at one piece that may have cost tokens, but ended without an answer."""
 _MAX_JSON_STARTS = 20
 T = TypeVar("T")
 
 
 class ModelUnavailable(MnemologError):
-    """The endpoint gave no answer. `counts`: it answers a harmless question, so it may never answer this one."""
+    """The endpoint gave no answer. With `counts`, it answered a probe, so this prompt may be at fault."""
 
     def __init__(self, reason: str, *, counts: bool = False, timed_out: bool = False, retry_after: float = 0.0) -> None:
         super().__init__(reason)
@@ -31,7 +31,7 @@ class ModelUnavailable(MnemologError):
 
 
 class InvalidAnswer(MnemologError):
-    """The model's answer is not what was asked for. The text never quotes it."""
+    """The model's answer is not in the requested form. The error's message never quotes the answer."""
 
 
 class WindowExceeded(InvalidAnswer):
@@ -39,13 +39,13 @@ class WindowExceeded(InvalidAnswer):
 
 
 class TextRefused(InvalidAnswer):
-    """The endpoint refuses this question, for instance by a guardrail, and answers a harmless one."""
+    """The endpoint refuses this question, for instance by a guardrail, but answers a known-good probe."""
 
 
 class Prompt(NamedTuple):
     """Instructions, examples as pairs of question and answer, the question, and the JSON schema of the answer.
 
-    The first example also serves as the harmless question.
+    The first example also serves as the known-good probe.
     """
 
     instructions: str
@@ -56,7 +56,7 @@ class Prompt(NamedTuple):
 
 @dataclass(slots=True)
 class Meter:
-    """The tokens spent so far, also by requests that failed."""
+    """The tokens spent so far, including those of failed requests."""
 
     tokens: int = 0
 
@@ -65,7 +65,7 @@ class LanguageModel(Protocol):
     """An endpoint with models."""
 
     async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
-        """Return the answer; with `vary`, not the likeliest one. Raises ModelUnavailable, InvalidAnswer."""
+        """Return the answer, sampled at a higher temperature with `vary`. Raises ModelUnavailable, InvalidAnswer."""
         ...
 
 
@@ -78,7 +78,11 @@ class ModelReader:
     piece: int
 
     async def ask(self, prompt: Prompt, parse: Callable[[Any], T], meter: Meter, *, vary: bool = False) -> T:
-        """Return what `parse` makes of the first answer for which it raises no ValueError."""
+        """Ask the model and return its answer as parsed by `parse`, retrying invalid answers.
+
+        An answer is invalid if `parse` raises ValueError. Raises InvalidAnswer after `ATTEMPTS` attempts, and
+        ModelUnavailable, WindowExceeded and TextRefused at once.
+        """
         for attempt in range(ATTEMPTS):
             try:
                 answer = await self.endpoint.complete(self.model, prompt, meter, vary=vary or attempt > 0)
@@ -92,7 +96,7 @@ class ModelReader:
 
 
 def _find_json(answer: str, parse: Callable[[Any], T]) -> T:
-    """Find the JSON object in an answer, behind a model's thoughts and among its polite words."""
+    """Parse the first valid JSON object in an answer, skipping reasoning and prose. Raises InvalidAnswer."""
     if not answer.lstrip().startswith("{"):
         answer = re.split(r"</think(?:ing)?>|\[/THINK]", answer, maxsplit=1)[-1]
     unfinished = answer.lstrip().startswith(("<think", "[THINK]"))
@@ -106,5 +110,5 @@ def _find_json(answer: str, parse: Callable[[Any], T]) -> T:
 
 
 def format_json(value: object) -> str:
-    """Return one line of a prompt. As JSON, nobody's text can pass for another line."""
+    """Return a value as one line of JSON for a prompt, so that no text can pass for another line."""
     return json.dumps(value, ensure_ascii=False)

@@ -15,7 +15,7 @@ _NAME_LENGTH = 40
 
 
 class TranscriptLine(NamedTuple):
-    """A message or event, or a part of one. `by` is "user" for the person, and `name` the speaker's own.
+    """A message or event, or a part of one. `by` is "user" for the person, and `name` is the speaker's name.
 
     An `earlier` line was read before, and only explains the others.
     """
@@ -33,7 +33,7 @@ class TranscriptLine(NamedTuple):
         return format_json({"event": self.number, "by": self.by, **optional, "text": self.text})
 
     def keep_end(self, size: int) -> TranscriptLine:
-        """Return the line with only so much of its end as has this many bytes."""
+        """Return the line with its text cut to the last `size` bytes."""
         return self._replace(text=self.text.encode()[-size:].decode(errors="ignore"))
 
     def measure(self) -> int:

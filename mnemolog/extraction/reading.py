@@ -1,7 +1,7 @@
 """Ask a model for the memories in one piece, and keep those that the person's own words support.
 
 The model sees no stored memories, so a new text can only come from its piece. It names a line for each sentence, but
-small models name the wrong ones; `citing` finds the right ones, and `guards` has the last word.
+small models name the wrong lines. `citing` finds the right lines, and `guards` makes the final check.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ _EXAMPLES: Sequence[tuple[list[TranscriptLine], dict[str, int]]] = (
     ),
 )
 _EXAMPLE_WORDS = ("quince jam", "axolotl", "kumquat", "marimba", "theremin", "ouagadougou")
-"""Rare, so that a sentence that comes from the example can be told."""
+"""Rare words, by which a sentence that was copied from the examples is detected."""
 _NOTE_SCHEMA = {
     "type": "object",
     "properties": {"text": {"type": "string"}, "event": {"type": "integer"}},
@@ -92,7 +92,7 @@ class ExtractedSentence(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """What a model has made of some lines: its sentences, each once, and the lines that it has `failed` on."""
+    """The result of reading some lines: the model's distinct sentences, and the lines that it has `failed` on."""
 
     sentences: Sequence[ExtractedSentence] = ()
     failed: Sequence[TranscriptLine] = ()
@@ -114,9 +114,9 @@ class _Answer(BaseModel):
 
 @dataclass(kw_only=True)
 class PieceReader:
-    """Reads one piece. `custom` are further instructions. With `vary`, the answer is not the likeliest one.
+    """Reads one piece. `custom` are further instructions. With `vary`, the model samples at a higher temperature.
 
-    Up to `breaks` requests that break off are taken for refusals of their text.
+    Interrupted requests are treated as refusals of their text; after `breaks` of them, InvalidAnswer is raised.
     """
 
     reader: ModelReader
@@ -128,13 +128,13 @@ class PieceReader:
     _failed: list[TranscriptLine] = field(default_factory=list, init=False)
 
     async def read(self, lines: Sequence[TranscriptLine]) -> Reading:
-        """Raises ModelUnavailable, InvalidAnswer."""
+        """Extract the sentences in some lines, with their citations. Raises ModelUnavailable, InvalidAnswer."""
         notes = {normalize(note.text): note for note in await self._ask(lines)}
         sentences = await self._cite([*notes.values()], [line for line in lines if line not in self._failed])
         return Reading(sentences, [line for line in self._failed if not line.earlier])
 
     async def _ask(self, lines: Sequence[TranscriptLine]) -> list[_Note]:
-        """Ask about the lines; in halves if they do not fit the window, or to find the one that is refused."""
+        """Ask the model about the lines. Bisect them if they do not fit the window, or to find a refused line."""
         if not any(line.by == "user" and not line.earlier for line in lines):  # nothing could be cited
             return []
         try:
@@ -166,7 +166,7 @@ class PieceReader:
         return [list(lines[:middle]), list(lines[middle:])]
 
     async def _cite(self, notes: Sequence[_Note], lines: Sequence[TranscriptLine]) -> list[ExtractedSentence]:
-        """Return the sentences with their lines, but for those that only the earlier lines support."""
+        """Return the sentences with their citations, except those that only the earlier lines support."""
         from mnemolog.extraction.citing import Citer  # loads numpy
         from mnemolog.extraction.guards import Guard
 
@@ -209,7 +209,7 @@ def make_prompt(lines: Sequence[TranscriptLine], custom: str = "") -> Prompt:
 
 
 def normalize(text: str) -> str:
-    """Return a sentence without the differences that do not make it another."""
+    """Return a sentence in a form for comparison: casefolded, with single spaces and no final full stop or "!"."""
     return " ".join(text.casefold().split()).rstrip(".!\u3002")
 
 

@@ -25,7 +25,7 @@ Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 
 
 def find_stems(text: str) -> set[str]:
-    """Return the beginnings of a text's telling words, so that "allergy" meets "allergic". Numbers stay whole."""
+    """Return the prefixes of a text's content words, so that "allergy" matches "allergic". Numbers stay whole."""
     return {word[:_STEM_LETTERS] if word.isalpha() else word for word in find_telling_words(text)}
 
 
@@ -34,7 +34,7 @@ async def measure_similarities(
 ) -> NDArray[np.float64] | None:
     """Return a row for each sentence with its similarity to each text, or None if there is no embedding model now.
 
-    Plain cosines differ too much between models. So the scale runs from 0, for some unrelated texts, to 1.
+    Plain cosines differ too much between models. So they are rescaled: unrelated texts score 0, and identical texts 1.
     """
     claims = [_SUBJECT.sub("", text) for text in (*sentences, *_UNRELATED_TEXTS, *texts)]
     vectors = await embed(claims)
@@ -49,7 +49,7 @@ async def measure_similarities(
 async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> set[tuple[str, str]]:
     """Return the pairs of a new sentence and one of its old texts that could be about the same thing.
 
-    Such a pair is near in meaning. Without an embedding model, it shares a telling word.
+    Such a pair is near in meaning. Without an embedding model, it shares a content word.
     """
     pairs = [(new, old) for new, old_texts in offers.items() for old in old_texts]
     rows = {new: row for row, new in enumerate(offers)}

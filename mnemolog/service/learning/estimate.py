@@ -12,14 +12,14 @@ from mnemolog.extraction.reading import make_prompt
 
 _BYTES_PER_TOKEN = 3.5
 _SENTENCES_PER_PIECE = 5
-"""At most, and one for each line of the person; how many a model really finds is not known beforehand."""
+"""The assumed maximum, with at most one per line of the person. The real number is not known beforehand."""
 _SENTENCE_TOKENS = 20
 _RELATED_MEMORIES = 10
 """How many stored memories are assumed to be related to a sentence."""
 
 
 def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compares: bool) -> int:
-    """Return the tokens for reading some lines; if the model `compares`, also those for that."""
+    """Estimate the tokens for reading some lines, and with `compares` for comparing the sentences with memories."""
     sentences = min(_SENTENCES_PER_PIECE, sum(line.by == "user" for line in lines))
     if not sentences:  # the model is not asked
         return 0

@@ -24,7 +24,7 @@ from mnemolog.service.paging import parse_cursor
 ACTOR = "operator/learning"
 _log = logging.getLogger("mnemolog.service.idle_learning")
 _MAX_PIECES = 10
-"""Of one conversation in a row, so that a long one does not hold up the others."""
+"""The most pieces of one conversation in a row, so that a long conversation does not starve the others."""
 
 
 class IdleLearning:
@@ -62,7 +62,7 @@ class IdleLearning:
                     break
 
     async def _try_learning(self, conversation: WaitingConversation, before: int) -> bool:
-        """Learn unless the conversation rests. Return False if others would fare no better now."""
+        """Learn unless the conversation is in backoff. Return False if other conversations would fail too."""
         backoff = self._backoffs.setdefault(hash(conversation), Backoff())
         if backoff.resting:
             return True
@@ -84,7 +84,7 @@ class IdleLearning:
         )
         if not newest or newest[0]["created"] > before:
             return
-        # A pending question waits until a reply accepts it, so its conversation is read ever less often until it grows.
+        # A pending question waits until a reply accepts it, so its conversation backs off until it grows.
         unchanged = hash((conversation, newest[0]["id"]))
         if unchanged in self._backoffs and self._backoffs[unchanged].resting:
             return

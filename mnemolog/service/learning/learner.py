@@ -1,7 +1,7 @@
-"""Learn one piece of a conversation: read it, hold it against what is stored, and send one command.
+"""Learn one piece of a conversation: read it, compare it with the stored memories, and send one command.
 
-Before that command nothing is stored, and afterwards everything is. A request and the workers all come here. Sessions
-share the reading, the budget and the check for known sentences; they only store in another way.
+That command stores everything, and nothing is stored before it. Requests and workers both use this module. Sessions
+share the reading, the budget and the check for known sentences; they only store differently.
 """
 
 from __future__ import annotations
@@ -48,31 +48,32 @@ from mnemolog.service.paging import format_cursor
 
 _log = logging.getLogger("mnemolog.service.learner")
 _REST_SECONDS = 60
-"""Before a model is asked again: so long that clients do not repeat a request, and pay, by themselves."""
+"""The Retry-After for clients: long enough that they do not retry, and pay again, automatically."""
 _UNFINISHED_PIECES = 1_000
 _BREAKS_OF_LAST_TRY = 16
-"""Enough to find one line among a hundred by halving."""
+"""The interruptions allowed in the last attempt: enough to find one line among a hundred by bisection."""
 
 
 @dataclass(slots=True)
 class Progress:
-    """What earlier tries of a piece or session have paid for, and how many have broken off in a row."""
+    """The cached readings of a piece or session, and how many attempts in a row were interrupted."""
 
     readings: dict[int, Reading] = field(default_factory=dict)
     interruptions: int = 0
 
     def count_interruption(self, error: ModelUnavailable) -> None:
-        """Count a try that has broken off. Raises the error again, unless the next try is to follow at once.
+        """Count an interrupted attempt. Re-raise the error, unless the caller should retry at once.
 
-        It does if the endpoint works and has failed quickly, because a short program would never reach the last try.
+        The retry is immediate if the endpoint works and failed without a timeout. Otherwise a short-lived program would
+        never reach the last attempt.
         """
-        self.interruptions += error.counts  # A fault of the endpoint never gives a text up.
+        self.interruptions += error.counts  # An outage never counts against the text.
         if error.timed_out or not error.counts:
             raise error
 
 
 class Task(NamedTuple):
-    """How to read: with further `instructions`, with another `model` than the usual one, or as a retry.
+    """Options of a reading: further `instructions`, another `model` than the usual one, and whether it is a retry.
 
     `zone` is the person's time zone, if it is not the learner's.
     """
@@ -84,9 +85,9 @@ class Task(NamedTuple):
 
 
 class _Findings(NamedTuple):
-    """What is to be stored of a piece. The model has read nothing of the `failed` messages.
+    """The results to store for a piece. The model has read nothing of the `failed` messages.
 
-    `partly`: it has failed on a part of a long message.
+    `partly` is True if the model has failed on a part of a long message.
     """
 
     sentences: Sequence[Sentence]
@@ -101,7 +102,7 @@ class _PieceChanged(MnemologError):
 
 @dataclass(kw_only=True)
 class Learner:
-    """Belongs to one event loop. Unless it `replaces`, outdated memories stay beside new ones.
+    """Learns memories from conversations, in one event loop. Without `replaces`, outdated memories are kept.
 
     `zone` dates the messages, unless a task names another. `is_upgrading` tells whether an earlier release may still
     read the log.
@@ -139,9 +140,9 @@ class Learner:
     async def read(
         self, tenant: str, lines: Sequence[TranscriptLine], task: Task, progress: Progress, meter: Meter
     ) -> Reading:
-        """Have the model read some lines, unless that is paid for already.
+        """Have the model read some lines, unless `progress` has their reading cached.
 
-        Raises ModelUnavailable if they are to be tried again, and ServiceError if the tenant's tokens are spent.
+        Raises ModelUnavailable if the lines must be retried later, and ServiceError if the tenant's tokens are spent.
         """
         key = hash((task, *lines))
         while key not in progress.readings:
@@ -166,7 +167,7 @@ class Learner:
         return progress.readings[key]
 
     def open_memories(self, scope: Scope) -> StoredMemories:
-        """Return what is stored about a person, to hold new sentences against it."""
+        """Return a person's stored memories, to compare new sentences with."""
         return StoredMemories(
             queries=self.queries,
             provenance=self.provenance,
@@ -188,10 +189,10 @@ class Learner:
     async def learn_piece(
         self, ctx: Context, conversation: Conversation, is_wanted: Wanted, after: PageEnd | None, task: Task
     ) -> Learned:
-        """Learn the next messages that are wanted. Raises ServiceError, Unavailable."""
+        """Learn the next piece of messages for which `is_wanted` is true. Raises ServiceError, Unavailable."""
         scope = Scope(ctx.tenant, conversation.agent, conversation.invoker)
         await self.require_finished_upgrade()
-        # In turns, so that nobody pays for a piece twice, and each piece knows the memories of the one before.
+        # One piece per scope at a time: no piece is paid for twice, and each sees the previous piece's memories.
         async with self._turns.setdefault(scope, asyncio.Lock()), self.budget.open_meter(ctx.tenant) as meter:
             for attempt in range(1, ATTEMPTS + 1):
                 room = self.measure_room(task)
@@ -201,7 +202,7 @@ class Learner:
                     piece = await anext(pieces, None)
                 if piece is None:
                     return Learned(tokens=meter.tokens)
-                if attempt < ATTEMPTS:  # the last one goes without, in case the context is what is refused
+                if attempt < ATTEMPTS:  # the last attempt has no context, in case the context causes the rejection
                     piece.context = choose_context(await self.provenance.find_earlier(ctx.tenant, piece.rows[0]))
                 try:
                     return await self._learn(ctx, conversation, piece, task, meter)
@@ -221,7 +222,7 @@ class Learner:
             findings = await self._find(scope, piece, task, progress, meter)
         except (ModelUnavailable, ServiceError) as error:
             self._unfinished[first_id] = progress
-            # The progress of the piece that was tried longest ago is dropped; its readings must be paid for again.
+            # Evict the progress of the least recently tried piece; its readings must be paid for again.
             if len(self._unfinished) > _UNFINISHED_PIECES:
                 del self._unfinished[next(iter(self._unfinished))]
             if isinstance(error, ServiceError):
@@ -256,7 +257,7 @@ class Learner:
     async def _link(
         self, stored: StoredMemories, sentences: Sequence[ExtractedSentence], progress: Progress, meter: Meter
     ) -> list[Link]:
-        """If comparing keeps breaking off, the sentences are stored without it."""
+        """Return each sentence's link to stored memories. After repeated interruptions, link only equal texts."""
         while True:
             reader = self.reader if self.replaces and progress.interruptions < INTERRUPTIONS else None
             try:
@@ -267,7 +268,7 @@ class Learner:
     async def _require_unchanged(self, tenant: str, piece: MessagePiece) -> None:
         """Raise _PieceChanged if a message is erased or withdrawn.
 
-        The decision would refuse the command, but by then its sentences would be in the log of commands.
+        The sequencer would reject the command, but by then its sentences would be in the command log.
         """
         ids = [row["id"] for row in (*piece.context, *piece.rows)]
         if sum(not row.get("withdrawn") for row in await self.provenance.read_messages(tenant, ids)) < len(ids):
@@ -288,7 +289,7 @@ class Learner:
             )
         if failed_ids := [row["id"] for row in findings.failed if is_unread(row)]:
             commands.append(Learn(target=Piece(**piece_fields, messages=failed_ids, failed=True)))
-        # No idempotency key: a model says something else each time, and the state refuses a second reading anyway.
+        # No idempotency key: a model answers differently each time, and the state rejects a second reading anyway.
         results = await self.bus.send_many(replace(ctx, idempotency_key=None, request_bytes=None), commands)
         if results and isinstance(results[0], Rejected):
             raise _PieceChanged

@@ -1,13 +1,13 @@
-"""Do the due `extract_memories` of DataRobot's sessions, which else wait for an agent.
+"""Run the due `extract_memories` strategies of DataRobot's sessions, which otherwise wait for an agent.
 
-1. A session is read piece by piece, what the model has found is written, and only then the session is marked as done.
-   That is refused if events came meanwhile. A later try asks only about what is new, changed or left.
-2. A memory's key is made of its session and its number there: another try replaces what the one before has written, and
-   erases what that has written more.
-3. Each write names the version that was there before the model was asked. So of two workers with one session, the later
-   one notices the other and takes back what it has written. The same happens if the session was deleted meanwhile.
+1. A session is read piece by piece, the model's sentences are written, and only then is the session marked as done.
+   That mark is rejected if events arrived meanwhile. A retry asks only about lines that are new, changed or unread.
+2. A memory's key consists of its session and its number there. So a retry overwrites the memories of the previous
+   attempt, and erases any surplus.
+3. Each write expects the version from before the model was asked. So if two workers process one session, the later
+   worker notices the other and takes back its own writes. The same happens if the session was deleted meanwhile.
 4. If the model keeps failing on some lines, the others are stored, and the session stays due and visible. Those lines
-   are not tried again until the worker restarts.
+are not retried until the worker restarts.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from mnemolog.service.errors import ServiceError
 from mnemolog.service.learning.learner import Learner, Progress, Task
 
 ACTOR = "operator/extraction"
-"""Not a worker's: the log remembers its commands, so one that was sent twice is answered as the first time."""
+"""Not a worker's actor, so that its commands are idempotent: a retry gets the same answer as the first attempt."""
 _log = logging.getLogger("mnemolog.service.session_learning")
 _AGENT = "assistant"
 _PAGE_EXTRACTIONS = 100
 
 _Versions = dict[str, tuple[str, int]]
-"""By key, the id and version of each memory that an earlier try has written."""
+"""By key, the id and version of each memory that an earlier attempt has written."""
 
 
 class _Refused(MnemologError):
@@ -57,7 +57,7 @@ class _Refused(MnemologError):
 
 @dataclass(slots=True)
 class _Tries:
-    """What earlier tries of a due session have left. `pieces` are the readings by the hashes of their lines.
+    """The state of earlier attempts at a due session. `pieces` caches the readings by the hashes of their lines.
 
     `held` are the sentences that were stored when a legal hold kept the session from being completed.
     """
@@ -79,12 +79,12 @@ class _Session(NamedTuple):
 
     @property
     def source(self) -> dict[str, str]:
-        """What the metadata of each memory say."""
+        """The ids of space and session, for the metadata of each memory."""
         return {"space": self.space["id"], "session": self.row["id"]}
 
     @property
     def key_prefix(self) -> str:
-        """How the keys of its memories begin."""
+        """The prefix of the keys of the session's memories."""
         return f"session/{self.row['id']}/"
 
 
@@ -98,7 +98,7 @@ class SessionLearning:
         self._tries: dict[DueExtraction, _Tries] = {}
 
     async def learn_due(self, partitions: Iterable[int]) -> int:
-        """Learn from the sessions that are due and not resting; return from how many. Raises Unavailable."""
+        """Learn from the due sessions that are not in backoff; return how many are done. Raises Unavailable."""
         waiting = [due for partition in partitions for due in await self._find_due(partition)]
         self._tries = {due: self._tries.get(due) or _Tries() for due in waiting}
         completed_count = 0
@@ -115,7 +115,7 @@ class SessionLearning:
                 _log.warning(
                     "no memories of session %s yet, again in %d s: %s", due.session, tries.backoff.seconds, reason
                 )
-                if isinstance(error, ModelUnavailable) and not error.counts:  # the others would fare no better now
+                if isinstance(error, ModelUnavailable) and not error.counts:  # the other sessions would fail too
                     break
         return completed_count
 
@@ -126,7 +126,7 @@ class SessionLearning:
         return waiting
 
     async def _load(self, due: DueExtraction) -> _Session | None:
-        """Return what is known of a session, None if it has gone."""
+        """Load a session with its space and options; return None if it is deleted."""
         space = await self._queries.space(due.tenant, None, due.space)
         row = await self._queries.session(due.tenant, due.space, due.session)
         if space is None or row is None:
@@ -137,7 +137,7 @@ class SessionLearning:
         return _Session(scope, space, row, options.get("metadata") or {})
 
     async def _learn(self, due: DueExtraction, session: _Session, tries: _Tries) -> bool:
-        """Ask, write, and mark the session as done; tell whether it is."""
+        """Extract and write a session's memories, and mark it as done; return whether it is done."""
         await self._learner.require_finished_upgrade()
         earlier_versions = await self._read_versions(session)
         events = await self._read_events(session)
@@ -160,7 +160,7 @@ class SessionLearning:
         return False
 
     async def _read(self, session: _Session, events: Sequence[EventRow], tries: _Tries) -> list[ExtractedSentence]:
-        """Ask about the lines that are not paid for yet. Return what was found in all of them, the same text once."""
+        """Have the model read the lines that are not cached. Return the distinct sentences of all lines."""
         tenant = session.scope.tenant
         task = Task(session.space["custom_instructions"] or "", session.space["llm_model_name"])
         size = self._learner.measure_room(task)
@@ -178,7 +178,7 @@ class SessionLearning:
         return list({normalize(sentence.text): sentence for sentence in sentences if not sentence.dropped}.values())
 
     async def _drop_known(self, session: _Session, sentences: Sequence[ExtractedSentence]) -> list[ExtractedSentence]:
-        """What an earlier try of this session has written is not known: it is about to be replaced."""
+        """Drop the sentences that are already stored, except by this session: those are about to be replaced."""
         stored = self._learner.open_memories(session.scope)
         return [
             sentence
@@ -195,7 +195,10 @@ class SessionLearning:
         *,
         is_written: bool = False,
     ) -> None:
-        """Write the memories. With `through`, the time of the newest event, the session is complete."""
+        """Write the memories. With `through`, the newest event's timestamp, also mark the session as done.
+
+        If a command is rejected, other than by a legal hold, delete the memories just written. Raises _Refused.
+        """
         _, agent, user = session.scope
         written: list[Accepted] = []
         try:
@@ -220,7 +223,7 @@ class SessionLearning:
                 written_memory = MemoryTarget(memory=fact.subject, expected=fact.version + 1)
                 await self._send(
                     session, DeleteMemory(target=written_memory)
-                )  # refused where another has written since
+                )  # rejected if another writer has changed the memory since
             raise
 
     async def _read_versions(self, session: _Session) -> _Versions:
@@ -240,7 +243,7 @@ class SessionLearning:
                 return events
 
     async def _require(self, session: _Session, command: Command) -> Accepted:
-        """Return the acceptance of a command. Raises _Refused, ServiceError."""
+        """Send a command and return its acceptance. Raises _Refused, ServiceError."""
         result = await self._send(session, command)
         if isinstance(result, Rejected):
             raise _Refused(result)

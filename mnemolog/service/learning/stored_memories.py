@@ -1,4 +1,4 @@
-"""Hold new sentences against a person's current memories: which are known, which repeat, and which contradict one."""
+"""Compare new sentences with a person's current memories, to find those that they repeat or contradict."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class _Candidate(NamedTuple):
 
 @dataclass(kw_only=True)
 class StoredMemories:
-    """The memories of one scope, as one piece finds them."""
+    """The memories of one scope, cached while one piece is learned."""
 
     queries: Queries
     provenance: Provenance
@@ -60,7 +60,7 @@ class StoredMemories:
     async def link(
         self, sentences: Sequence[ExtractedSentence], reader: ModelReader | None, meter: Meter
     ) -> list[Link]:
-        """Return the link of each sentence of a piece; they come in the order of their lines.
+        """Return the link of each sentence of a piece. The sentences must be in the order of their lines.
 
         Without a `reader`, only equal texts are linked. Raises ModelUnavailable.
         """
@@ -121,7 +121,7 @@ class StoredMemories:
         return {new: olds[: count_fitting(reader, [old.text for old in olds])] for new, olds in offered.items()}
 
     async def _list_replaceable(self, text: str) -> list[MemoryRow]:
-        """Return the learned memories that are nearest to a text. The newest fill up what the search leaves."""
+        """Return the learned memories that are nearest to a text, filled up with the newest learned memories."""
         current_rows = await self._list_current()
         learned = [row for row in current_rows if _is_as_learned(row)]
         if len(current_rows) < _MAX_LISTED_MEMORIES and len(learned) <= 1:
@@ -141,7 +141,7 @@ class StoredMemories:
         return self._current_rows
 
     async def _find_nearest(self, text: str) -> Sequence[MemoryRow]:
-        """Search; by words alone if the index is late, because the model's answer is paid for."""
+        """Search for a text, with a cache. If the index fails, search by words: the model is already paid."""
         if text not in self._nearest:
             question = SearchQuestion(text, self.mode, limit=_MAX_HITS, strict=True)
             try:

@@ -1,7 +1,7 @@
 """Limit the tokens that learning costs for a tenant in one day (UTC).
 
-Every cost goes into the log, also that of an attempt that stored nothing. So all processes see the same sum, and it
-outlasts restarts and erasures.
+Every cost goes into the log, even that of an attempt that stored nothing. So all processes see the same sum, and the
+sum survives restarts and erasures.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 
 _ACTOR = f"{WORKERS}learning"
-"""Not the caller, because the fact stays for ever."""
+"""The actor is not the caller, because the fact is kept forever."""
 _log = logging.getLogger("mnemolog.service.token_budget")
 
 
 class TokenBudget:
-    """`limit` tokens for each tenant and day; 0 for any number, which are not counted."""
+    """A budget of `limit` tokens per tenant and day. With 0, there is no limit and nothing is counted."""
 
     def __init__(self, provenance: Provenance, bus: CommandBus, clock: Callable[[], int], limit: int) -> None:
         self._provenance = provenance
@@ -38,14 +38,14 @@ class TokenBudget:
         self._unlogged: Counter[str] = Counter()
 
     async def count_left(self, tenant: str) -> int | None:
-        """Return how many tokens the tenant may still spend today; None for any number."""
+        """Return how many tokens the tenant may still spend today; None without a limit."""
         if not self._limit:
             return None
         spent = await self._provenance.read_spent_tokens(tenant, self._clock() // DAY)
         return max(0, self._limit - spent - self._unlogged[tenant])
 
     async def require_tokens(self, tenant: str, meter: Meter) -> None:
-        """Raise ServiceError if today's tokens are spent, together with those of an open meter."""
+        """Raise ServiceError if today's tokens are spent, counting those on the open `meter`."""
         tokens_left = await self.count_left(tenant)
         if tokens_left is not None and tokens_left <= meter.tokens:
             detail = f"learning has spent today's {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
@@ -53,7 +53,7 @@ class TokenBudget:
 
     @asynccontextmanager
     async def open_meter(self, tenant: str) -> AsyncIterator[Meter]:
-        """Yield a meter whose tokens are counted in the end, also after an error."""
+        """Yield a meter whose tokens are charged on exit, even after an error."""
         meter = Meter()
         try:
             yield meter
@@ -64,7 +64,7 @@ class TokenBudget:
                 await self._write(tenant)
 
     async def _write(self, tenant: str) -> None:
-        """If the log does not take the tokens now, they are sent with the next ones."""
+        """Write a tenant's unlogged tokens to the log. If that fails, keep them for the next write."""
         tokens = self._unlogged.pop(tenant, 0)
         if not tokens or not self._limit:
             return
