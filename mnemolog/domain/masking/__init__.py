@@ -5,8 +5,8 @@
     shapes          what is a secret wherever it stands, such as a private key or the password in a URL
     values          what a value looks like: a placeholder, a chosen password, or random characters
 
-All of it takes linear time, also on a hostile text. A hook runs it in a new process, where compiling a pattern costs
-more than using it. So patterns are kept as texts, and `re` compiles those that a text needs.
+All masking takes linear time, even on hostile text. A hook runs it in a new process, where compiling a pattern costs
+more than using it. So patterns are kept as strings, and `re` compiles only those that a text needs.
 """
 
 from __future__ import annotations
@@ -21,5 +21,5 @@ __all__ = ["MASK", "mask_secrets"]
 def mask_secrets(text: str) -> str:
     """Return a text with `MASK` in place of its secrets. Masking it again changes nothing."""
     masked = mask_assignments(mask_shapes(text))
-    # A value that had a secret inside is judged again, now that this has been replaced.
+    # A value that contained a secret is judged again, now that the secret is masked.
     return text if masked == text else mask_assignments(masked)

@@ -21,7 +21,7 @@ from mnemolog.domain.masking.values import (
 )
 
 _JUDGED_CHARACTERS = 200
-"""Only the beginning of a value is judged, or a run of assignments would be read again from each of them."""
+"""Only the beginning of a value is judged. Otherwise a run of assignments would take quadratic time."""
 _QUOTE = r"\\?[\"'`]"
 _OPENING_QUOTES = r"\u00ab\u2018\u201c\u201e\u300c\u300e"
 _GAP = r"[ \t\u00a0\u202f\u3000]{0,40}+"
@@ -49,20 +49,23 @@ _DESCRIPTION = (
     r"\b(?:ids?|[ug]uid|sha|hash|digest|checksum|integrity|commit|head|rev|revision|ref|version|tag|branch|name|type"
     r"|file|path|dir|url|uri|host|address|model|format|pattern|regex|prefix|header)$"
 )
-"""The last word of a name that is about something public, or about a secret without being it."""
+"""The last word of a name whose value is public, or describes a secret without being one."""
 _CODE_SIGN = r"[(\[{<\\]|[A-Za-z_]\??(?:\.|::|->)[A-Za-z_]"
 _UNSPACED = r"\u0e00-\u0eff\u3005\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af"
 _PUNCTUATION = r"\u00ab\u00bb\u060c\u0964\u2000-\u206f\u3000-\u303f\uff08\uff09\uff0c\uff1b"
 _SPACED_CHARACTER = rf"[^\s{_UNSPACED}{_PUNCTUATION}]"
 _UNSPACED_PART = rf"(?:(?<![\w!])[{_UNSPACED}]{{1,12}}+|[{_UNSPACED}]{{1,4}}+)(?=[!-~]{{3}})"
-"""A sentence without spaces goes on right after a password. So only a few of its letters count, and not at the end."""
+"""In scripts without spaces, the sentence continues right after a password. So only a few such letters count.
+
+They do not count at the end of the value.
+"""
 _LONG_RUN = r"(?=[!-~]{16})\S{0,24}?[A-Za-z\d]{4}"
 _SETTING_LINE = r"(?:# ?|export )?[A-Za-z_][\w.]*=(?:\S*|\".*\"|'.*')"
 _LINE_START = r"(?:\A|\n)[ \t]*(?:(?:#|-|export|set|ENV) *)?\Z"
 
 
 class _Bar(IntEnum):
-    """What a value must look like to be masked. Each step takes more values."""
+    """The threshold that a value must meet to be masked. Each higher level masks more values."""
 
     NOTHING = -1
     LONG_RANDOM = 0
@@ -154,7 +157,7 @@ def _is_yaml(assignment: re.Match[str]) -> bool:
 
 
 def _is_setting(assignment: re.Match[str]) -> bool:
-    """Tell whether an assignment is one of a shell, of a file of settings or of a connection string, and so no code."""
+    """Tell whether an assignment is from a shell, a settings file or a connection string, rather than from code."""
     if not assignment["tight"]:
         return bool(assignment["declared"])
     name, before = assignment["name"], _look_behind(assignment)
@@ -230,7 +233,7 @@ def _is_secret(value: str, bar: _Bar) -> bool:
 
 
 def _is_code(value: str, assignment: re.Match[str]) -> bool:
-    """Tell whether a value without quotes is an expression or a name of a program."""
+    """Tell whether an unquoted value is an expression or an identifier in code."""
     if is_random(value):
         return False
     if _is_setting(assignment):

@@ -12,4 +12,4 @@ NAMES = (
 IS_WORDS = "ist|lautet|es|est|é|è|это"
 """The words for "is" that stand between spaces."""
 IS_PARTICLES = "[是为為は는은]"
-"""Those that are written onto the name."""
+"""The words for "is" that are attached to the name."""

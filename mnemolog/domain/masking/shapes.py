@@ -1,4 +1,4 @@
-"""Mask what is a secret wherever it stands: a token with its issuer's prefix, a private key, a login."""
+"""Mask values that are secrets in any context: a token with its issuer's prefix, a private key, a login."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _is_chosen(value: str) -> bool:
 class _Shape(NamedTuple):
     """The first group of `pattern` stays, and the second is masked if it `is_secret`.
 
-    `sign` is a pattern that is quick to compile, and that every such text has.
+    `sign` is a prefilter: a pattern that is quick to compile, and that matches every text with this shape.
     """
 
     sign: str

@@ -9,7 +9,7 @@ from mnemolog.domain.masking.password_names import NAMES
 MASK = "[masked]"
 _SAMPLE_CHARACTERS = 64
 _RANDOM_SHARE = 0.25
-"""Names have few odd pairs of neighbours. Of random characters, about half of all pairs are odd, or more."""
+"""The share of unusual character pairs above which a value is random. Names have few; random text has half or more."""
 _CONSONANT = "[b-df-hj-np-tv-xz]"
 _CLUSTERS = (
     "b[bjlrs]|c[chklrst]|d[bdglrs]|f[flrt]|g[ghlnrs]|h[nrt]|k[ns]|l[dflpstv]|m[blmps]|n[cdfgklnpstv]|p[dhlprst]"

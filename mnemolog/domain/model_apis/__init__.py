@@ -1,1 +1,1 @@
-"""The forms in which model APIs give and take messages. Clients and the service read them by the same rules."""
+"""The message formats of model APIs. Clients and the service read them by the same rules."""

@@ -1,4 +1,4 @@
-"""Make what stands beside a message's words fit to be its metadata. Nothing here refuses a value."""
+"""Convert a message's fields other than its text to metadata. No value causes an error."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MAX_BYTES = 1_000_000
 _ENCODED_BYTES = re.compile(
     r"data:[^,\s]{0,200};base64,.*|(?:[\w+/-]{60,}+\r?\n){3,}+[\w+/=-]*+\s*|[\w+/-]{256,}+=*", re.ASCII | re.DOTALL
 )
-# A program needs these to hand its model's thoughts back to the provider. LiteLLM puts signatures into call ids.
+# A program needs these to hand its model's reasoning back to the provider. LiteLLM puts signatures into call ids.
 _SEAL = re.compile(r"signature|encrypted|redacted|(?:\b|_|call|use)id$")
 
 
@@ -31,7 +31,7 @@ def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
-    """Return a value as JSON. Bytes, also in base64, and whatever JSON cannot say become None."""
+    """Return a value as JSON. Bytes, including base64, and values that JSON cannot represent become None."""
     match value:
         case Enum():
             return strip_bytes(value.value, depth)

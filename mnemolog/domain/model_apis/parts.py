@@ -38,7 +38,7 @@ def join_parts(parts: Sequence[Any], *, by_assistant: bool) -> tuple[str, list[A
 
 
 def get_text(part: Any) -> str | None:
-    """Return the words of a part, or None if it is no text. Gemini marks a thought only by a flag."""
+    """Return the text of a part, or None if it is not a text part. Gemini marks reasoning only by a flag."""
     match part:
         case str():
             return part
@@ -53,7 +53,7 @@ def get_text(part: Any) -> str | None:
 
 
 def strip_media(part: Any) -> Any:
-    """Return a part without its data, of which `join_parts` makes the same."""
+    """Return a part without its media data. `join_parts` gives the same text for the result."""
     if kind := _find_media_kind(part):
         # The type tells for which API the question is written.
         type_name = part.get("type") if isinstance(part, Mapping) else None

@@ -1,4 +1,4 @@
-"""Tell why a reply has no words. Where no reason shows, its words may be in a place that we do not know."""
+"""Tell whether a reply is known to have no text. If no reason shows, its text may be in an unknown field."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _MAX_DEPTH = 4
 
 
 def explains_silence(metadata: Mapping[str, Any]) -> bool:
-    """Tell whether a converted message shows that its model used a tool, only thought, was blocked or just ended."""
+    """Tell whether a converted message shows that its model called a tool, only reasoned, was blocked or just ended."""
     parts = _list_parts(metadata)
     kinds = [_list_kinds(part) for part in parts]
     if _names_tool([*metadata, *(kind for names in kinds for kind in names)]) or _is_blocked([metadata, *parts]):
@@ -27,7 +27,7 @@ def explains_silence(metadata: Mapping[str, Any]) -> bool:
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
-    """Tell whether a stream without words used a tool, thought, was blocked, or has no event that may hide words."""
+    """Tell whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
     kinds = [kind for event in events for kind in _list_kinds(event)]
     if _names_tool(kinds) or any(map(_THOUGHT.search, kinds)) or _is_blocked(events):
         return True
@@ -40,7 +40,7 @@ def _names_tool(names: Sequence[Any]) -> bool:
 
 
 def _is_blocked(holders: Sequence[Any]) -> bool:
-    """Tell whether a reply gives an unusual reason for its end. Providers keep adding reasons for their filters."""
+    """Tell whether a reply has an unusual finish reason. Providers keep adding reasons for their filters."""
     return any(
         _END_FIELD.fullmatch(str(name)) and isinstance(reason, str) and reason and not _USUAL_END.search(reason)
         for holder in holders
@@ -49,7 +49,7 @@ def _is_blocked(holders: Sequence[Any]) -> bool:
 
 
 def _only_ends(fields: Mapping[str, Any]) -> bool:
-    """Tell whether a reply has a reason for its end, and no field that could hold words."""
+    """Tell whether a reply has a finish reason, and no field that could hold text."""
     return any(_END_FIELD.fullmatch(str(name)) for name in fields) and all(
         _BOOKKEEPING.search(str(name)) or not value or isinstance(value, int | float) for name, value in fields.items()
     )
@@ -69,7 +69,7 @@ def _list_parts(metadata: Mapping[str, Any]) -> list[Any]:
 
 
 def _list_kinds(part: Any) -> list[str]:
-    """Return the names of what a part holds. An event of a stream has them further inside."""
+    """Return the type and field names that describe a part's content, including nested ones, as in stream events."""
     if not isinstance(part, Mapping):
         return []
     kinds = [] if part.get("type") else [str(name) for name, field in part.items() if field]
