@@ -1,6 +1,6 @@
 """Ask OSV (https://osv.dev) whether the pinned versions of our dependencies have known vulnerabilities.
 
-Without a network nothing is checked, and a line says so: `make check` must work on a train.
+Without a network nothing is checked, and a line says so: `make check` must work offline.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def pins(constraints: str) -> Sequence[tuple[str, str]]:
 def find_advisories(packages: Sequence[tuple[str, str]], service: str = SERVICE) -> Mapping[str, Sequence[str]]:
     """Return the ids of advisories by `name version`, for those that have any.
 
-    Raises httpx.HTTPError, and ValueError if something else answers, such as the login page of a train's network.
+    Raises httpx.HTTPError, and ValueError if something else answers, such as a captive portal.
     """
     queries = [{"package": {"name": name, "ecosystem": "PyPI"}, "version": version} for name, version in packages]
     answer = httpx.post(f"{service}/v1/querybatch", json={"queries": queries}, timeout=_TIMEOUT_SECONDS)

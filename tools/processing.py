@@ -98,7 +98,7 @@ class _Category(NamedTuple):
     tags: tuple[str, ...]
     kept: str
     remark: str = ""
-    """What the personal fields do not say."""
+    """Further text for the page, on data that the personal fields do not cover."""
     needs_sdk: bool = False
     """Whether only DataRobot's SDK stores it. Then it is described on that SDK's page."""
 

@@ -80,7 +80,8 @@ def _stop_process(process: subprocess.Popen[bytes]) -> None:
 def _exit_on_signal(_: int, frame: FrameType | None) -> None:
     """Exit, so that everything is stopped. Further signals are ignored, or some processes would remain.
 
-    A process that is just being started is not known yet, so nobody could stop it: then try again shortly.
+    A process that is just being started is not registered yet and could not be stopped, so then the exit is retried
+    shortly.
     """
     for signal_number in _SIGNALS:
         signal.signal(signal_number, signal.SIG_IGN)

@@ -11,7 +11,7 @@ from filelock import FileLock
 
 @contextmanager
 def lock_download(folder: Path) -> Iterator[None]:
-    """Wait until no other process downloads this folder. Then check again whether it exists."""
+    """Hold the download lock of a folder. The caller must then check again whether the folder exists."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     with FileLock(folder.with_name(f"{folder.name}.lock")):
         yield

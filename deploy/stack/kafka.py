@@ -4,7 +4,7 @@
 2. A folder is formatted once. A broker that is started on it again has all its data.
 3. `start` returns when the broker answers. Its log is `kafka.log` in the folder.
 4. With a `Login`, all clients need TLS and a password, even the broker itself.
-5. Each of several brokers is also a controller. One that starts alone answers only when most of the others run.
+5. Each of several brokers is also a controller. A broker answers only once a majority of them runs.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _REPLICATION_SETTINGS = {
     "transaction.state.log.replication.factor": "3",
     "transaction.state.log.min.isr": "2",
 }
-"""What Kafka's own topics need to outlive a broker: Kafka's defaults, and what its manual advises."""
+"""The settings with which Kafka's own topics survive a broker's failure: Kafka's defaults and its manual's advice."""
 _LOG4J = """\
 status = WARN
 appender.out.type = Console
@@ -163,7 +163,7 @@ def reserve_port(port: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """Which broker of which cluster: its number, from 1, the ports of all controllers, and the cluster's id."""
+    """A broker's place in a cluster: its number, from 1, the ports of all controllers, and the cluster's id."""
 
     number: int
     controllers: Sequence[int]
@@ -193,7 +193,7 @@ class Broker:
         jars: Path | None = None,
         node: Node | None = None,
     ) -> None:
-        """`settings` are added to the broker's own, `node` is its place among several. Raises CannotStart."""
+        """Set up a broker. `settings` extend the defaults, `node` is its place in a cluster. Raises CannotStart."""
         java = shutil.which("java")
         if java is None:
             message = "java is not on the path: Kafka needs 17 or newer"

@@ -39,7 +39,7 @@ def redis_program(*, tls: bool = False) -> Path:
 def _supports_tls(program: Path) -> bool:
     """Return whether a program supports TLS.
 
-    It is started without a port, which it refuses after reading its options.
+    The program is started without a port, which it rejects only after it has parsed the TLS option.
     """
     command = [program, "--port", "0", "--tls-port", "0", "--save", ""]
     process = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)
