@@ -18,18 +18,18 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 LOT = 16
-"""Short texts that one core embeds at a time. Larger batches are no cheaper for each text."""
+"""The batch size of short texts for one core. Larger batches are no cheaper per text."""
 TURN_TOKENS = 2_048
-"""Tokens that go through a model at once: a fraction of a second's work."""
+"""The most tokens in one batch: a fraction of a second's work."""
 _MOST_PADDING_TOKENS = 24
 LONGEST_WINDOW = 1_024
-"""Tokens. Attention needs memory by their square: about 200 MiB here, 13 GiB for 8,192."""
+"""In tokens. The memory for attention grows quadratically: about 200 MiB at this length, 13 GiB at 8,192."""
 
 
 class FairLock:
-    """A fair lock: whoever waits gets it next, even if the holder asks for it again at once.
+    """A fair lock: a waiting thread gets it next, even if the holder tries to reacquire it at once.
 
-    The longest waiter holds the gate, so a returning holder has to wait behind it.
+    The longest waiter holds the gate, so the previous holder has to queue behind that thread.
     """
 
     def __init__(self) -> None:

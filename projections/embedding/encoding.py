@@ -1,4 +1,4 @@
-"""All that one run of a model says about a text: its vector and, with some models, a vector for each token."""
+"""The output of an embedding model for a text: its vector and, with some models, a vector for each token."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _T = TypeVar("_T")
 
 
 class TextRefused(ValueError):
-    """An endpoint does not take a text. The message has the endpoint's reason, and nothing of the text."""
+    """An endpoint has rejected a text. The message has the endpoint's reason, and no part of the text."""
 
 
 class Tokens(NamedTuple):
@@ -31,8 +31,8 @@ class Tokens(NamedTuple):
 class Encoding(NamedTuple):
     """A text's vector, as `Embedder.embed` returns it, and its tokens if the model has vectors for them.
 
-    For a query, `readable` is the share of it that the model can read, and `small_talk_level` the cosine up to which
-    a text may match it merely as small talk.
+    For a query, `readable` is the share of the text that the model can read, and `small_talk_level` is the cosine up to
+    which a match may be mere small talk.
     """
 
     vector: Sequence[float]
@@ -46,22 +46,22 @@ Steps = Generator[None, None, Sequence[Encoding]]
 
 @runtime_checkable
 class Encoder(Protocol):
-    """An embedder that can also return token vectors, and pause so that other texts can be embedded."""
+    """An embedder that can also return token vectors, and yield between steps so that other texts can be embedded."""
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
-        """Encode texts, with a pause after each fraction of a second. The caller may stop at a pause."""
+        """Encode texts, yielding after each fraction of a second of work. The caller may stop at any yield."""
         ...
 
 
 def encode_in_steps(embedder: Embedder, texts: Sequence[str]) -> Steps:
-    """Encode texts with any embedder, with pauses and token vectors if it has them."""
+    """Encode texts with any embedder, in steps and with token vectors if the embedder supports them."""
     if isinstance(embedder, Encoder):
         return (yield from embedder.encode_in_steps(texts))
     return [Encoding(vector) for vector in embedder.embed(texts)]
 
 
 def encode(embedder: Embedder, texts: Sequence[str]) -> Sequence[Encoding]:
-    """Encode texts without pauses."""
+    """Encode texts in one blocking call."""
     return run_steps(encode_in_steps(embedder, texts))
 
 
@@ -75,12 +75,12 @@ def run_steps(steps: Generator[None, None, _T]) -> _T:
 
 
 def advance(steps: Steps) -> Sequence[Encoding] | Exception | None:
-    """Work until the next pause. Return the encodings, the model's error, or None at a pause."""
+    """Run one step. Return the encodings, the model's error, or None if more steps remain. Raises Unavailable."""
     try:
         return next(steps)
     except StopIteration as stop:
         return cast("Sequence[Encoding]", stop.value)
-    except Unavailable:  # says nothing about these texts, so they must not be skipped
+    except Unavailable:  # The texts are not at fault, so they must not be skipped.
         raise
     except Exception as error:  # noqa: BLE001 -- no error of a model may stop the other texts
         return error

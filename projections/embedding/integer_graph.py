@@ -1,4 +1,4 @@
-"""Turn a built-in model's graph into one that multiplies in integers, for one text a run.
+"""Quantize a built-in model's graph to integer multiplication. The result embeds one text per run.
 
 1. Weights get seven bits, because sums of products with eight can overflow on x86 processors without VNNI.
 2. The other factor is rounded to eight bits during the run, with one scale for the whole input. In a batch, that scale
@@ -26,7 +26,7 @@ _LARGEST_WEIGHT = 63
 
 
 def quantize_graph(file: Path) -> bytes:
-    """Return the graph in a file with integer weights. It must be stored in the same folder.
+    """Return the graph in `file` with integer weights. The result must be stored in the same folder as `file`.
 
     Raises ValueError for a graph that `minilm_graph` has not written.
     """
@@ -73,7 +73,10 @@ class _IntegerGraph:
         self._add("MultiHeadAttention", *parts, bias, mask, output=node.output[0], domain=RUNTIME, num_heads=heads.i)
 
     def _add_product_by_token(self, hidden: str, weight: str, output: str) -> str:
-        """Multiply with a scale for each token. The first token has values so large that they would blur all others."""
+        """Add a product with a scale per token.
+
+        With one scale, the first token's large values would blur all others.
+        """
         scales = self._add("ReduceMax", self._add("Abs", hidden), axes=[-1])
         return self._add("Mul", self._add_product(self._add("Div", hidden, scales), weight), scales, output=output)
 

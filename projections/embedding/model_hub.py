@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 REPOSITORY = "sentence-transformers/all-MiniLM-L6-v2"
 REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
-"""The commit that is meant; and the branch, as a company's mirror may have nothing else."""
+"""The pinned commit, then the branch as a fallback, since a company's mirror may have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
 _RETRY_PAUSES_SECONDS = (2, 5)
-"""How many seconds pass before it is tried again, when the hub did not answer."""
+"""The backoff delays between retries of a failed download."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,14 +68,17 @@ def find_cached_folders(model: BuiltinModel) -> Iterator[Path]:
 
 
 def download(model: BuiltinModel, *, force: bool) -> None:
-    """Download a model's files into the hub's cache; with `force`, also those that it has. Raises Unavailable."""
+    """Download a model's files into the hub's cache, with retries.
+
+    `force` replaces cached files. Raises Unavailable.
+    """
     from huggingface_hub import model_info
 
     for pause in (*_RETRY_PAUSES_SECONDS, None):
         reasons = []
         for revision in model.revisions:
             try:
-                if force:  # without the hub, the client would silently return what its cache has
+                if force:  # If the hub is unreachable, the client would silently return its cached files.
                     model_info(model.repository, revision=revision, timeout=_TIMEOUT_SECONDS)
                 _download_snapshot(model, revision, force_download=force)
             except Exception as error:  # noqa: BLE001 -- the client's errors have no base class in common
@@ -96,7 +99,7 @@ def _download_snapshot(model: BuiltinModel, revision: str, **options: Any) -> Pa
     from huggingface_hub.utils.tqdm import disable_progress_bars
 
     for name in ("httpx", "httpx2"):
-        logging.getLogger(name).setLevel(logging.WARNING)  # it tells of each request
+        logging.getLogger(name).setLevel(logging.WARNING)  # It logs each request.
     if not sys.stderr.isatty():
         disable_progress_bars()
     return Path(snapshot_download(model.repository, revision=revision, allow_patterns=_FILES, **options))

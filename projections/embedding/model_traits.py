@@ -1,4 +1,4 @@
-"""What is known of the built-in models: which scripts they read, and how they see small talk."""
+"""The traits of the built-in models: which scripts they read, and their thresholds for small talk."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ _LATIN = re.compile("[a-zA-Z\u00aa-\u024f\u1e00-\u1eff]+")
 
 
 class ModelTraits(NamedTuple):
-    """Of an unknown model, nothing is assumed."""
+    """The known traits of a model. The defaults, for an unknown model, assume nothing."""
 
     reads_only_latin: bool = False
     small_talk: tuple[float, float] | None = None
-    """The cosines with small talk up to which a turn is surely a request, and from which it is surely none."""
+    """Two cosines with small talk: up to the first, a turn is surely a request; from the second, surely not."""
 
     def measure_readable(self, text: str) -> float:
-        """Return the share of a text's letters that the model can read. By bytes, as a Chinese character says more."""
+        """Return the share of a text's letters that the model can read.
+
+        It counts bytes, as a Chinese character says more.
+        """
         if not self.reads_only_latin or text.isascii():
             return 1.0
         letters = "".join(_LETTERS.findall(text))

@@ -9,11 +9,11 @@ that is read here.
 2. It keeps the name and revision of the original, so its vectors belong to the same index.
 3. Long texts are not truncated: a text longer than the model's window is embedded in overlapping windows, and its
    vector is their normalised mean.
-4. Equal texts are embedded once. In floats, windows of similar length share a run. In integers, each has its own, so
-   that no vector depends on another text.
-5. Of many windows, each core takes a few at a time, which is cheaper than dividing every product among the cores; a
-   small call leaves the other cores free. Only a single window in floats uses all cores.
-6. Any thread may call it. Calls run in parallel and share the cores, so a query does not wait for a long import.
+4. Equal texts are embedded once. In floats, windows of similar length share a run. In integers, each window runs alone,
+   so that no vector depends on another text.
+5. Each core takes a small batch of windows (a "lot") at a time, which is cheaper than splitting every matrix product
+   among the cores; a small call leaves the other cores free. Only a single window in floats uses all cores.
+6. The embedder is thread-safe. Calls run in parallel and share the cores, so a query does not wait for a long import.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ GRAPH, TOKENIZER, MANIFEST = "model.onnx", "tokenizer.json", "export.json"
 TOKEN_GRAPH = "tokens.onnx"  # noqa: S105 -- no secret
 """The same graph with the vectors of the tokens as a second output. It is used instead, if it exists."""
 INTEGER_GRAPH = "integers.onnx"
-"""A built-in model's graph with integer weights, for one window a run."""
+"""A built-in model's graph with integer weights, which takes one window per run."""
 FORMAT = 1
 CLOSE = 1e-5
-"""Vectors of length 1 that are nearer than this count as equal: sums in another order are rounded differently."""
+"""Unit vectors closer than this count as equal, since the order of summation changes the rounding."""
 _CLOSE_IN_INTEGERS = 0.2
-"""The same for integers beside floats: a cosine of 0.98. The texts of the check are about 0.08 apart."""
+"""The tolerance between integers and floats: a cosine of 0.98. For the check's texts, the distance is about 0.08."""
 _MOST_THREADS = 8
 _LOT_TOKENS = 512
 
@@ -122,26 +122,29 @@ class OnnxEmbedder:
         self._tokenizer.no_padding()
         self._tokenizer.no_truncation()
         if manifest.window is not None:
-            window = min(manifest.window, LONGEST_WINDOW)  # exports of earlier versions name longer ones
+            window = min(manifest.window, LONGEST_WINDOW)  # exports of earlier versions have longer windows
             self._tokenizer.enable_truncation(window, stride=min(overlap, window // 4))
         self._verify_proof(folder)
 
     @cached_property
     def _by_one(self) -> Any:
-        """The session for batches of floats. A program that only searches needs none, and saves a copy of weights."""
+        """The single-threaded session for float batches.
+
+        It is lazy, so a program that only searches saves its weights.
+        """
         with suppress(Exception):  # the files may have been removed or replaced; the other session works, too
             if not self.integers and self._threads > 1 and ModelExport.read(self._folder) == self._export:
                 return _load_session(locate_float_graph(self._folder), 1)
         return self._by_all
 
     def _verify_proof(self, folder: Path) -> None:
-        """Raise UnusableModelError unless some texts get the expected vectors."""
+        """Raise UnusableModelError unless the manifest's proof texts get their expected vectors."""
         texts = list(self._export.proof)
         proof = np.asarray(list(self._export.proof.values()))
         try:
             batched = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
             vectors = [[encoding.vector for encoding in batched]]
-            if not self.integers:  # there, each text has run alone already
+            if not self.integers:  # with integers, each text has already run alone
                 vectors.append([vector for text in texts for vector in self.embed([text])])
             distance = float(np.linalg.norm(np.asarray(vectors) - proof, axis=2).max())
         except Exception as error:
@@ -167,11 +170,11 @@ class OnnxEmbedder:
         return [encoding.vector for encoding in run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False))]
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
-        """Encode texts, with a pause after each lot of this thread. Meanwhile, the others work on."""
+        """Encode texts, yielding after each batch of the calling thread. The helper threads keep working meanwhile."""
         return self._embed_in_steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
 
     def _embed_in_steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool, session: Any = None) -> Steps:
-        """Embed in lots of about `lot` tokens.
+        """Embed texts in batches of about `lot` tokens.
 
         1. Split each distinct text into the model's windows, usually one.
         2. Embed the windows, those of similar length together.
@@ -195,7 +198,7 @@ class OnnxEmbedder:
         return [encodings[text] for text in texts]
 
     def _collect_tokens(self, text: str, windows: Sequence[Any], states: Sequence[Matrix]) -> Tokens:
-        """Return the tokens of a text's windows, without those of the prompt and the model's own."""
+        """Return the tokens of a text's windows, without prompt tokens and special tokens."""
         prompt_length = len(self._export.prompt)
         prompted_text = self._export.prompt + text
         ids: list[int] = []
@@ -221,11 +224,12 @@ class OnnxEmbedder:
     def _forward(
         self, windows: Sequence[Any], lot: int, *, with_tokens: bool, session: Any
     ) -> Generator[None, None, tuple[Matrix, list[Matrix]]]:
-        """Return the normalised vector of each window, and those of its tokens; pause after each lot of this thread.
+        """Return each window's normalised vector and token vectors. Yield after each batch of the calling thread.
 
-        1. Pack windows of similar length into lots, as large as each other, so that no thread waits for another.
-        2. Process them one after the other, with the help of other threads if there are several.
-        3. When no lot is left, wait for the helpers that have started; those still busy with other calls are cancelled.
+        1. Pack windows of similar length into batches of equal size, so that no thread waits for another.
+        2. Process the batches in turn, with helper threads if there are several batches.
+        3. When no batch is left, wait for the helpers that have started, and cancel those still queued behind other
+           calls.
         """
         lengths = [len(window) for window in windows]
         order = sorted(range(len(windows)), key=lengths.__getitem__)
@@ -235,7 +239,7 @@ class OnnxEmbedder:
         lots = deque(pack_batches(order, [lengths[index] for index in order], most_windows, most_tokens))
 
         def work() -> bool:
-            """Process a lot, the longest first, so that the threads finish at about the same time."""
+            """Process a batch, or return False if none is left. The longest go first, so the threads end together."""
             try:
                 indexes = lots.pop()
             except IndexError:
@@ -256,7 +260,7 @@ class OnnxEmbedder:
                 if lots:
                     yield
         finally:
-            lots.clear()  # after an error, or if nobody wants the rest, the helpers stop
+            lots.clear()  # stops the helpers after an error, or if the caller closes the generator
             wait([helper for helper in helpers if not helper.cancel()])
         for helper in helpers:
             if not helper.cancelled():
@@ -264,11 +268,11 @@ class OnnxEmbedder:
         return rows, [states[index] for index in sorted(states)]
 
     def _balance_lots(self, windows: int, tokens: int, lot: int) -> tuple[int, int]:
-        """Return the most windows and tokens of a lot, so that all threads get the same number of lots of one size."""
+        """Return the most windows and tokens per batch, so that all threads get equally many batches of equal size."""
         lots = max(-(-windows // LOT), -(-tokens // lot))
         if lots > 1:
             lots = -(-lots // self._threads) * self._threads
-        return -(-windows // lots), lot * 5 // 4  # some are longer than the mean
+        return -(-windows // lots), lot * 5 // 4  # some windows are longer than the mean
 
     def _pad_inputs(self, windows: Sequence[Any]) -> Mapping[str, NDArray[np.int64]]:
         """Return the model's inputs: one row for each window, padded to the longest."""

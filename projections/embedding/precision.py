@@ -1,9 +1,9 @@
 """Choose whether a prepared built-in model runs in integers or in floats.
 
 1. The graph in integers is added to the prepared model's folder. Earlier versions share that folder, and ignore it.
-2. Integers are used if they pass the model's check and take less processor time. That is tried once for each processor
-   and version of ONNX Runtime, and the result stays in the folder, so a busy machine cannot change it later.
-3. In a read-only folder nothing is tried, as the result could not be kept: integers are used if they are there.
+2. Integers are used if they pass the model's check and take less CPU time. This trial runs once for each processor and
+   version of ONNX Runtime, and its result is cached in the folder, so a busy machine cannot change it later.
+3. A read-only folder gets no trial, as the result could not be cached: the integer graph is used if it exists.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ _TIMED_QUERIES = ["Where did we have dinner?", "When does the late train to Port
 _TIMED_BATCH = [f"We took the train to Porto, and had dinner by the river{' again' * count}." for count in range(4)]
 _TIMED_ROUNDS = 5
 _NAME_FIELDS = ("model name", "CPU part")
-"""What Linux calls the name of a processor on x86 and on ARM."""
+"""The fields of `/proc/cpuinfo` that name the processor, on x86 and on ARM."""
 
 
 class _Trial(NamedTuple):
-    """How many times as fast as floats the integers were, or why they could not be used."""
+    """The speedup of integers over floats, or the reason why integers cannot be used."""
 
     speedup: float = 0.0
     failure: str = ""
@@ -46,7 +46,7 @@ class _Trial(NamedTuple):
 def load_builtin(folder: Path, lock: Path, precision: str) -> OnnxEmbedder:
     """Load a prepared built-in model in a precision: `int8`, `float32` or `auto`. Raises UnusableModelError.
 
-    Whoever writes to the folder holds `lock`.
+    `lock` is the lock file that every writer of the folder holds.
     """
     if precision == "float32":
         return OnnxEmbedder(folder)
@@ -55,7 +55,7 @@ def load_builtin(folder: Path, lock: Path, precision: str) -> OnnxEmbedder:
         return _follow_trial(folder, precision)
     if os.access(folder, os.W_OK):
         with suppress(OSError), FileLock(lock):
-            with suppress(UnusableModelError):  # Another process may have had the lock for the same purpose.
+            with suppress(UnusableModelError):  # Another process may have run the trial while this one waited.
                 return _follow_trial(folder, precision)
             write_atomically(_locate_trial(folder), json.dumps(_try_integers(folder)._asdict()).encode())
             return _follow_trial(folder, precision)
@@ -66,7 +66,10 @@ def load_builtin(folder: Path, lock: Path, precision: str) -> OnnxEmbedder:
 
 
 def _follow_trial(folder: Path, precision: str) -> OnnxEmbedder:
-    """Load what this machine's trial has chosen. Raises UnusableModelError if there is none, or that graph fails."""
+    """Load the graph that this machine's trial chose.
+
+    Raises UnusableModelError without a trial, or if loading fails.
+    """
     try:
         trial = _Trial(**json.loads(_locate_trial(folder).read_bytes()))
         is_faster = trial.speedup > 1
@@ -103,7 +106,7 @@ def _try_integers(folder: Path) -> _Trial:
 
 
 def _measure_speedup(floats: OnnxEmbedder, integers: OnnxEmbedder) -> float:
-    """Let both take turns on this thread. Its processor time counts neither other programs nor other threads."""
+    """Return the speedup of integers. Both models alternate on this thread, whose CPU time excludes other load."""
     seconds = {floats: 0.0, integers: 0.0}
     for embedder in [floats, integers] * _TIMED_ROUNDS:
         start = time.thread_time()

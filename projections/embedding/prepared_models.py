@@ -1,9 +1,9 @@
 """Embedding models prepared for ONNX Runtime: each is made once, in a folder that all servers of a user share.
 
 1. A built-in model is written from its weights. Any other is exported by PyTorch, which takes longer.
-2. A model is written to a draft folder, must reproduce the vectors of sentence-transformers, and is then renamed. Of
-   several processes, one makes it and the others wait. Drafts left by killed processes are deleted.
-3. If a model cannot be exported, that is remembered until the version of a library changes.
+2. A model is written to a draft folder, must reproduce the vectors of sentence-transformers, and is then renamed. A
+   file lock lets one process prepare the model while the others wait. Drafts left by killed processes are deleted.
+3. A failed export is cached until the version of a library changes.
 4. All are prepared in floats. For a built-in model, `precision` adds integers, and chooses between the two.
 """
 
@@ -86,7 +86,7 @@ def _is_usable(folder: Path) -> bool:
 
 
 def _write_folder(model: str, folder: Path) -> None:
-    """Replace a folder with a newly prepared model. Raises what `prepare` raises."""
+    """Replace a folder with a newly prepared model. Raises the same errors as `prepare`."""
     models = folder.parent
     for remains in (folder, *models.glob(f".{folder.name}.*")):
         shutil.rmtree(remains, ignore_errors=True)
@@ -116,7 +116,7 @@ def refusal(model: str, models: Path) -> str | None:
 
 
 def _write_draft(model: str, draft: Path) -> None:
-    """Write a prepared model into a folder, and check it. Raises what `prepare` raises."""
+    """Write a prepared model into a folder, and check it. Raises the same errors as `prepare`."""
     if builtin := find_builtin(model):
         minilm.write(model, builtin, draft)
     else:

@@ -4,7 +4,7 @@
 2. Two batches may run at once, so that a long query does not delay all others.
 3. If the model fails on one query, only that one fails.
 4. Everything except the model's work runs on one event loop.
-5. While both batches are overdue, as when an endpoint hangs, further queries fail at once.
+5. While both batches have exceeded their timeout, as when an endpoint hangs, further queries fail fast.
 """
 
 from __future__ import annotations
@@ -37,18 +37,18 @@ class QueryBatcher:
     """Embeds queries in batches."""
 
     def __init__(self, embedder: Embedder, seconds: float = math.inf) -> None:
-        """`embedder` is called on threads of its own. A batch is overdue after `seconds`."""
+        """`embedder` is called on dedicated threads. `seconds` is the timeout after which a batch counts as hanging."""
         self._seconds = max(seconds, _LEAST_OVERDUE_SECONDS)
         self._start_times: list[float] = []
         self._embedder = embedder
         self._waiting: deque[_PendingQuery] = deque()
         self._running_batches = 0
         self._working: set[asyncio.Task[None]] = set()
-        # Own threads, so that queries waiting for the model do not block other reads.
+        # Dedicated threads, so that queries waiting for the model do not block other reads.
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="mnemolog-query")
 
     async def encode(self, text: str) -> Encoding:
-        """Return the encoding of a query. Raises what the model raises, and TimeoutError while the model hangs."""
+        """Return the encoding of a query. Raises the model's errors, and TimeoutError while the model hangs."""
         if len(self._start_times) == _THREADS and time.monotonic() - max(self._start_times) > self._seconds:
             raise TimeoutError
         query = _PendingQuery(embedded_part(text), asyncio.get_running_loop().create_future())
@@ -76,7 +76,7 @@ class QueryBatcher:
             self._running_batches -= 1  # no await since the queue was found empty
 
     async def _embed_batch(self, batch: Sequence[_PendingQuery]) -> None:
-        """Embed a batch. If that fails, try its queries one by one."""
+        """Embed a batch. If that fails, retry its queries one by one."""
         texts = [QueryText(query.text) for query in batch]
         try:
             encodings = await asyncio.get_running_loop().run_in_executor(self._threads, encode, self._embedder, texts)
@@ -91,7 +91,7 @@ class QueryBatcher:
                 _settle(query, encoding)
 
     def _take_batch(self) -> list[_PendingQuery]:
-        """Return the next batch: the longest waiting queries. A long query is alone; abandoned ones are dropped."""
+        """Take the oldest queries as the next batch. A long query goes alone, and cancelled queries are dropped."""
         batch: list[_PendingQuery] = []
         while self._waiting and len(batch) < _BATCH_QUERIES:
             first = self._waiting[0]
@@ -125,16 +125,16 @@ class LazyEncoding:
         self._seconds = seconds
         self._lock = asyncio.Lock()
         self.encoding: Encoding | None = None
-        """None until a search has got it."""
+        """None until the query has been encoded."""
 
     async def get(self) -> Encoding:
-        """Return the encoding. Raises TimeoutError after `seconds`, and what the model raises."""
+        """Return the encoding, computing it once. Raises TimeoutError after `seconds`, and the model's errors."""
         async with asyncio.timeout(self._seconds), self._lock:
             if self.encoding is None:
                 self.encoding = await self._encode_query(self.text)
         return self.encoding
 
     async def peek(self) -> Encoding | None:
-        """Return the encoding if a search has got it or is getting it. This never starts the model."""
+        """Return the encoding if it is finished or in progress, else None. This never starts the model."""
         async with self._lock:
             return self.encoding

@@ -103,7 +103,7 @@ def _export_graph(
 
 
 def _list_input_names(torch_model: Any) -> list[str]:
-    """Return the names of the model's inputs. Raises UnexportableError for what would not be exported correctly."""
+    """Return the names of the model's inputs. Raises UnexportableError if the model would not export correctly."""
     first = torch_model[0]
     if type(first).__name__ != "Transformer" or getattr(torch_model.tokenizer, "backend_tokenizer", None) is None:
         message = (
@@ -135,7 +135,7 @@ def _write_graph(torch_model: Any, input_names: Sequence[str], file: Path, *, dy
         """The model as one function."""
 
         def __init__(self) -> None:
-            """Take the model's modules in."""
+            """Register the model as a submodule."""
             super().__init__()
             self.model = torch_model
 

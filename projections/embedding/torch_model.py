@@ -8,7 +8,7 @@ a name that the caller gives.
 2. A text within the window gets exactly the vector that sentence-transformers gives it.
 3. Equal texts are embedded once, and texts of similar length together.
 4. Importing this module is cheap: torch and sentence-transformers are imported with the first model.
-5. Any thread may call it. One batch at a time goes through the model, as torch uses all cores for it. Callers take
+5. The embedder is thread-safe. One batch at a time goes through the model, as torch uses all cores for it. Callers take
    turns after each batch, so a query waits a fraction of a second, not until a long import is done.
 """
 
@@ -56,7 +56,7 @@ class SentenceTransformerEmbedder:
         """
         folder = folder_of(model)
         name, revision = split(model)
-        # By name, here and below, so that the type checker does not have to read torch.
+        # Imported by name, here and below, so that the type checker does not have to read torch.
         loader: Any = import_module("sentence_transformers").SentenceTransformer
         try:
             self._model: Any = loader(
