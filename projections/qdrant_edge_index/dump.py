@@ -70,7 +70,7 @@ class EdgeDump:
         return len(self._shard.retrieve([uuid.UUID(identifier) for identifier in identifiers], [VERSION], False))  # noqa: FBT003
 
     def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
-        """Return the value by which this index identifies a scope."""
+        """Return the owner digest by which this index identifies a scope."""
         return owner(scope, kind)
 
     async def close(self) -> None:

@@ -8,12 +8,13 @@ comes from the log, so an unreadable index is deleted and filled again, never re
    write-ahead log. So even after `kill -9`, no checkpoint is ahead of its points.
 3. A folder belongs to one model and dimension, and is refused to any other.
 4. A search is exact and sees whole batches: it compares every point of the scope, without an approximate index.
-5. Removed ids are remembered for an hour, at most the newest 100,000, to ignore late upserts. After a restart this is
-   not needed: replayed upserts are followed by their removal.
+5. Removed ids are kept as tombstones for an hour, at most the newest 100,000, to ignore late upserts. They are not
+   needed after a restart: replayed upserts are followed by their removal.
 6. Each checkpoint records the number of points. If the folder has another number, it is damaged.
 7. A removed vector is overwritten, in the same record, before it is marked as deleted: the engine alone would leave it
    in its segment. The checkpoint names the vectors to remove, so `open` can finish what a crash interrupted.
-8. The engine cannot overwrite a payload. So token vectors are encrypted with their point's vector, and end with it.
+8. The engine cannot overwrite a payload. So token vectors are encrypted with their point's vector as the key, and
+   become unreadable when that vector is overwritten.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ class ReadWriteLock:
         """Start unlocked."""
         self._changed = threading.Condition()
         self._readers = 0
-        self._writers = 0  # inside or waiting
+        self._writers = 0  # active or waiting
         self._writing = False
 
     @property
@@ -105,7 +106,7 @@ class ReadWriteLock:
                 self._changed.notify_all()
 
     def __enter__(self) -> None:
-        """Lock for writing, alone."""
+        """Lock exclusively, for writing."""
         with self._changed:
             self._writers += 1
             self._changed.wait_for(lambda: not self._readers and not self._writing)
@@ -130,14 +131,14 @@ _GONE_SECONDS = 3600.0
 _GONE_IDS = 100_000
 _SCRUB_SECONDS = 10.0
 _WIDENING = 4
-# The write-ahead log shrinks only at a flush, which takes about 30 ms for as many points as this.
+# The write-ahead log shrinks only at a flush, which takes about 30 ms for this many points.
 _FLUSH_POINTS = 2_000
 
 
 class EdgeVectors:
     """Implements the port `Vectors` with an engine shard.
 
-    Any thread may call it. Writers wait for each other, searches at most for one batch.
+    It is thread-safe. Writers wait for each other, and a search waits for at most one batch.
     """
 
     def __init__(
@@ -270,16 +271,16 @@ class EdgeVectors:
                 self._unflushed_points = 0
 
     async def purge(self, gone: Sequence[str]) -> None:
-        """Remove points of a folder's only partition ahead of its checkpoint, and scrub at once."""
+        """Remove points from a folder's only partition without moving its checkpoint, and scrub at once."""
         await self.apply(0, (), gone, None)
-        # Backdating the last scrub lifts the limit of one in ten seconds.
+        # Backdating the last scrub bypasses the rate limit of one scrub in ten seconds.
         self._scrubbed = self._clock() - 2 * _SCRUB_SECONDS
         await self.scrub()
 
     async def scrub(self) -> bool:
-        """Remove erased vectors from the engine's own log; return whether that was done.
+        """Remove erased vectors from the engine's write-ahead log, and return whether a scrub ran.
 
-        At most once in ten seconds, as it flushes the index twice.
+        A scrub runs at most once in ten seconds, as it flushes the index twice.
         """
         dirty_mark = self._dirty_mark
         folder = self._folder
@@ -314,9 +315,9 @@ class EdgeVectors:
     ) -> Sequence[VectorHit]:
         """Return the `top` nearest memories of the scope, or of those in it whose ids are in `among`.
 
-        1. Ask for one more than wanted.
-        2. If that one is as similar as the last wanted one, the engine has chosen arbitrarily among equals: ask for all
-           that are as similar. All cosines below 0 count as equal.
+        1. Fetch `top` + 1 hits.
+        2. If the last two hits tie, the engine has chosen arbitrarily among equals: fetch all hits that are as similar.
+           All cosines below 0 count as equal.
         3. Sort by similarity and id, and cut.
         """
         query = check_vector(vector, self._dimension)
@@ -326,7 +327,7 @@ class EdgeVectors:
         ids = None if among is None else set(among)
         if self._state.busy:
             return await asyncio.to_thread(self._search, owner_digest, query, top, ids)
-        # The engine keeps Python's global lock while it searches, so another thread would only add its own time.
+        # The engine holds the GIL while it searches, so another thread would only add overhead.
         return self._search(owner_digest, query, top, ids)
 
     def _search(self, owner_digest: str, query: NDArray[np.float32], top: int, ids: set[str] | None) -> list[VectorHit]:
@@ -385,7 +386,7 @@ class EdgeVectors:
             return self._shard.count(engine.CountRequest(filter=_make_filter(owner(scope, "message"))))
 
     async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
-        """Return the token vectors of those of these messages that have a point."""
+        """Return the token vectors by message id, skipping messages without a point."""
         with self._state.lock_for_reading():
             self._require_open()
             records = self._shard.retrieve([uuid.UUID(identifier) for identifier in identifiers], [TOKENS], True)  # noqa: FBT003
@@ -396,7 +397,7 @@ class EdgeVectors:
         }
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these ids that have a point."""
+        """Return the ids in `identifiers` that have a point."""
         with self._state.lock_for_reading():
             self._require_open()
             versions = self._read_versions([uuid.UUID(identifier) for identifier in identifiers])
@@ -408,7 +409,7 @@ class EdgeVectors:
             return self._inventory.points
 
     async def close(self) -> None:
-        """Flush everything to disk and release the folder. Calling it again does nothing."""
+        """Flush everything to disk and release the folder. Idempotent."""
         with self._writing, self._state:
             if not self._closed:
                 self._closed = True
@@ -420,7 +421,7 @@ class EdgeVectors:
 
 
 class _RemovedIds:
-    """Recently removed ids, oldest first, limited in age and number."""
+    """Tombstones of recently removed ids, oldest first, limited in age and number."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -448,7 +449,7 @@ class _RemovedIds:
 
 
 def _apply_cipher(tokens: bytes, vector: Sequence[float]) -> bytes:
-    """Encrypt or decrypt token vectors. The key is the signs of the vector, which the engine's scaling keeps."""
+    """Encrypt or decrypt token vectors. The key is the vector's signs, which survive the engine's normalisation."""
     if not tokens:
         return tokens
     stream = hashlib.shake_128(np.packbits(np.asarray(vector) > 0).tobytes()).digest(len(tokens))

@@ -5,8 +5,8 @@
 2. Once the new index has been compared with the old one, it is marked as ready. Only a ready index is ever used.
 3. The next server that starts with the new model takes it over. It deletes the old index first, because erasures would
    no longer reach it, then renames the new one. If it is killed in between, the next start continues.
-4. Erasures do not reach an index that waits beside the old one either. So it is deleted if no server takes it over
-   within some days; it can be made again from the log.
+4. Erasures do not reach a pending index either. So that index is deleted if no server takes it over within three days;
+   it can be rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in,
 _log = logging.getLogger("mnemolog.projections.edge_index.migration")  # operators may filter by the released name
 _READY = "ready"
 _PATIENCE_SECONDS = 3 * 86_400
-"""Seconds until a waiting index is deleted: there may be a weekend between the migration and the restart."""
+"""Seconds until a pending index is deleted: there may be a weekend between the migration and the restart."""
 
 
 def locate_other_index(folder: Path, identity: Identity) -> Path:
@@ -49,10 +49,10 @@ def mark_ready(pending: Path) -> None:
 
 
 def hand_over(pending: Path) -> None:
-    """Give a closed index to the owner of the data folder, if root has made it."""
+    """If running as root, change the owner of a closed index to the owner of the data folder."""
     if not WINDOWS and os.geteuid() == 0:
         parent_stat = pending.parent.stat()
-        for path in (*pending.rglob("*"), pending):  # the folder last: until then, nobody else can change what is in it
+        for path in (*pending.rglob("*"), pending):  # the folder last, so nobody else can change its content meanwhile
             os.chown(path, parent_stat.st_uid, parent_stat.st_gid, follow_symlinks=False)
 
 
@@ -63,10 +63,10 @@ def is_ready(folder: Path, identity: Identity) -> bool:
 
 
 def take_over(folder: Path, identity: Identity) -> bool:
-    """Replace the index in a folder by the one of this model that waits beside it; return whether that was done.
+    """Replace a folder's index with this model's ready index beside it, and return whether it was replaced.
 
-    If the folder already belongs to this model, nothing is done: the waiting index is older. Raises Unavailable if
-    another process has either of them open.
+    If the folder already belongs to this model, nothing is done, since the pending index is older. Raises Unavailable
+    if another process has either index open.
     """
     if identity_in(folder) == identity or not is_ready(folder, identity):
         return False
@@ -81,11 +81,11 @@ def take_over(folder: Path, identity: Identity) -> bool:
 
 @contextmanager
 def _lock_to_move(*folders: Path) -> Iterator[None]:
-    """Keep others out of indexes that are renamed or deleted. Raises Unavailable if one is open."""
+    """Lock indexes while they are renamed or deleted. Raises Unavailable if any is open."""
     with ExitStack() as locks:
         for folder in folders:
             locks.enter_context(lock_folder(folder))
-        if WINDOWS:  # it refuses both while any file is open there, our locks included
+        if WINDOWS:  # Windows cannot rename or delete a folder with open files, including our locks
             locks.close()
         yield
 
@@ -101,7 +101,7 @@ def models_in(folder: Path) -> Iterator[str]:
 
 
 def drop(pending: Path) -> None:
-    """Delete an index that was made beside another. Raises Unavailable if it is open or cannot be deleted."""
+    """Delete a pending index. Raises Unavailable if it is open or cannot be deleted."""
     try:
         with _lock_to_move(pending):
             shutil.rmtree(pending)
@@ -111,7 +111,7 @@ def drop(pending: Path) -> None:
 
 
 def drop_forgotten(folder: Path) -> None:
-    """Delete indexes that have waited for days and that nobody has open."""
+    """Delete the pending indexes that no server has taken over for three days, unless they are open."""
     for pending in list_pending_indexes(folder):
         ready = pending / _READY
         try:

@@ -45,9 +45,9 @@ class Collection:
     dimension: int
     shards: int = field(default=0, compare=False)
     replicas: int = field(default=0, compare=False)
-    """Both count only when it is created; 0 is the server's default."""
+    """`shards` and `replicas` apply only when the collection is created; 0 means the server's default."""
     on_disk: bool = field(default=False, compare=False)
-    """Whether the server must keep the vectors on disk. They stay exact, so searches find the same."""
+    """Whether the server must keep the vectors on disk. They stay exact, so search results do not change."""
 
     @property
     def name(self) -> str:
@@ -62,7 +62,7 @@ class Collection:
 
 
 def connect(url: str, key: str | None = None, *, seconds: int = 30, **options: Any) -> AsyncQdrantClient:
-    """Return a client that waits `seconds` for an answer. Nothing is sent yet. `options` are passed to httpx."""
+    """Return a client with a timeout of `seconds`. Nothing is sent yet. `options` are passed to httpx."""
     port = 443 if url.lower().startswith("https://") else 6333  # unless the URL names one
     # The client's own version check prints from a thread; `ensure` checks the version instead.
     return AsyncQdrantClient(url=url, port=port, api_key=key, timeout=seconds, check_compatibility=False, **options)
@@ -179,7 +179,7 @@ async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
 
 
 async def count_from_now(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Point the alias to this collection, in one step."""
+    """Point the alias to this collection, atomically."""
     delete = models.DeleteAlias(alias_name=collection.alias)
     with translate_errors():
         await client.update_collection_aliases(
@@ -203,7 +203,7 @@ def _make_alias_operation(collection: Collection) -> models.CreateAliasOperation
 
 
 async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Create the collection. Another worker may do the same at the same time, so every step can be repeated."""
+    """Create the collection and its payload indexes. Each step is idempotent, since workers may race."""
     try:
         if not await client.collection_exists(collection.name):
             await client.create_collection(

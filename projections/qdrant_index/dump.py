@@ -80,7 +80,7 @@ class QdrantDump:
         )
 
     def owner(self, scope: Scope, kind: PointKind = "memory") -> str:
-        """Return the value by which this index identifies a scope."""
+        """Return the owner digest by which this index identifies a scope."""
         return owner(scope, kind)
 
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Limit how long a gateway waits for Qdrant: one time limit for each search, and a circuit breaker for all of them."""
+"""Limit how long a gateway waits for Qdrant: a timeout per search, and a circuit breaker shared by all searches."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ _NO_ANSWER = "Qdrant does not answer in time"
 
 
 class QdrantGuard:
-    """A middleware of qdrant-client, through which each of its requests passes."""
+    """A qdrant-client middleware that applies the timeout and the circuit breaker to each request."""
 
     def __init__(self, probe: Callable[[], Awaitable[object]], seconds: float) -> None:
-        """A search may wait `seconds` in all. `probe` makes a cheap request with the same client."""
+        """`seconds` is the timeout for all requests of a search. `probe` makes a cheap request with the same client."""
         self.seconds = seconds
         self._breaker = CircuitBreaker(probe, seconds)
 
     async def __call__(self, request: Any, call_next: Callable[[Any], Awaitable[Any]]) -> Any:
-        """Send a request, and return the response. Raises Unavailable if it is refused or late."""
+        """Send a request, and return the response. Raises Unavailable on a timeout or while the breaker is open."""
         self._breaker.check()
         with get_wait_budget().spend(self.seconds) as seconds_left:
             if seconds_left <= 0:

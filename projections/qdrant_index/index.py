@@ -4,8 +4,9 @@ A worker may have lost its partition without knowing it, and the collection may 
 every write has a condition, which the server checks:
 
 1. A point replaces only an older version (`update_filter`), so late writes do no harm.
-2. A removed id stays for an hour as a marker without scope, version and vector. No upsert replaces a marker. Most
-   messages never get a point, so one is reserved first, and only reserved ids need a marker.
+2. A removed id stays for an hour as a marker (a tombstone) without scope, version and vector. No upsert replaces a
+   marker. Most messages never get a point, so an id is reserved before its point is written, and only reserved ids need
+   a marker.
 3. A checkpoint is written after its batch, and only if the stored checkpoint is still the one that the writer has seen.
    So it cannot hide that the collection was lost.
 4. A write is complete once the server has applied it and has it in its write-ahead log.
@@ -62,7 +63,7 @@ _STRONG = models.WriteOrdering.STRONG
 EXACT_UP_TO = 100_000
 """Scopes up to this size are searched exactly, which takes some ten milliseconds."""
 BEAM = 256
-"""Candidates in a search of the server's index. With its default, queries far from all data find two thirds."""
+"""The HNSW beam width (`hnsw_ef`). With the server's default, queries far from all data have a recall of two thirds."""
 _SIZE_CACHE_SECONDS = 60.0
 _CACHED_SCOPES = 10_000
 _REQUEST_BYTES = 8 << 20
@@ -122,7 +123,7 @@ class QdrantVectors:
     async def discard(self, partition: int, partitions: int) -> None:
         """Delete a partition's points and markers, then set its checkpoint to 0. Raises Unavailable.
 
-        Only its id says in which partition a point is, so the ids of the whole collection are read.
+        A point's partition is known only from its id, so the ids of the whole collection are read.
         """
         name, next_id = self._collection.name, None
         while True:
@@ -202,7 +203,7 @@ class QdrantVectors:
         return await self._count_points(_make_filter(scope, kind="message"))
 
     async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
-        """Return the token vectors of those of these messages that have a point. Raises Unavailable."""
+        """Return the token vectors by message id, skipping messages without a point. Raises Unavailable."""
         return {
             str(record.id): tokens
             for record in await self._retrieve(identifiers, TOKENS)
@@ -210,14 +211,14 @@ class QdrantVectors:
         }
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these ids that have a point, not only the marker of a removed one. Raises Unavailable."""
+        """Return the ids in `identifiers` that have a point and not just a tombstone. Raises Unavailable."""
         stored_ids = {
             str(record.id) for record in await self._retrieve(identifiers, OWNER) if OWNER in (record.payload or {})
         }
         return [identifier for identifier in identifiers if identifier in stored_ids]
 
     async def reserve(self, identifiers: Sequence[str]) -> None:
-        """Show that these ids may get a point. To readers, a reservation is a marker. Raises Unavailable."""
+        """Reserve ids that may get a point. Readers treat a reservation like a tombstone. Raises Unavailable."""
         fields = {GONE: int(self._clock()), VERSION: -1}
         points = [models.PointStruct(id=id_, vector=self._make_zero_vector(), payload=fields) for id_ in identifiers]
         await self._write(
@@ -225,7 +226,7 @@ class QdrantVectors:
         )
 
     async def find_reserved(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these ids that have a point or a reservation. Raises Unavailable."""
+        """Return the ids in `identifiers` that have a point or a reservation. Raises Unavailable."""
         return [str(record.id) for record in await self._retrieve(identifiers, VERSION) if record.payload]
 
     async def count(self) -> int:
@@ -235,11 +236,11 @@ class QdrantVectors:
 
     @property
     def requests(self) -> RequestQueue:
-        """The requests for the vectors of messages, in the collection as it was last resolved."""
+        """The queue of embedding requests for messages, in the collection as it was last resolved."""
         return RequestQueue(self._client, self._collection)
 
     async def close(self) -> None:
-        """Close the client. Calling it again does nothing."""
+        """Close the client. Idempotent."""
         await self._client.close()
 
     async def _retrieve(self, identifiers: Sequence[str], field: str) -> list[models.Record]:
@@ -352,7 +353,10 @@ class QdrantVectors:
         )
 
     async def _sweep(self) -> None:
-        """Delete old markers now and then. Upserts replayed after a restart are followed by their removal."""
+        """Delete expired tombstones, at most every ten minutes.
+
+        After a restart, a replayed upsert is followed by its removal, so it needs no tombstone.
+        """
         now = self._clock()
         if now - self._swept_at < _SWEEP_SECONDS:
             return

@@ -52,7 +52,7 @@ class Migration:
         *,
         seed: int = 0,
     ) -> None:
-        """`on_progress` is called with the progress; `seed` selects the samples."""
+        """`on_progress` receives progress reports; `seed` selects the samples."""
         self._client = client
         self._reindexing = Reindexer(log, store, partitions, on_progress, seed)
         self._old = old
@@ -61,7 +61,7 @@ class Migration:
     async def run(self, *, accept: bool = False) -> MigrationResult:
         """Fill, compare, catch up, and switch the alias.
 
-        Raises Unavailable; run it again, and it continues where it stopped.
+        Raises Unavailable. A retry resumes where the migration stopped.
         """
         await prepare(self._client, self._new.collection)
         new = Index(QdrantVectors(self._client, self._new.collection), self._new.embedder)

@@ -22,7 +22,7 @@ _TOP = 10
 
 @dataclass(frozen=True, slots=True)
 class Recall:
-    """The result for one scope: its size, and the share of the true first ten found for each kind of query."""
+    """The result for one scope: its size, and the recall at 10 for each kind of query."""
 
     memories: int
     near: float

@@ -1,7 +1,7 @@
-"""How a gateway asks the workers for the vectors of messages: by a point in the model's collection.
+"""A queue by which gateways ask workers to embed messages. Each request is a point in the model's collection.
 
-A request names a tenant and the id of a message, and no person. It has no owner, so no search finds it. The worker of
-its partition deletes it. A request that is lost is made again by the next search.
+A request names a tenant and a message id, but no person. It has no owner, so no search finds it. The worker of its
+partition deletes it. The next search resends a lost request.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ class RequestQueue:
         await ensure(self._client, self._collection)
 
     async def send(self, request: EmbeddingRequest) -> None:
-        """Add a request, without waiting until it is applied. A repeated one replaces the earlier."""
-        # The payload has the field `partition`, by which audits know that this is no vector of a text.
+        """Add a request, without waiting until it is applied. A duplicate replaces the earlier request."""
+        # The payload has the field `partition`, which tells audits that this point is not a text's vector.
         fields = {REQUEST: request.partition, **request._asdict()}
         point = models.PointStruct(id=_make_id(request), vector=[0.0] * self._collection.dimension, payload=fields)
         with translate_errors():

@@ -15,15 +15,15 @@ from mnemolog.domain.ports.storage import Row, Scope, Store, Vectors
 from mnemolog.projections.views import keys
 
 WaitIndexed = Callable[[int, int, float], Awaitable[bool]]
-"""(partition, offset, seconds): waits until a partition's index has reached a fact offset; False after that time."""
+"""Waits until a partition's index has reached a fact offset: (partition, offset, seconds) -> False on a timeout."""
 
 _USUAL_LOOKUPS, _MOST_LOOKUPS = 16, 256
-"""Memories to look up, usually and at most. With more new ones, a search waits for the index."""
+"""The usual and the maximum number of memories to look up. With more new memories, a search waits for the index."""
 _POLL_SECONDS = 0.1
 
 
 class Freshness:
-    """Checks any scope of a deployment."""
+    """Checks whether the vector index is up to date for a scope."""
 
     def __init__(self, store: Store, vectors: Vectors, indexed: WaitIndexed) -> None:
         """`indexed` waits for the index."""
@@ -34,13 +34,13 @@ class Freshness:
     async def holds(
         self, partition: int, scope: Scope, offset: int, vector: Sequence[float], seconds: float = 0.0
     ) -> bool:
-        """Wait until the index has a scope's texts up to an offset; return False after `seconds`.
+        """Wait until the index has a scope's texts up to an offset. Return True, or False after a timeout of `seconds`.
 
         `vector` may be any vector: it is needed to look up memories in the index.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        wait = 0.0  # looking first costs less than waiting for others' texts
+        wait = 0.0  # a lookup first is cheaper than waiting for other owners' texts
         while not await self._indexed(partition, offset, wait):
             if not await self.count_missing(partition, scope, vector, before=offset):
                 return True

@@ -5,9 +5,9 @@ to be compared with.
 
 1. Results are exact: every point of the scope is compared, each by the same sum in the same order. So equal vectors
    have equal similarities, and are then ordered by id.
-2. Removed ids are remembered as long as the object exists.
+2. Removed ids are kept as tombstones for as long as the object exists.
 3. Nothing is stored elsewhere; `close` deletes everything.
-4. Any thread may call it: one lock protects everything.
+4. The index is thread-safe: one lock protects everything.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def check_vector(vector: Sequence[float], dimension: int) -> NDArray[np.float32]
 
 
 def is_in_partition(identifier: str, partition: int, partitions: int) -> bool:
-    """Return whether a point's id is that of a memory or a message in one of so many partitions."""
+    """Return whether a point's id is that of a memory or a message in this partition."""
     return parse_id(identifier) is not None and slot_in(identifier) % partitions == partition
 
 
@@ -174,13 +174,13 @@ class InMemoryVectors:
             return len(self._scopes.get((scope, "message"), ()))
 
     async def read_tokens(self, identifiers: Sequence[str]) -> Mapping[str, bytes]:
-        """Return the token vectors of those of these messages that have a point."""
+        """Return the token vectors by message id, skipping messages without a point."""
         with self._lock:
             points = {identifier: self._points[identifier] for identifier in identifiers if identifier in self._points}
         return {identifier: point.tokens for identifier, point in points.items() if point.owner[1] == "message"}
 
     async def find_stored(self, identifiers: Sequence[str]) -> Sequence[str]:
-        """Return those of these ids that have a point."""
+        """Return the ids in `identifiers` that have a point."""
         with self._lock:
             return [identifier for identifier in identifiers if identifier in self._points]
 

@@ -1,15 +1,14 @@
 """The indexer: makes vectors of memories' texts, in a fair order.
 
-1. Of each memory in a batch, only the newest text is embedded, and none if the memory is gone or has a newer text by
+1. For each memory in a batch, only the newest text is embedded, and none if the memory is gone or has a newer text by
    now. A batch is about a second's work, however long its texts are.
 2. The fact of an update does not name the owner; the row of the view does. So the indexer stays behind the projector.
 3. A text that cannot be embedded is skipped and logged; it never blocks the partition.
-4. After each batch, and between the windows of a long text, it looks ahead: a few short texts of each owner are indexed
-   before earlier texts of others, and removals before everything. The checkpoint does not move for this, so after a
-   crash it is repeated. When their own batch comes, these vectors are written again, because an index restored
-   meanwhile may lack them.
-5. Facts that change no memory move the stored checkpoint only now and then. Reading them again after a crash does no
-   harm.
+4. After each batch, and between the windows of a long text, the indexer looks ahead: it applies removals first, then
+   indexes a few short texts of each owner before the earlier texts of others. The checkpoint does not move for this, so
+   the work is redone after a crash. These vectors are written again with their own batch, because an index that was
+   restored meanwhile may lack them.
+5. Facts that change no memory move the stored checkpoint only occasionally. Replaying them after a crash is harmless.
 6. Points have the version of the fact that set the text, so a late write cannot replace a newer one.
 7. The points of erased messages are removed here, too. `MessageIndexer` makes them.
 8. If the index's checkpoint does not match the log, the partition's points are deleted and made again.
@@ -56,31 +55,31 @@ _BATCH_CHARACTERS = EMBEDDED
 _FRAME_BYTES = 300
 """Bytes of a fact's value besides its text."""
 _LOT_CHARACTERS = EMBEDDED
-"""Characters embedded at once. After each such lot, the work can be stopped."""
+"""The most characters embedded in one call. The work can be stopped between calls."""
 _LOOKAHEAD_FACTS = 1_000
 """Facts read at once when looking ahead."""
 _PRIORITY_CHARACTERS = 1_000
 _PRIORITY_TEXTS = 8
-"""How many texts of an owner get priority in one look ahead, and their maximum length."""
+"""How many texts of an owner get priority in one lookahead. The constant above limits their length."""
 _MOST_POINTS_AHEAD = 10_000
-"""Vectors kept in memory until their own batch comes: about 30 MB."""
+"""The most lookahead vectors kept in memory until their own batch: about 30 MB."""
 _LOOKAHEAD_SECONDS = 0.2
-"""How long one look ahead may go on reading, before the next batch has its turn."""
+"""The time limit of one lookahead, after which the next batch runs."""
 _LOOKAHEAD_PAUSE_SECONDS = 0.2
-"""Seconds between looks ahead while a batch is being embedded."""
+"""The interval between lookaheads while a batch is being embedded, in seconds."""
 
 Between = Callable[[], Awaitable[None]]
 OnIndexed = Callable[[Sequence[FactRecord], float], None]
-"""Called with the records of a batch and the seconds that it took, for metrics."""
+"""A metrics callback, called with the records of a batch and its duration in seconds."""
 SelectMessages = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
-"""Returns those of these ids of erased messages that have a point, or may still get one."""
+"""Filters the ids of erased messages to those that have a point, or may still get one."""
 
 
 class EmbeddingBudget(NamedTuple):
     """How embedding shares the process with other work.
 
     `threads` run the model, so that the event loop stays free. `texts` returns how many texts may be embedded before it
-    is asked again; 0 stops the work, and what is not stored yet is repeated later.
+    is called again. 0 stops the work, and vectors that are not stored yet are computed again later.
     """
 
     threads: Executor | None = None
@@ -125,7 +124,7 @@ class Indexer:
         self.offset = -1
         self.failed = 0
         self.behind = 0
-        """How many facts followed the last batch."""
+        """The lag after the last batch, in facts."""
         self._stored = self._reached = Checkpoint(-1)
         """The index's checkpoint, and the one after the last batch."""
         self._lookahead_offset = 0
@@ -197,13 +196,16 @@ class Indexer:
         return sorted((removed_ids - messages).union(selected))
 
     async def _has_only_markers(self, start: int, end: int) -> bool:
-        """Tell whether no record is left. Views pass the marker that ends Kafka's log, and so must the index."""
+        """Return whether no record is left from `start` on.
+
+        Like the views, the index must pass Kafka's final marker.
+        """
         return await self._log.end(self._partition) >= end and not await self._log.facts(self._partition, start, 1)
 
     async def _seek_checkpoint(self) -> None:
-        """Continue at the index's checkpoint.
+        """Resume at the index's checkpoint, after discarding an index that does not match the log.
 
-        It is read before each batch: writing to an index that was lost would hide the loss.
+        The checkpoint is read before each batch, because writing to an index that was lost would hide the loss.
         """
         stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
         if stored == self._stored:
@@ -231,7 +233,7 @@ class Indexer:
         return await matches_log(self._log, self._partition, stored)
 
     async def _apply_removals(self, end: int) -> None:
-        """Apply the removals before `end`, so that no erasure waits for an endpoint that is away."""
+        """Apply the removals before `end`, so that no erasure waits for an unavailable embedding endpoint."""
         offset = self.offset
         while offset < end and (records := await self._log.facts(self._partition, offset, _LOOKAHEAD_FACTS)):
             _, removed_ids = changes(records)
@@ -249,7 +251,7 @@ class Indexer:
         self._next_look = time.monotonic() + _LOOKAHEAD_PAUSE_SECONDS
 
     def _is_outdated(self, point: Point) -> bool:
-        """Tell whether the memory was removed or got a newer text while this one was being embedded."""
+        """Return whether a point's memory was removed or got a newer text while the point was being embedded."""
         newer = self._ahead.get(point.id)
         return point.id in self._removed_ids or (newer is not None and newer.version > point.version)
 
@@ -265,7 +267,7 @@ class Indexer:
             page = await self._log.facts(self._partition, self._lookahead_offset, _LOOKAHEAD_FACTS)
             records = [record for record in page if record.offset < end]
             if not records:
-                # Not asked again: on Kafka, the next batch would wait for the long poll that an empty read leaves.
+                # Skip this range from now on: on Kafka, an empty read leaves a long poll that delays the next batch.
                 if page or await self._has_only_markers(self._lookahead_offset, end):
                     self._lookahead_offset = end
                 return
@@ -305,7 +307,7 @@ class Indexer:
     async def _embed_texts(self, texts: Sequence[_Text], between: Between | None = None) -> list[Point] | None:
         """Embed the longest texts first, as texts of similar length go through the model together.
 
-        `between` is called at each pause. Returns None if the work was stopped.
+        `between` is called between steps. Returns None if the work was stopped.
         """
         rest = sorted(texts, key=lambda text: -len(text.text))
         points: list[Point] = []
@@ -324,7 +326,10 @@ class Indexer:
         return points
 
     async def _embed_lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
-        """Embed texts together; if that fails, one by one. Stop if all their memories are removed meanwhile."""
+        """Embed a batch; if that fails, retry its texts one by one.
+
+        Stop if all their memories are removed meanwhile.
+        """
         steps = encode_in_steps(self._embedder, [text.text for text in lot])
         while (encodings := await self._run_step(steps)) is None:
             if self._budget.texts() < 1:
@@ -353,7 +358,7 @@ class Indexer:
         return points
 
     async def _run_step(self, steps: Steps) -> Sequence[Encoding] | Exception | None:
-        """Embed until the next pause, in a worker thread if there is one."""
+        """Run one embedding step, in a worker thread if there is one."""
         if self._budget.threads is None:
             return advance(steps)
         return await asyncio.get_running_loop().run_in_executor(self._budget.threads, advance, steps)

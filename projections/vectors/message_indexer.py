@@ -1,9 +1,10 @@
 """Embed the messages of the owners who are searched.
 
-1. Nothing is embedded until a search asks for it. It names the oldest message that has no vector.
-2. Owners take turns, one lot each, and each owner's newest messages come first. The few messages that a search may
-   wait for go between two steps of a larger backlog. So no turn waits behind somebody else's history.
-3. Work that is lost with its process is asked for again by the next search. What is stored is not embedded again.
+1. Nothing is embedded until a search requests it. The request names the oldest message that has no vector.
+2. Owners are served round-robin, one batch each, and each owner's newest messages come first. The few messages that a
+   search may wait for are embedded between two steps of a larger backlog. So no search waits behind another owner's
+   history.
+3. If work is lost with its process, the next search requests it again. Stored vectors are not computed again.
 4. A text that cannot be embedded gets a vector of zeros, and is found by its words.
 """
 
@@ -31,16 +32,16 @@ from mnemolog.projections.views import keys
 
 _log = logging.getLogger(__name__)
 AWAITED_MESSAGES = 64
-"""A search waits for the vectors of up to so many messages."""
+"""The most messages for whose vectors a search waits."""
 _LOT_MESSAGES = 32
 _LOT_CHARACTERS = 16_000
 _FOLLOWED_OWNERS = 100_000
 _LAST_SECONDS = 1.0
-"""How long a process that ends goes on embedding after its first lot."""
+"""How long an exiting process keeps embedding after its first batch."""
 
 
 class EmbeddingRequest(NamedTuple):
-    """Asks for the vectors of a message, and of all newer ones of its owner. `missing` is how many these lack."""
+    """A request to embed a message and all newer messages of its owner. `missing` counts those without a vector."""
 
     partition: int
     tenant: str
@@ -49,27 +50,27 @@ class EmbeddingRequest(NamedTuple):
 
 
 class MessageIndexing(Protocol):
-    """How a search has messages embedded: by an indexer in its own process, or by a worker."""
+    """The port by which a search gets messages embedded: by an indexer in its own process, or by a worker."""
 
     async def request(self, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
-        """Have messages embedded. `known` queries need not go through the model again. Raises Unavailable."""
+        """Request embedding. `known` has query encodings that can be reused for equal texts. Raises Unavailable."""
 
     async def prefetch(self, scope: Scope, request: EmbeddingRequest, known: Mapping[str, LazyEncoding]) -> None:
-        """Have an owner's new messages embedded before the next search needs them. Raises Unavailable."""
+        """Request embedding of an owner's new messages before the next search needs them. Raises Unavailable."""
 
     async def wait(self, scope: Scope, seconds: float) -> None:
-        """Wait until it is worth looking for an owner's vectors again. Raises what has stopped the work."""
+        """Wait until an owner's vectors are worth checking again. Raises the error that stopped the embedding."""
 
     async def wind_down(self, seconds: float) -> None:
         """Embed a little more before the process ends, so that each run of a short program makes progress."""
 
     def count_backlog(self) -> int:
-        """Return how many messages this process is still going to embed, about."""
+        """Return approximately how many messages this process still has to embed."""
 
 
 @dataclass(slots=True, eq=False)
 class _Sweep:
-    """A pass through an owner's messages, from the newest to those stored at the time `until`."""
+    """A pass through an owner's messages, from the newest back to the timestamp `until`."""
 
     until: int
     has_begun: bool = False
@@ -78,7 +79,7 @@ class _Sweep:
 
 @dataclass(slots=True)
 class _Backlog:
-    """What is left to do for an owner. Each sweep ends where the one before it began, and the last one goes first."""
+    """An owner's remaining work. Each sweep ends where the previous sweep began, and the last sweep runs first."""
 
     partition: int
     newest_time: int
@@ -91,11 +92,11 @@ class _Backlog:
 
     @property
     def priority(self) -> tuple[bool, int]:
-        """Lowest for the fewest messages that a search waits for. A worker on Kafka knows only their number."""
+        """A sort key: awaited small backlogs first, then by size. A worker on Kafka knows only the size."""
         return not (self.waiters and self.missing <= AWAITED_MESSAGES), self.missing
 
     def reach(self, time: int) -> None:
-        """Cover all messages from this time until now."""
+        """Extend the sweeps to cover all messages from this timestamp until now."""
         if not self.sweeps or self.sweeps[-1].has_begun:
             self.sweeps.append(_Sweep(self.newest_time))
         self.sweeps[0].until = min(self.sweeps[0].until, time)
@@ -113,7 +114,7 @@ class MessageIndexer:
         self._threads = threads or ThreadPoolExecutor(1, thread_name_prefix="mnemolog-messages")
         self._backlogs: OrderedDict[Scope, _Backlog] = OrderedDict()
         self._followed: OrderedDict[int, None] = OrderedDict()
-        """The owners who were searched last. They are hashed, so that no erased person's name stays."""
+        """The most recently searched owners. They are hashed, so that no erased person's name stays in memory."""
         self._task: asyncio.Task[MnemologError | None] | None = None
         self._has_stored = asyncio.Event()
         self._is_ending = False
@@ -149,7 +150,7 @@ class MessageIndexer:
                         self._extend_backlog(partition, scope, fact.time).missing += 1
 
     def resume(self) -> None:
-        """Go on with the backlog, if an error has stopped the work."""
+        """Start the embedding task if there is a backlog and the task is not running, as after an error."""
         if self._backlogs and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._embed_all(), name="mnemolog-messages")
 
@@ -159,7 +160,7 @@ class MessageIndexer:
             self._task.cancel()
 
     async def wait(self, scope: Scope, seconds: float) -> None:
-        """Wait until an owner's messages are embedded, but at most `seconds`. Raises what has stopped the work."""
+        """Wait up to `seconds` until an owner's messages are embedded. Raises the error that stopped the embedding."""
         backlog = self._backlogs.get(scope)
         task = self._task
         if backlog is None or task is None:
@@ -175,10 +176,10 @@ class MessageIndexer:
             raise error
 
     async def wind_down(self, seconds: float) -> None:
-        """Wait up to `seconds` for the first lot of this process, and then a moment longer.
+        """Before the process exits, wait up to `seconds` for its first stored batch, and then up to a second longer.
 
-        If the model has answered by then, the lot that it is working on gets up to `seconds`, too. An endpoint is paid
-        for that lot whether or not its vectors are stored.
+        If the model has answered by then, the batch in progress gets up to `seconds`, too. An endpoint charges for that
+        batch whether or not its vectors are stored.
         """
         if self._task is None or self._task.done():
             return
@@ -192,7 +193,7 @@ class MessageIndexer:
             self._is_ending = False
 
     def count_backlog(self) -> int:
-        """Return how many messages are still to be embedded, about. Any thread may call this."""
+        """Return approximately how many messages are still to be embedded. Any thread may call this."""
         return sum(backlog.missing for backlog in list(self._backlogs.values()))
 
     def _extend_backlog(self, partition: int, scope: Scope, time: int) -> _Backlog:
@@ -218,7 +219,7 @@ class MessageIndexer:
         return None
 
     async def _take_turn(self, scope: Scope, backlog: _Backlog) -> None:
-        """Embed one lot of an owner, who then goes to the end of the queue, or leaves it."""
+        """Embed one batch of an owner, then move the owner to the end of the queue, or remove a finished owner."""
         self._backlogs.move_to_end(scope)
         backlog.is_running = True
         try:
@@ -227,7 +228,7 @@ class MessageIndexer:
             backlog.is_running = False
         if not backlog.sweeps:
             self._backlogs.pop(scope).ended.set_result(None)
-        await asyncio.sleep(0)  # A store in a file never waits, and requests must go on.
+        await asyncio.sleep(0)  # Yield to other requests: a file-based store never suspends.
 
     async def _yield_to_urgent(self, current: _Backlog) -> None:
         """Give a turn to each small backlog that is more urgent. One turn each, so that a history is never starved."""
@@ -241,7 +242,7 @@ class MessageIndexer:
                 await self._take_turn(scope, backlog)
 
     async def _embed_lot(self, scope: Scope, backlog: _Backlog) -> None:
-        """Advance an owner's last sweep, and remove it once it has ended."""
+        """Embed the next batch of an owner's last sweep, and remove the sweep once it has ended."""
         partition = backlog.partition
         sweep = backlog.sweeps[-1]
         # After a turn of a chat, two messages are new. One more row shows that the sweep has ended.
@@ -274,7 +275,7 @@ class MessageIndexer:
             backlog.sweeps.remove(sweep)
 
     async def _encode(self, texts: Mapping[str, str], backlog: _Backlog) -> dict[str, Encoding]:
-        """Return the encoding of each text. They are made together; if that fails, one by one."""
+        """Return the encoding of each text. If the batch fails, retry one by one; a failing text gets a zero vector."""
         known = backlog.known
         # Only the models with token vectors are known to encode a query like a stored text.
         encodings = {

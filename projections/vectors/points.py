@@ -1,4 +1,4 @@
-"""What the two Qdrant indexes, in this process and on a server, share: the payload of a point, and the order of hits.
+"""Code shared by the embedded and the server Qdrant index: the payload of a point, and the order of hits.
 
 1. A point has its tenant, its owner as a digest, and the version of its text. It names no agent and no invoker.
    An owner's messages have another digest than the memories, and their token vectors in the payload.
@@ -80,7 +80,7 @@ def newest(points: Sequence[Point], dimension: int) -> dict[uuid.UUID, tuple[Poi
 
 
 def cut_through_equals(hits: Sequence[VectorHit], top: int) -> bool:
-    """Return whether the limit `top` separates hits of equal similarity. Pass one hit more than wanted."""
+    """Return whether the limit `top` splits a tie in similarity. Pass one hit more than wanted."""
     return len(hits) > top and hits[top - 1].similarity == hits[top].similarity
 
 

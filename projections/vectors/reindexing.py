@@ -81,7 +81,7 @@ class Reindexer:
     """Fills and compares indexes for all partitions of a log."""
 
     def __init__(self, log: Log, store: Store, partitions: int, on_progress: OnProgress, seed: int) -> None:
-        """`on_progress` is called with the progress; `seed` selects the samples."""
+        """`on_progress` receives progress reports; `seed` selects the samples."""
         self._log = log
         self._store = store
         self._partitions = range(partitions)
@@ -153,7 +153,7 @@ class Reindexer:
         ]
 
     async def _find_first_text(self, partition: int, start: int, stop: int) -> tuple[str, str, int] | None:
-        """Return the key, tenant and version of the first memory in a range, which may have only messages for long."""
+        """Return the key, tenant and version of the first memory text in a range, paging past runs of messages."""
         while start < stop and (records := await self._log.facts(partition, start, min(stop - start, _PAGE_FACTS))):
             texts, _ = changes([record for record in records if record.offset < stop])
             for identifier, (tenant, version, _) in texts.items():
