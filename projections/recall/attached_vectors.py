@@ -1,9 +1,9 @@
 """Keep the vectors of messages in a folder's views, and compare a query with all of an owner's.
 
-1. They are attachments of a message's row, so whatever erases the row erases them in the same transaction.
-2. Each begins with a checksum of the model's name and its own bytes. One of another model, or a damaged one, counts as
-   missing and is replaced.
-3. Once all messages of a block have vectors, these are stored as a block, too, with a byte for each number.
+1. The vectors are attachments of a message's row, so erasing the row erases them in the same transaction.
+2. Each attachment begins with a checksum of the model's name and its own bytes. A damaged attachment, or one of another
+   model, counts as missing and is replaced.
+3. Once all messages of a block have vectors, the vectors are also stored as a block, quantised to int8.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _SAMPLE_MESSAGES = 16
 _PAGE_MESSAGES = 500
 _LARGEST_CODE = 127
 _SCANNED_NUMBERS = 1 << 16
-"""Numbers of vectors that are widened to floats at once, so that they stay in the processor's cache."""
+"""How many vector components are converted to floats at once, so that they stay in the CPU cache."""
 
 
 class AttachedVectors:
@@ -46,7 +46,7 @@ class AttachedVectors:
         return zlib.crc32(self._embedder.model.encode())
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return those of these messages that have vectors."""
+        """Return the ids in `identifiers` whose messages have vectors."""
         vectors = await self.read(partition, _VECTOR, [keys.message(tenant, identifier) for identifier in identifiers])
         return {identifier for identifier, vector in zip(identifiers, vectors, strict=True) if vector}
 
@@ -61,7 +61,7 @@ class AttachedVectors:
         await self.store.attach(partition, attachments)
 
     async def read(self, partition: int, name: str, row_keys: Sequence[str]) -> list[bytes | None]:
-        """Return one attachment of each row; None where it is missing or useless."""
+        """Return one attachment of each row; None where it is missing, damaged or of another model."""
         seal = self.seal
         return [
             value[_CHECKSUM_BYTES:] if value and value == _prefix_checksum(value[_CHECKSUM_BYTES:], seal) else None
@@ -86,7 +86,7 @@ class _Matrix:
         self._shelf = BlockShelf(vectors.store, partition, keys.by_owner("messages", *scope))
         self._spans_without_block = dict(spans)
         self._looked_up = 0
-        """Up to which position each message was looked up at least once."""
+        """All messages before this position have been looked up at least once."""
         self._codes = np.zeros((0, 0), np.int8)
         self._scales = np.zeros(0, np.float32)
 
@@ -151,7 +151,7 @@ class _Matrix:
     def _set_codes(self, places: Sequence[int] | slice, codes: NDArray[np.int8], scales: NDArray[np.float32]) -> None:
         row_count, dimension = self._codes.shape
         if row_count < len(self._table):
-            capacity = len(self._table) * 9 // 8  # with some to spare, or each new message would copy them all
+            capacity = len(self._table) * 9 // 8  # spare capacity avoids a copy for each new message
             grown = np.zeros((capacity, codes.shape[1]), np.int8)
             grown[:row_count, :dimension] = self._codes
             self._codes = grown
@@ -165,7 +165,7 @@ class _Matrix:
 
 
 def _quantise_vectors(vectors: NDArray[np.float32]) -> tuple[NDArray[np.int8], NDArray[np.float32]]:
-    """Return vectors with a byte for each number, and for each vector the factor that restores it."""
+    """Quantise vectors to int8. Return the codes, and for each vector the scale that restores it."""
     scales = np.abs(vectors).max(axis=1, initial=np.finfo(np.float16).tiny) / np.float32(_LARGEST_CODE)
     return np.rint(vectors / scales[:, None]).astype(np.int8), scales
 

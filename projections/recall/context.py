@@ -40,10 +40,10 @@ _LINE_SHARE, _LINE_TOKENS = 5, 110
 """A text may take a fifth of the budget, or 110 tokens."""
 _UNCUT_BYTES, _LEAST_PASSAGE_BYTES = 200, 60
 _DATE_TOKENS = 11
-"""What a line takes at least, beside its text."""
+"""The fewest tokens that a line needs besides its text."""
 _TOKEN_BYTES = 4
 _MOST_TOKEN_CHARACTERS = 5
-"""Counting takes time, so a text with more characters for each token of its room is taken not to fit."""
+"""Counting tokens is slow, so a text with more characters than this per available token is assumed not to fit."""
 _BRACKET = re.compile("[<\uff1c\ufe64]")
 _CORRECTION_BRACKET = re.compile(r"\[(?=\W{0,9}since\W{1,9}changed)", re.IGNORECASE)
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f]")
@@ -53,9 +53,9 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 class ContextLine(NamedTuple):
     """A memory or a message. `time` is when it was said and `stored` when it arrived, in µs.
 
-    `chat` tells the conversations of messages apart, `number` is their place in it, and `name` their speaker.
-    `corrections` are the ids and texts of the memories that say what has changed since. `query` is the text that has
-    found this one, and chooses its passage. `question` is the id of the message that an answer was stored for.
+    `chat` identifies a message's conversation, `number` is its position there, and `name` is its speaker. `corrections`
+    are the ids and texts of the memories that say what has changed since. `query` is the search text that found this
+    line, and selects its passage. `question` is the id of the message that an answer was stored for.
     """
 
     id: str
@@ -73,12 +73,12 @@ class ContextLine(NamedTuple):
     query: str = ""
 
     def follows(self, other: ContextLine) -> bool:
-        """Tell whether this message came right after the other, and answers no different one, as turns may overlap."""
+        """Return whether this message directly follows `other` and answers no other message, as turns may overlap."""
         is_next = self.chat is not None and (self.chat, self.number) == (other.chat, other.number + 1)
         return is_next and self.question in {None, other.id}
 
     def render(self, zone: tzinfo | None) -> str:
-        """Return the line as the block has it."""
+        """Format the line for the block: date, speaker, escaped text and corrections."""
         changes = "".join(f" [since changed: {_escape_corrections(text)}]" for _, text in self.corrections)
         # The role comes first, so that no name can make a message pass for a memory.
         speaker = f"{self.speaker} {self.name}".strip() + " (outdated)" * (self.outdated and not changes)
@@ -87,11 +87,11 @@ class ContextLine(NamedTuple):
 
 
 _Unit = tuple[ContextLine, ...]
-"""What is taken whole or not at all: one line, or a question and its short replies."""
+"""Lines that are packed together or not at all: one line, or a question and its short replies."""
 
 
 class Candidates(NamedTuple):
-    """What may enter a block, each kind best first."""
+    """The lines that may enter a block, each kind best first."""
 
     pinned: Sequence[ContextLine] = ()
     memories: Sequence[ContextLine] = ()
@@ -99,7 +99,7 @@ class Candidates(NamedTuple):
 
 
 class Block(NamedTuple):
-    """The text, its tokens, and its lines: the pinned ones, then the others, oldest first. No lines, no text."""
+    """A packed context: text, tokens and lines (pinned first, then oldest first). Without lines, the text is empty."""
 
     text: str
     tokens: int
@@ -120,7 +120,7 @@ def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_fir
         size = min(sum(len(line.text.encode()) for line in unit), longest * _TOKEN_BYTES)
         return max(line.score for line in unit) - WEIGHTS.cost * math.log(size + _LEAST_PASSAGE_BYTES)
 
-    # Of equally good messages, the shorter is taken. The best is never passed over for shorter ones.
+    # Of equally good messages, the shorter is preferred. The best message always stays first.
     messages = [*messages[:1], *sorted(messages[1:], key=value, reverse=True)]
     messages, lead_ins = _place_copies(messages)
     packer = _Packer(now.tzinfo, longest, lead_ins, least_cut=min(_LINE_TOKENS, max(room // 3, 1)))
@@ -131,7 +131,7 @@ def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_fir
     packer.fill(messages, room, GIVEN_LIMIT)
     packer.fill(memories, room, GIVEN_LIMIT)
 
-    while True:  # A chat that another interrupts has a second heading, for which no room was kept.
+    while True:  # An interrupted chat needs a second heading, for which no tokens were reserved.
         units = [*packer.units[:pinned_count], *sorted(packer.units[pinned_count:], key=_order_by_time)]
         lines = [line for unit in units for line in unit]
         marks = _make_marks(lines)
@@ -165,7 +165,7 @@ def _join_exchanges(messages: Sequence[ContextLine]) -> list[_Unit]:
 def _place_copies(units: Sequence[_Unit]) -> tuple[list[_Unit], dict[str, str]]:
     """Move each older copy of an exchange behind its lead-in, the best unit before it in its chat.
 
-    Return the units, and the first id of each lead-in by that of its copy.
+    Return the units, and a map from each copy's first id to its lead-in's first id.
     """
     exchanges = sorted((unit for unit in units if len(unit) > 1), key=_order_by_time)
     newest_ids = {_identify(unit): unit[0].id for unit in exchanges}.values()
@@ -189,10 +189,10 @@ def _order_by_time(unit: _Unit) -> tuple[int, int, int]:
 
 
 class _Packer:
-    """The units that are chosen so far, in the order of their choice."""
+    """Packs units greedily, and keeps the chosen units in the order of their choice."""
 
     def __init__(self, zone: tzinfo | None, longest: int, lead_ins: Mapping[str, str], *, least_cut: int) -> None:
-        """A line has at most `longest` tokens. Room of less than `least_cut` is not worth finding a passage."""
+        """A line has at most `longest` tokens. No text is cut to fit fewer than `least_cut` tokens."""
         self._zone = zone
         self._longest = longest
         self._lead_ins = lead_ins
@@ -206,7 +206,7 @@ class _Packer:
         self._numbers: dict[Hashable, set[int]] = {}
 
     def fill(self, units: Sequence[_Unit], most_tokens: int, most_given: int, *, uncut: bool = False) -> None:
-        """Add those of the units that fit, until the block has so many tokens, or so many ids for `given`."""
+        """Add the units that fit, up to `most_tokens` tokens in the block and `most_given` ids for `given`."""
         for unit in units:
             first = unit[0]
             mark_tokens = self._measure_mark(unit)
@@ -245,7 +245,7 @@ class _Packer:
         return _GAP_TOKENS if numbers.isdisjoint((unit[0].number - 1, unit[-1].number + 1)) else 0
 
     def _fit(self, unit: _Unit, room: int, *, uncut: bool) -> _Unit | None:
-        """Return a unit within `room` tokens. Short texts stay whole: half may say the opposite."""
+        """Fit a unit into `room` tokens, or return None. Short texts are not cut, as half may say the opposite."""
         line, *replies = unit
         may_cut = not uncut and len(line.text.encode()) > _UNCUT_BYTES
         if may_cut:
@@ -262,7 +262,7 @@ class _Packer:
         passage = line.text
         while most_bytes >= _LEAST_PASSAGE_BYTES:
             passage = find_passage(passage, line.query, most_bytes)
-            # The next line must not seem to answer an earlier question of this text, or none.
+            # The next line must not appear to answer an earlier question of this text, or to answer nothing.
             text = add_last_question(passage, line.text) if replies or has_question(passage) else passage
             cut = (line._replace(text=text), *replies)
             if (size := self.measure(cut)) <= room:
@@ -276,7 +276,7 @@ def _escape_corrections(text: str) -> str:
 
 
 def _identify(unit: _Unit) -> Hashable:
-    """Return what equal units have in common. What two named speakers say of themselves differs, in the same words."""
+    """Return a unit's deduplication key. It includes the name, since "I" differs between two named speakers."""
     return tuple((line.name, fold_text(_BRACKET.sub("&lt;", _escape_corrections(line.text)))) for line in unit)
 
 

@@ -1,4 +1,4 @@
-"""Find the times that a query names, in the languages of `languages`, counted from a moment in its zone."""
+"""Parse the dates and relative times in a query, relative to the current time in the query's time zone."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _DAYS_AGO = {"today": 0, "yesterday": 1, "two_days_ago": 2, "three_days_ago": 3}
 _WEEKS_AGO = {"weekday_of_last_week": 1, "weekday_of_week_before_last": 2}
 _UNITS_AGO = {"this": 0, "before_last": 2}
 _OPEN_KINDS = frozenset({"today", "this", "weekday"})
-"""These may mean what is still to come."""
+"""The kinds of mention that may refer to the future."""
 _MOST_MENTIONS = 4
 _ORDINALS = """first second third fourth fifth sixth seventh eighth ninth tenth eleventh twelfth thirteenth fourteenth
     fifteenth sixteenth seventeenth eighteenth nineteenth twentieth""".split()  # noqa: SIM905 -- like the languages
@@ -44,8 +44,8 @@ _HAN_DAYS = {
 class TimeMentions(NamedTuple):
     """The times that a query names, and the `rest` of it.
 
-    Each of `choices` is one mention, as the periods that it may mean, oldest first: a date without a year has several.
-    `last_time` means the previous conversation. `is_past` is False if a mention may mean what is still to come.
+    `choices` has an entry per mention: the periods that the mention may mean, oldest first. A date without a year has
+    several. `last_time` means the previous conversation. `is_past` is False if a mention may refer to the future.
     """
 
     choices: Sequence[Sequence[Period]]
@@ -137,7 +137,7 @@ def _find_relative_times(text: str, grammars: Sequence[Grammar], now: datetime) 
                 if kind not in {"future", "last_time"}:
                     with suppress(ValueError, OverflowError):  # before the year 1
                         choices.append([_to_period(count_back(kind, match, grammar, now.date()), now)])
-            if kind in kinds:  # What a pattern has taken is not read again. A time to come stays as a subject.
+            if kind in kinds:  # Matched text is not parsed again. A future time remains as a subject.
                 text = form.sub(" upcoming " if kind == "future" else " ", text)
     return TimeMentions(choices, text, "last_time" in kinds, is_past=kinds.isdisjoint(_OPEN_KINDS))
 
@@ -170,13 +170,13 @@ def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -
     count = grammar.read_count(parts["count"]) if "count" in parts else _UNITS_AGO.get(kind, 1)
     if kind == "recent" and unit != _WEEKEND:
         return today - timedelta(count * _UNIT_DAYS[unit]), today + timedelta(1)
-    if kind == "ago" and unit == _WEEK:  # Nobody counts calendar weeks.
+    if kind == "ago" and unit == _WEEK:  # "Two weeks ago" does not mean a calendar week.
         return _span(today - timedelta(7 * count + 3), 7)
     return _find_unit(today, unit, count)
 
 
 def _find_unit(day: date, unit: int, back: int) -> Days:
-    """Return the calendar's day, week, month, year or weekend that lies so many before that of a day."""
+    """Return the calendar day, week, month, year or weekend that is `back` units before the one containing `day`."""
     if unit == _DAY:
         return _span(day - timedelta(back), 1)
     if unit == _YEAR:

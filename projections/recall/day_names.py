@@ -17,7 +17,7 @@ from mnemolog.projections.words.terms import terms
 
 _ORDINAL_ENDINGS = ("", "st", "nd", "rd", "th", "er")
 _MOST_BYTES = 500
-"""A longer text has a number and a word like "may" by chance."""
+"""A longer text may contain a number and a word like "may" by chance."""
 
 
 def name_day(day: date, languages: Iterable[Language]) -> DayName:
@@ -38,7 +38,7 @@ def names_any_day(text: str, days: Sequence[DayName]) -> bool:
 
 
 def mark_naming(table: MessageTable, days: Sequence[DayName]) -> Mask:
-    """Return the messages of which `names_any_day` holds."""
+    """Return a mask of the messages for which `names_any_day` is true."""
     naming = np.zeros(len(table), bool)
     naming[find_day_words(table.texts, days)] = True
     return naming & (table.length <= _MOST_BYTES)

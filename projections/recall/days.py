@@ -34,9 +34,9 @@ class DayMentions(NamedTuple):
     days: set[date]
     rest: str
     weekdays: set[date]
-    """Those of the days that are named only by their weekday. In the past tense, they are a week earlier."""
+    """The days that are named only by their weekday. In the past tense, they are a week earlier."""
     dates: set[date]
-    """Those of the days that are named by their date."""
+    """The days that are named by their date."""
 
 
 def find_days(text: str, languages: Iterable[Language], today: date) -> DayMentions:

@@ -14,7 +14,7 @@ from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.weights import WEIGHTS
 
 _MOST_QUESTIONS = 4
-"""A longer run of questions that answer each other is divided, or it would fit no budget."""
+"""A longer chain of questions that answer each other is split, or it would fit no budget."""
 
 
 class Exchanges(NamedTuple):
@@ -81,7 +81,7 @@ def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
 
 
 def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.int64]:
-    """Return numbers for the texts by which questions are copies only if their replies are equal, too."""
+    """Return the text numbers, changed so that questions count as copies only if their replies are equal, too."""
     places, starts, ends = exchanges
     depths = np.arange(len(places)) - np.repeat(starts, ends - starts)
     hashes = np.add.reduceat(table.folded_hash[places] * (2 * depths + 1), starts)
@@ -93,10 +93,10 @@ def number_exchanges(table: MessageTable, exchanges: Exchanges) -> NDArray[np.in
 def attach_exchanges(
     table: MessageTable, exchanges: Exchanges, numbers: NDArray[np.int64], chosen: Places, shown: Places
 ) -> dict[int, list[int]]:
-    """Return what comes with the chosen messages: their replies, and the exchanges for which a shown copy stands.
+    """Return the messages to attach to each chosen one: its replies, and the exchanges that a shown copy represents.
 
-    "Any allergy?" and "Yes" are about somebody else in each chat, so such an exchange comes with the last shown message
-    before it in its own chat. `numbers` are those of `number_exchanges`.
+    "Any allergy?" and "Yes" may be about a different person in each chat, so such an exchange is attached to the last
+    shown message before it in its own chat. `numbers` is the result of `number_exchanges`.
     """
     questions = exchanges.questions
     attached = {

@@ -1,7 +1,8 @@
-"""Keep the vectors of messages in the vector index, and ask it only for the cosines that can decide a ranking.
+"""Keep the vectors of messages in the vector index, and fetch only the cosines that can decide a ranking.
 
-These are of the nearest messages, of the best by words, and of the neighbours of both. A sample stands for all others:
-the ranking measures a cosine in standard deviations of the owner's messages. So no reader holds a vector.
+These are the cosines of the nearest messages, of the best by words, and of the neighbours of both. A sample represents
+all other messages, because the ranking measures a cosine in standard deviations over the owner's messages. So no reader
+holds a vector in memory.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from mnemolog.projections.recall.message_vectors import NOT_COMPARED, Cosines
 from mnemolog.projections.recall.prepared_query import PreparedQuery
 
 _ALL_UP_TO_MESSAGES = 400
-"""A history of this size is compared whole, as choosing would ask for as many."""
+"""A history up to this size is compared in full, since selecting candidates would fetch as many cosines."""
 _NEAREST_MESSAGES = 128
 _MOST_NEAREST_MESSAGES = 2_048
 _BEST_BY_WORDS = 96
 _WITH_NEIGHBOURS = 24
 _SAMPLE_MESSAGES = 64
 _MOST_NAMED_MESSAGES = 5_000
-"""How many messages a search names to the index if it is about a conversation or a time. The newest are taken."""
+"""The most message ids sent to the index in a search that is limited to a conversation or a period. The newest win."""
 _FIRST_PAGE_MESSAGES = 64
 _PAGE_MESSAGES = 2_000
 _PLACE_BYTES = 80
@@ -37,7 +38,7 @@ class IndexedVectors:
         self._index = index
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return those of these messages that have vectors."""
+        """Return the ids in `identifiers` whose messages have vectors."""
         del partition, tenant  # An id is unique in a deployment.
         return set(await self._index.find_stored(identifiers))
 
@@ -69,7 +70,7 @@ class _Points:
         return bool(self._table.embedded.any())
 
     async def find_embedded(self) -> None:
-        """Look up the newest unmarked messages, until the number of the owner's points settles the others."""
+        """Mark the messages that have vectors, newest first, until the owner's point count decides all the others."""
         embedded = self._table.embedded
         unmarked = np.flatnonzero(~embedded)[::-1]
         page_size = _FIRST_PAGE_MESSAGES
@@ -119,11 +120,11 @@ class _Points:
         return dict(zip(self._find_places(tokens), tokens.values(), strict=True))
 
     async def _choose_candidates(self, query: PreparedQuery, nearest: Places) -> Places:
-        """Return the embedded messages that may rank high, and those that may lift them."""
+        """Return the embedded messages that may rank high, and the neighbours that may raise their scores."""
         table = self._table
         by_words = select_top(np.where(query.wanted & (query.words > 0), query.words, -np.inf), _BEST_BY_WORDS)
         rankings = [nearest, by_words]
-        # The nearest of all may have none of a small part.
+        # The overall nearest messages may include none of a small selection, so search that selection, too.
         parts = [part for part in (query.wanted, query.wanted & query.in_period) if 0 < part.sum() < len(table) / 2]
         rankings += [await self._find_nearest(query.list_vectors()[0], part) for part in parts]
         neighbours = [table.neighbours[:, ranking[:_WITH_NEIGHBOURS]].ravel() for ranking in rankings]
@@ -141,10 +142,10 @@ class _Points:
             text_count = len(set(self._table.text_number[places].tolist()))
             if len(answer) < top or 2 * text_count >= _NEAREST_MESSAGES or top >= _MOST_NEAREST_MESSAGES:
                 return places
-            top *= 4  # The copies of a daily request have crowded out the rest.
+            top *= 4  # Copies of a repeated request have crowded out the other messages.
 
     def _find_places(self, identifiers: Collection[str]) -> list[int]:
-        """Return the positions of those messages that the table has. The index may be ahead of it, or behind."""
+        """Return the table positions of these ids, skipping unknown ones. The index may be ahead or behind."""
         known_count = len(self._places)
         self._places.update(zip(self._table.ids[known_count:], range(known_count, len(self._table)), strict=True))
         return [self._places[identifier] for identifier in identifiers if identifier in self._places]

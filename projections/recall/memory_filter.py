@@ -16,7 +16,7 @@ from mnemolog.projections.words.owners import REPLACED, WordMatches
 
 
 class MemoryFilter(NamedTuple):
-    """Masks over the positions of `WordMatches`. They are None where they would say nothing."""
+    """Masks over the positions of `WordMatches`. A mask is None if it does not apply."""
 
     eligible: Mask | None = None
     """The memories that may be hits."""
@@ -25,10 +25,10 @@ class MemoryFilter(NamedTuple):
     on_topic: Mask | None = None
     """The eligible memories that lie in a named period or name its day. Any other needs a high score."""
     has_copies: Mask | None = None
-    """The memories that stand for older ones with an equal text, which are therefore not eligible."""
+    """The memories that represent older copies of their text. Those copies are not eligible."""
 
     def stands_for_copies(self, places: Iterable[int | None]) -> bool:
-        """Tell whether one of these memories does."""
+        """Return whether any of these memories represents older copies."""
         return self.has_copies is not None and any(place is not None and self.has_copies[place] for place in places)
 
 
@@ -58,9 +58,9 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
 
 
 def _mark_copies(words: WordMatches, eligible: Mask, on_topic: Mask | None) -> tuple[Mask, Mask]:
-    """Return the older ones of equal texts, and those that stand for them.
+    """Return two masks: the older copies of equal texts, and the newest copies, which represent them.
 
-    A copy outside a named period may be too weak to pass, so it does not stand for one inside.
+    A copy outside a named period may score too low to pass, so it does not represent a copy inside.
     """
     is_older, has_copies = np.zeros((2, len(eligible)), bool)
     places = np.flatnonzero(eligible & (words.text_numbers != REPLACED))[::-1]  # Of equally new ones, the first stays.

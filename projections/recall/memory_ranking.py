@@ -1,7 +1,7 @@
 """Rank one owner's memories, present or past.
 
-1. Candidates are the best by meaning and the best by words, among those that the question is about
-   (`memory_filter`). So the rows that a search reads do not grow with those that it leaves out.
+1. Candidates are the best by meaning and the best by words, among the memories that the question is about
+   (`memory_filter`). So the number of rows read does not grow with the number of excluded memories.
 2. The score is a weighted mean of both. For meaning, the query's rare words count more (`query.weigh_query`); a search
    by meaning alone, `similarity` and `threshold` use the plain cosine.
 3. A text that equals the query comes first: to a model, `Mood: 🎉` and `Mood: 😢` may be the same.
@@ -27,10 +27,12 @@ from mnemolog.projections.words.owners import TextVersion, WordMatches
 from mnemolog.projections.words.scoring import TermIndex, select_best
 
 _MEANING_CANDIDATES, _WORD_CANDIDATES = 3, 2
-"""Candidates for each wanted memory. If these are too few, more are read."""
+"""Candidates per requested memory. If they are too few, more are read."""
 _COMPARISONS_PER_LOOKUP = 12
-"""Looking up one memory by id takes the index as long as this many comparisons. So ids are named only if a smaller
-share is eligible. Otherwise all are compared, and the hits are filtered."""
+"""One lookup by id costs the index as much as this many comparisons.
+
+So ids are passed only if a smaller share is eligible. Otherwise all memories are compared, and the hits filtered.
+"""
 _ROUNDING = 1e-6
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 
@@ -57,7 +59,7 @@ class MemoryRanking:
         match_words: Callable[[], Awaitable[WordMatches]],
         read_hits: Callable[[Sequence[Candidate]], Awaitable[list[RankedMemory]]],
     ) -> None:
-        """`nearest` is `Vectors.search` in a scope. `read_hits` leaves out what may not be shown."""
+        """`nearest` is `Vectors.search` in a scope. `read_hits` drops the candidates that may not be shown."""
         self._question = question
         self._nearest = nearest
         self._match_words = match_words
@@ -66,9 +68,9 @@ class MemoryRanking:
         self._filter = MemoryFilter()
 
     async def prepare(self) -> None:
-        """Do what needs no model: match the words and the condition."""
+        """Match the words and the metadata condition, which needs no model."""
         if self._question.mode != "meaning" or self._question.where is not None:
-            await asyncio.sleep(0)  # the model begins first
+            await asyncio.sleep(0)  # let the embedding start first
             await self._load_words()
 
     async def _load_words(self) -> None:
@@ -147,7 +149,7 @@ class MemoryRanking:
     async def _score_among(
         self, query: Encoding | None, count: int, among: Mask | None
     ) -> tuple[list[Candidate], float | None]:
-        """Return the best by meaning and by words, and the highest score that another may have; None without others."""
+        """Return the best candidates, and an upper bound for the other memories' scores, or None if there are none."""
         words = self._words
         threshold = self._question.threshold
         places = select_best(words.scores, _WORD_CANDIDATES * count, None if among is None else np.flatnonzero(among))
@@ -165,7 +167,7 @@ class MemoryRanking:
         compared = nearest_cosines if self._question.for_prompt else cosines
         cosines |= await self._compare(query.vector, [name for name in names if name not in compared])
         cosines = self._round_up_identical(cosines)
-        # For those found by words alone, the plain cosine stands in: that saves a third call of the index.
+        # Candidates found only by words use the plain cosine instead, which saves a third call to the index.
         farthest = min(nearest_cosines.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
         meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
@@ -176,7 +178,7 @@ class MemoryRanking:
         return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
-        """Return those that reach the threshold, best first."""
+        """Return the candidates that reach the threshold, best first."""
         if (threshold := self._question.threshold) is not None:
             candidates = [
                 candidate
@@ -232,7 +234,7 @@ class MemoryRanking:
 
 
 def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
-    """Return the newest of equal texts, in the place of the first."""
+    """Deduplicate hits by text: keep the newest copy, at the rank of the first."""
     newest: dict[str, RankedMemory] = {}
     for hit in hits:
         text = fold_text(hit.memory["content"])

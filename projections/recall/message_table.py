@@ -1,4 +1,4 @@
-"""What ranking needs of one owner's messages, in arrays by position. It has no texts, and it only grows."""
+"""An append-only column table of one owner's messages, with the data that ranking needs but without texts."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ _COLUMNS = ("number", "time", "length", "hash", "folded_hash", "by_assistant", "
 
 
 def label_text(row: Row, speech: str) -> str:
-    """Return a message's speech as it is indexed: after its speaker, whom "I" means."""
+    """Return a message's speech as it is indexed: prefixed with the speaker's name, to which "I" refers."""
     return f"{row['name']}: {speech}" if row.get("name") else speech
 
 
 def make_block_fields(rows: Sequence[Row]) -> Fields:
-    """Return what a block keeps of consecutive messages."""
+    """Return the fields of a block for consecutive messages: their columns and postings."""
     columns, texts = _make_columns(rows)
     return {**columns, **make_postings(texts)}
 
@@ -65,7 +65,7 @@ def _make_columns(rows: Sequence[Row]) -> tuple[Fields, list[str]]:
 
 
 def _make_metadata_columns(rows: Sequence[Row]) -> Fields:
-    """Return each different metadata once, and for each message the number of its own."""
+    """Return the distinct metadata values, and for each message the number of its value."""
     abridged = [abridge_metadata(row.get("metadata")) for row in rows]
     numbers = {text: number for number, text in enumerate(dict.fromkeys(text for text, _ in abridged))}
     return {
@@ -80,7 +80,7 @@ class MessageTable:
     """The messages that have speech, in the order in which they were stored."""
 
     def __init__(self, blocks: Sequence[Fields] = ()) -> None:
-        """Start with the messages of some results of `make_block_fields`."""
+        """Start with the messages in `blocks`, which are results of `make_block_fields`."""
         self.ids: list[str] = []
         self.texts = TermIndex(blocks)
         self.conversations: dict[str, int] = {}
@@ -91,9 +91,9 @@ class MessageTable:
         self._metadata = Metadata([])
         self._omitted_keys: set[str] = set()
         self.text_number = np.zeros(0, np.int64)
-        """The same for a speaker's texts that differ only in case and spacing. All but the first are a repeat."""
+        """Equal for a speaker's texts that differ only in case and spacing. All but the first are repeats."""
         self.neighbours: Places = np.zeros((4, 0), np.intp)
-        """The position of each one's previous message, the one before it, the next and the one after, or NONE."""
+        """Each message's previous, second previous, next and second next message, as positions or NONE."""
         self._last_number: dict[str, int] = {}
         self._append_columns(blocks)
 
@@ -103,11 +103,11 @@ class MessageTable:
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
         return self.texts.size + self._metadata.size + _ROW_BYTES * len(self)
 
     def extend(self, rows: Sequence[Row]) -> None:
-        """Add newer messages of any role. Another thread may do it while nobody reads."""
+        """Append newer messages of any role. This may run on another thread if nobody reads meanwhile."""
         columns, texts = _make_columns(rows)
         if texts:
             self.texts.add(texts)
@@ -163,7 +163,7 @@ class MessageTable:
         return is_copy
 
     def find_failing(self, condition: Condition) -> Mask:
-        """Return which messages surely fail a condition. Of a long value that it names, only the row can tell."""
+        """Return which messages surely fail a condition. A condition on a long, omitted value needs the row instead."""
         fails: Mask = ~self._metadata.match_condition(condition)
         return fails & ~self.is_abridged if names_any_key(condition, self._omitted_keys) else fails
 
@@ -205,7 +205,7 @@ def _assign_numbers(numbers: dict[str, int], names: Sequence[str]) -> NDArray[np
 
 
 def _find_sharing(column: NDArray[np.int64], start: int) -> Places:
-    """Return the positions from `start` on, after the earlier ones that share a value with one of them."""
+    """Return the earlier positions that share a value with any from `start` on, followed by all from `start` on."""
     if not start:
         return np.arange(len(column))
     earlier = np.flatnonzero(np.isin(column[:start], column[start:], kind="sort"))

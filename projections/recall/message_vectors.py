@@ -31,7 +31,8 @@ class Cosines(NamedTuple):
     """How near each message of a table is to the weighted vector of a query, and to the plain one.
 
     For a message that was not compared, `weighted` has the mean of such messages, and `plain` has `NOT_COMPARED`.
-    `hidden_variance` is what the variance of `weighted` loses by that, and `hidden_mean` is their mean plain cosine.
+    `hidden_variance` is the variance that `weighted` loses as a result, and `hidden_mean` is the mean plain cosine of
+    those messages.
     """
 
     weighted: Scores
@@ -45,7 +46,7 @@ class TableVectors(Protocol):
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
 
     async def has_any(self) -> bool:
         """Return whether there seem to be vectors. This does not wait for the model."""
@@ -57,17 +58,17 @@ class TableVectors(Protocol):
         """Return the cosines of at least those messages that may rank high."""
 
     async def read_tokens(self, places: Sequence[int]) -> dict[int, bytes]:
-        """Return the token vectors of those of these messages that have them."""
+        """Return the token vectors by position, skipping messages that have none."""
 
 
 class MessageVectors(Protocol):
     """The vectors that one model has made of messages. All coroutines raise Unavailable."""
 
     async def find_stored(self, partition: int, tenant: str, identifiers: Sequence[str]) -> Collection[str]:
-        """Return those of these messages that have vectors."""
+        """Return the ids in `identifiers` whose messages have vectors."""
 
     async def add(self, partition: int, points: Sequence[Point]) -> None:
-        """Store vectors. Those of a message that is erased meanwhile do not stay."""
+        """Store vectors. The vectors of a message that is erased meanwhile are not kept."""
 
     def open_table(
         self, partition: int, scope: Scope, table: MessageTable, spans: Mapping[Span, slice]

@@ -30,7 +30,7 @@ _QUESTION_CHARACTERS = 200
 _ADDRESS = re.compile(r"^[A-Z][a-z]+, ")
 """The assistant's name, as in "Ella, who am I?"."""
 _VERB_WORDS = 2
-"""So many unknown words may stand in "What have you … about me?"."""
+"""The most unknown words in the gap of "What have you … about me?"."""
 _READ_MESSAGES = 1_000
 
 Unit = list[int]

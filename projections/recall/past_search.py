@@ -23,7 +23,7 @@ from mnemolog.projections.words.scoring import TermIndex
 
 
 class PastSearch:
-    """One search."""
+    """One search over an owner's past memories."""
 
     def __init__(self, question: SearchQuestion, past: PastMoment, nearest_today: Nearest) -> None:
         self._question = question
@@ -55,7 +55,7 @@ class PastSearch:
         return await ranking.rank(query)
 
     def _match_words(self) -> WordMatches:
-        """Put the replayed texts after the unchanged ones."""
+        """Match the query's words, with the replayed texts appended after the unchanged ones."""
         today = self._today
         query = self._question.text
         where = self._question.where

@@ -34,15 +34,15 @@ from mnemolog.projections.recall.wording import (
 from mnemolog.projections.words.terms import Codes, terms
 
 _NOTICE_DAYS = 14
-"""A plan was made at most so many days before its day."""
+"""The most days between making a plan and its date."""
 _SPARE_WORDS = 4
-"""A question for plans may have so many other words beside numbers. "Any dentist appointments at 9?" has two."""
+"""The most other words in a question about plans, numbers aside. "Any dentist appointments at 9?" has two."""
 _QUESTION_CHARACTERS = 200
 _READ_MESSAGES, _READ_CHARACTERS = 100, 2_000
 _MOST_PLANS = 10
 _PASSAGE_BYTES = 400
 _YEARS = range(100, 9_900)
-"""In other years, counting days could leave the calendar."""
+"""Outside these years, date arithmetic could overflow."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -123,7 +123,7 @@ def _is_farewell(sentence: str, rest: str) -> bool:
 def add_plans(
     hits: Sequence[RankedMessage], candidates: Sequence[MessageRow], days: Collection[date], question: MessageQuestion
 ) -> list[RankedMessage]:
-    """Return the candidates that are plans for the days, ranked above the other hits, and then those hits."""
+    """Return the candidates that are plans for the days, followed by the other hits, which they outrank."""
     zone = _get_zone(question)
     score = max((hit.score for hit in hits), default=0.0) + WEIGHTS.plan
     plans: dict[str, RankedMessage] = {}

@@ -1,4 +1,4 @@
-"""What a search works out about its question before it looks at any vector of a message."""
+"""The part of a message search that is computed from the question, before any message vector is read."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class PreparedQuery(NamedTuple):
     in_period: Mask
 
     def list_vectors(self) -> list[Sequence[float]]:
-        """Return the weighted vector, which ranks. For a prompt the plain one follows, which tells what is relevant."""
+        """Return the weighted vector, for ranking. For a prompt, the plain vector follows, for judging relevance."""
         if self.encoding is None or self.weighted is None:
             return []
         needs_plain = self.question.for_prompt and self.weighted.vector is not self.encoding.vector

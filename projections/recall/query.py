@@ -18,7 +18,7 @@ _MOST_TOKENS = 32
 
 
 class WeightedQuery(NamedTuple):
-    """A query's vector, and those of its most telling tokens, each as long as its share of the meaning."""
+    """A query's vector, and the vectors of its most informative tokens, each scaled to its weight."""
 
     vector: Sequence[float]
     tokens: NDArray[np.float32] | None = None
@@ -33,7 +33,7 @@ def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
         return WeightedQuery(query.vector)
     words = [tokens.words[position] for position in positions]
     vectors = tokens.vectors[positions]
-    pieces = Counter(words)  # or a word would count more the less the model knows it
+    pieces = Counter(words)  # otherwise a word that is split into many tokens would count more
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
     heaviest = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
     scales = weights[heaviest] / weights[heaviest].sum() / np.linalg.norm(vectors[heaviest], axis=1)
@@ -50,5 +50,5 @@ def keep_ends(text: str, max_characters: int) -> str:
 
 
 def fold_text(text: str) -> str:
-    """Return what equal texts have in common: case and spacing do not count."""
+    """Normalise a text for comparison, ignoring case and spacing."""
     return " ".join(text.casefold().split())

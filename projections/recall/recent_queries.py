@@ -1,4 +1,4 @@
-"""One owner's last queries, so that a text goes through a model with token vectors once.
+"""A cache of one owner's recent queries, so that a model with token vectors encodes each text once.
 
 Callers store a turn before or after they search with it, and the turns that continue it search with it again.
 """
@@ -8,25 +8,25 @@ from __future__ import annotations
 from mnemolog.projections.embedding.query_batcher import LazyEncoding
 
 _MOST_QUERIES = 16
-"""Enough for the threads of three conversations that go on side by side."""
+"""Enough for the threads of three concurrent conversations."""
 
 
 class RecentQueries:
-    """Belongs to one event loop."""
+    """An LRU cache of query encodings, for use on one event loop."""
 
     def __init__(self) -> None:
         self._queries: dict[str, LazyEncoding] = {}
-        """The one that was used longest ago comes first."""
+        """The least recently used query comes first."""
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
         encodings = (query.encoding for query in self._queries.values())
         return sum(encoding.tokens.vectors.nbytes for encoding in encodings if encoding and encoding.tokens)
 
     def share(self, query: LazyEncoding) -> LazyEncoding:
-        """Return the recent query with the same text, or else this one, which is kept."""
-        # An endpoint's encoding has no tokens and is not reused, since it may be the void one of a refused query.
+        """Return the cached query with the same text, or else cache and return this query."""
+        # An endpoint's encoding has no tokens and is not reused, since it may be the placeholder of a rejected query.
         self._queries = {
             text: kept for text, kept in self._queries.items() if kept.encoding is None or kept.encoding.tokens
         }

@@ -1,4 +1,4 @@
-"""Decide which of some candidates may enter a prompt, and which of equal texts stands for the others.
+"""Decide which candidates may enter a prompt, and which copy of a text represents the others.
 
 The functions take arrays with one entry for each candidate. They need no texts.
 """
@@ -19,20 +19,23 @@ _MOST_DOUBLINGS = 10
 
 
 class Reasons(NamedTuple):
-    """What speaks for each candidate."""
+    """The relevance signals of each candidate."""
 
     cosine: Scores
     """The plain cosine with the query. It is NaN without a vector, and if the model cannot read the query."""
     reason: Scores
-    """The cosine, and some of the share of the query that the candidate's words cover."""
+    """The cosine, plus a weighted share of the query that the candidate's words cover."""
     strength: Scores
-    """The reason with the cosine counted from the owner's mean, which is high in German or within one project.
+    """The reason, with the cosine measured from the owner's mean, which is high in German or within one project.
 
-    For a turn that is near to small talk, it is counted from that level, if this is higher.
+    For a turn that is near to small talk, the cosine is measured from the small talk level, if that is higher.
     """
 
     def find_sufficient(self, threshold: float | None) -> Mask:
-        """Return which candidates have reason enough. A caller's threshold judges those that have a cosine."""
+        """Return which candidates are relevant enough.
+
+        A caller's threshold decides for the candidates with a cosine.
+        """
         has_reason = self.reason >= WEIGHTS.least_reason
         return (
             has_reason if threshold is None else np.where(np.isnan(self.cosine), has_reason, self.cosine >= threshold)
@@ -62,12 +65,12 @@ def weigh_reasons(
 
 
 def count_places(strength: float, bar: float = WEIGHTS.least_reason) -> int:
-    """Return how many messages a prompt may get: one if the best strength reaches the bar, and then ever more."""
+    """Return how many messages a prompt may get: one if the best strength reaches the bar, then exponentially more."""
     return int(2 ** min((strength - bar) / WEIGHTS.doubling, _MOST_DOUBLINGS)) if strength >= bar else 0
 
 
 def number_copies(texts: NDArray[np.int64], preference: NDArray[np.int64]) -> Places:
-    """Return for each candidate how many with an equal text are preferred to it: 0 for the one that stands for them.
+    """Return each candidate's rank among the copies of its text. Rank 0 represents the others.
 
     A higher `preference` comes first, and then the later candidate.
     """

@@ -1,6 +1,7 @@
 """Decide which messages stand out, for a model that keeps every context in its history, such as a coding agent.
 
-Within one project, some message matches nearly every prompt, and the nearest text to an order is an older order.
+Within one project, some message matches nearly every prompt, and the nearest text to an instruction is an older
+instruction.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from mnemolog.projections.recall.wording import has_question
 from mnemolog.projections.words.scoring import Scores
 
 _ROUTINE_CONVERSATIONS = 3
-"""What so many conversations match is routine."""
+"""A match that this many conversations reach is routine."""
 
 
 class Standard(NamedTuple):
-    """Which messages may be shown at all, and the strength that one needs to be shown for its own sake."""
+    """Which messages may be shown at all, and the strength that a message needs to be shown on its own."""
 
     showable: Mask
     bar: float
@@ -29,13 +30,14 @@ class Standard(NamedTuple):
 def set_standard(
     table: MessageTable, question: MessageQuestion, strength: Scores, allowed: Mask, recent: Mask
 ) -> Standard:
-    """Return the standard for a prompt. `recent` are the messages of the running conversation."""
+    """Return the relevance standard for a prompt. `recent` marks the messages of the running conversation."""
     bar = WEIGHTS.least_reason
     if question.sparing == "later":
         in_view = recent & ~np.isin(table.number, question.withdrawn_numbers)
         bar = max(WEIGHTS.later_strength, strength[in_view].max(initial=0.0) + WEIGHTS.lead)
     if has_question(question.text):
-        # People repeat a fact when the agent has forgotten it, so that must not keep it from a question for it.
+        # People repeat a fact when the agent has forgotten it, so repeats must not hide the fact from a question about
+        # it.
         routine = _measure_routine(table, strength, allowed & ~table.is_repeat)
         return Standard(allowed, max(bar, min(routine + WEIGHTS.question_lead, WEIGHTS.sure_strength)))
     is_no_order = table.by_assistant | (table.length > WEIGHTS.short_reply_bytes)

@@ -1,7 +1,7 @@
 """Find the earlier turns that a turn may continue. Its place in the conversation decides, and not its wording.
 
 "Evening is good" says nothing of the menu that is being planned. So a turn that is short, or that follows a question of
-the assistant, also gets a little of what its request finds, and of what all turns since then find together.
+the assistant, also gets a few of the hits of the original request, and of all turns since then taken together.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import has_question, is_small_talk
 
 PAUSE_MICROSECONDS = DAY // 8
-"""A longer pause ends a sitting."""
+"""A longer pause ends a sitting, which is a continuous stretch of a conversation."""
 _SHORT_TURN_BYTES = 60
 _MOST_TURNS = 4
 _TURN_CHARACTERS = 600
@@ -53,7 +53,7 @@ def find_thread(query: str, turns: Sequence[Turn]) -> list[str]:
 
 
 def choose_inherited(hits: Sequence[RankedMessage]) -> list[RankedMessage]:
-    """Return the few hits that a turn keeps of the search for an earlier turn. A question keeps its short reply.
+    """Return the few hits that a turn inherits from the search for an earlier turn. A question keeps its short reply.
 
     The person's statements come first, and of those each conversation's best hit: the best hits overall are mostly
     similar requests and their neighbours, while a follow-up needs the facts and preferences that still apply.

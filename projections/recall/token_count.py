@@ -1,4 +1,4 @@
-"""Estimate the tokens of a text from above, without a tokenizer.
+"""Estimate an upper bound for the tokens of a text, without a tokenizer.
 
 The rates were chosen against OpenAI's `cl100k_base` and `o200k_base`. They hold for a block of lines; a single line of
 rare words can have more.
@@ -11,7 +11,7 @@ import re
 
 _ENGLISH = re.compile(r" (?:the|and|to|of|you|I|my|that|it|for|with|is|this|have|has|are|your|at|be|from|what|she)\b")
 _ENGLISH_CHARACTERS = 60
-"""A text counts as English if one of the words above occurs in so many characters. Other words have more pieces."""
+"""A text counts as English if it has one of the words above per this many characters. Other text has more tokens."""
 _CODES = re.compile(r"\b(?=[A-Za-z]{0,12}\d+[A-Za-z]|[A-Za-z]{20})[A-Za-z\d]{6,}", re.ASCII)
 """Keys, hashes and Base64."""
 _OTHER_PIECES = r"| ?[A-Z]{1,2}|[0-9]{1,3}| ?[!-/:-@\[-`{-~]| (?![^\x00-\x7f])|[\x00-\x1f]"

@@ -12,11 +12,11 @@ from mnemolog.projections.words.stop_words import is_stop_word
 
 _MOST_TOKENS = 64
 _BLOCK_MULTIPLICATIONS = 1 << 18
-"""Multiplications up to which BLAS stays on one thread. Its others would spin, and take cores from the model."""
+"""The most multiplications for which BLAS uses one thread. More threads would spin, and take cores from the model."""
 
 
 def pack_tokens(tokens: Tokens | None) -> bytes:
-    """Return the signs of a text's different tokens without stop words; of a long text, of the least common ones."""
+    """Pack the sign bits of a text's distinct tokens, without stop words. A long text keeps its rarest tokens."""
     if tokens is None:
         return b""
     first_positions: dict[int, int] = {}

@@ -27,9 +27,9 @@ from mnemolog.projections.recall.wording import Words, detect_languages, find_su
 
 _READ_CHARACTERS = 1_000
 _SEARCHED_YEARS = 30
-"""How many years before the newest message a date without a year is looked for."""
+"""How many years before the newest message to search for a date without a year."""
 _SPARE_WORDS = 2
-"""So many unknown words do not keep a question about the talk itself from selecting its period."""
+"""The most unknown words with which a question about the conversation itself still selects its period."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -39,7 +39,7 @@ class Topic(NamedTuple):
     periods: Sequence[Period] = ()
     selects: bool = False
     days: Sequence[DayName] = ()
-    """The dates that it selects. What names one of them may have been said at any time."""
+    """The selected dates. A text that names one of them may have been said at any time."""
     plan_days: Collection[date] = ()
     """The days whose plans the query asks for."""
     is_overview: bool = False
@@ -56,7 +56,10 @@ class _Wording(NamedTuple):
 
 
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
-    """Return what a question is about. A caller's threshold asks for similar texts only, so it rules out the rest."""
+    """Return a question's topic.
+
+    A caller's threshold asks for similar texts only, so it disables plans and overviews.
+    """
     text = keep_ends(question.text, _READ_CHARACTERS)
     topic = _read_periods(text, question, table)
     # Later in a sparing conversation, "What did we decide?" means that conversation, which its model still has.
@@ -129,7 +132,7 @@ def _name_days(periods: Sequence[Period], languages: Sequence[Language], zone: t
 
 
 def mark_periods(times: NDArray[np.int64], periods: Sequence[Period]) -> Mask:
-    """Return which times lie in any of the periods."""
+    """Return a mask of the timestamps that lie in any of the periods."""
     inside = np.zeros(len(times), bool)
     for start, end in periods:
         inside |= (start <= times) & (times < end)
@@ -149,7 +152,7 @@ def _choose_year(periods: Sequence[Period], times: NDArray[np.int64], now: int) 
 
 
 def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) -> list[Period]:
-    """Return the last sitting before the one that goes on, if there is one."""
+    """Return the period that "last time" means: the last sitting before the current one, if there is any."""
     earlier = table.time <= now
     ongoing = NONE if question.ongoing is None else table.conversations.get(question.ongoing, NONE)
     if ongoing == NONE and len(table) and table.find_copies(question.text)[-1]:  # The caller has stored the turn.
@@ -163,7 +166,7 @@ def _find_last_time(table: MessageTable, question: MessageQuestion, now: int) ->
 
 
 def _find_sitting(times: NDArray[np.int64]) -> Period:
-    """Return the period from the last long pause to the last of these times."""
+    """Return the period from the last long pause to the last of these timestamps."""
     ordered = np.sort(times)
     pauses = np.flatnonzero(np.diff(ordered) > PAUSE_MICROSECONDS)
     return Period(int(ordered[pauses[-1] + 1 if len(pauses) else 0]), int(ordered[-1]) + 1)

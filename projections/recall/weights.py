@@ -7,28 +7,28 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Weights:
-    """What is added to a message's score is in standard deviations of the owner's messages."""
+    """The ranking weights. Amounts added to a message's score are in standard deviations over the owner's messages."""
 
     # Memories and messages
     bm25_k1: float = 1.2
     bm25_b: float = 0.75
     rarity_power: float = 1.5
     stop_word: float = 0.2
-    """What a stop word of the query counts, compared with another word that is as rare."""
+    """The weight of a stop word in the query, relative to another word that is as rare."""
     han_character: float = 0.5
-    """What a single Chinese character of the query counts, compared with a pair that is as rare."""
+    """The weight of a single Chinese character in the query, relative to a pair that is as rare."""
     memory_meaning: float = 0.5
     message_meaning: float = 0.6
     """The share of meaning in a score; words have the rest."""
     least_readable: float = 0.02
-    """Meaning counts by the share of the query that the model can read. So much is left to order what no word finds."""
+    """The floor for the readable share of a query, which scales meaning. It orders the texts that no word matches."""
 
     # Messages. Neighbours are the previous message, the one before it, the next, and the one after that.
     neighbours: tuple[float, ...] = (0.2, 0.1, 0.1, 0.05)
     after_question: float = 0.6
     """The weight of the previous message if it asks something."""
     alone: float = 1.0
-    """What a message counts for itself in the place of a missing neighbour; a lone one, at least, for each."""
+    """The factor by which a message's own score replaces a missing neighbour's. For a lone message it is a floor."""
     speaker: float = 1.5
     date: float = 2.0
     half_life_before: float = 1.0
@@ -39,20 +39,20 @@ class Weights:
     longest: int = 4_000
     """Bytes. A message loses `length` times the logarithm of how much shorter or longer it is than the best."""
     lone_statement: float = 0.4
-    """What a short statement gains instead, if it is all that a person said in its conversation."""
+    """The bonus that a short statement gets instead, if it is the person's only message in its conversation."""
     lone_statement_in_prompt: float = 1.6
     """The same for a prompt. A request seldom shares a word with the preference that it needs, and gets few lines."""
     assistant: float = -1.25
     conversation: float = 0.25
     """The share of its conversation's best score that each message gains."""
     full_priors: int = 100
-    """With fewer messages, no match can stand out by many deviations, so all that is not the text counts less."""
+    """With fewer messages, no match can stand out by many deviations, so all signals but the text count less."""
 
     # Equal texts
     copy_slack: float = 1.0
-    """In a search, a newer copy stands for the best one unless its score is so much lower."""
+    """In a search, a newer copy represents the best copy unless it scores lower by more than this."""
     repeated_reply: float = 2.0
-    """What a reply loses each time that the number of newer copies of its request doubles."""
+    """A reply's penalty for each doubling of the number of newer copies of its request."""
 
     # Late interaction
     candidates: int = 40
@@ -62,19 +62,19 @@ class Weights:
     # Context
     coverage: float = 0.5
     coverage_alone: float = 3.0
-    """What the share of the query that a message's words cover adds to its cosine, and what it counts without one."""
+    """The weights of word coverage, the share of the query that a message's words match: with and without a cosine."""
     least_reason: float = 0.2
-    """The reason that each message needs, and the strength at which the best one lets one message in."""
+    """The reason that each message needs, and the best strength at which one message is admitted."""
     doubling: float = 0.06
-    """So much more strength lets twice as many messages in."""
+    """Each increase of the strength by this amount doubles the number of admitted messages."""
     unseen_texts: int = 5
-    """The owner's mean cosine is taken as if so many more texts had 0, because a few texts show no usual level."""
+    """The owner's mean cosine is smoothed with this many zeros, because a few texts give no reliable mean."""
     small_talk_level: float = 0.9
     """For a turn that is surely small talk, cosines are counted from here instead of the owner's mean."""
     clear_match: float = 0.6
     """The strength, counted from the mean, that lets one message in however near a turn is to small talk."""
     whole_thread: float = -2.0
-    """What a message loses that only a whole thread has found, and neither its request nor its last turn."""
+    """The penalty of a message that only the whole thread finds, and neither its request nor its last turn."""
     outside_period: float = 0.6
     memory_outside_period: float = 0.4
     """The strength, or a memory's score, with which a text passes that lies outside a selected period."""
@@ -84,22 +84,26 @@ class Weights:
     adjacent: float = -2.0
     """The least score of a message next to a hit, compared with that hit."""
     cost: float = 0.6
-    """What a line loses by the logarithm of its tokens."""
+    """A line's penalty, per logarithm of its size."""
     inherited_messages: int = 3
     """How many messages a turn gets from the search for an earlier turn, which may have had another subject."""
     plan: float = 2.0
     """By how much a plan for the asked day leads the best other hit."""
     overview_step: float = 2.0
-    """What each message of an overview loses against the next newer one. It exceeds any difference in `cost`."""
+    """The score step between consecutive messages of an overview. It exceeds any difference in `cost`."""
     statements_per_question: int = 3
-    """An overview has one of the person's questions after so many of their statements."""
+    """An overview has one of the person's questions per this many of their statements."""
 
     # A sparing context
     later_strength: float = 0.5
     """The strength that a match needs after a conversation's first prompt."""
     lead: float = 0.25
     question_lead: float = 0.15
-    """A later match must beat the running conversation by `lead`. An order's must beat the routine by as much."""
+    """The margins by which a match must stand out.
+
+    A later match must beat the running conversation by `lead`. Any match must beat the routine: by `lead` for an
+    instruction, and by `question_lead` for a question.
+    """
     sure_strength: float = 0.9
     """A question's match of this strength need not beat the routine."""
     sparing_places: int = 3

@@ -1,8 +1,9 @@
-"""Remember which of an owner's messages a large undo has withdrawn, so that searches need not read them to know.
+"""Cache which of an owner's messages a large undo has withdrawn, so that searches can skip them unread.
 
-1. Blocks cannot say it, because a withdrawn message keeps its place. So the rows say it: when searches have met enough
-   messages of one undo, all of the owner's are looked up, once.
-2. Only the reversal of that undo reinstates them. Each search checks whether it has changed anything since.
+1. Blocks do not show withdrawals, because a withdrawn message keeps its position. Only rows do: once searches have read
+   enough messages of one undo, all of the owner's messages in that undo are looked up, once.
+2. Only the reversal of that undo reinstates the messages. Each search checks whether the reversal has changed anything
+   since the lookup.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Withdrawals:
         return places
 
     async def note_rows(self, rows: Iterable[Row]) -> list[int]:
-        """Take note of rows that a search has read. Return the positions of the messages of newly found large undos."""
+        """Record the rows that a search has read. Return the positions of the messages of newly found large undos."""
         undo_ids = set()
         for row in rows:
             if row.get("withdrawn") and (undo_id := row.get("undo")):
@@ -66,7 +67,7 @@ class Withdrawals:
         return places
 
     async def _read_undo(self, undo_id: str) -> _LargeUndo:
-        """Read the owner's index and not that of the undo, which may have many other people's messages."""
+        """Find an undo's messages through the owner's index, since the undo's index may have many other people's."""
         reversed_until = await self._read_reversal(undo_id)
         index = keys.by_owner("messages", *self._scope)
         ids: set[str] = set()

@@ -162,7 +162,7 @@ def is_request(text: str) -> bool:
 
 
 def is_steering(text: str) -> bool:
-    """Tell whether a text is an order so short that it can only be about the work at hand, such as "push it"."""
+    """Return whether a text is an instruction so short that it must concern the current work, such as "push it"."""
     word_count = len(text.split()) + len(_UNSPACED_CHARACTER.findall(text)) // _UNSPACED_WORD_CHARACTERS
     return word_count <= _STEERING_WORDS and not has_question(text)
 

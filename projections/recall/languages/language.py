@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Language:
-    """What recall knows of one language."""
+    """The word lists and patterns that recall uses for one language."""
 
     spaced: bool = True
     """Whether spaces separate its words."""
@@ -23,7 +23,7 @@ class Language:
     fillers: str
     """Words that may stand in small talk, and that name no subject."""
     function_words: str
-    """Further words that name no subject, but make a request of small talk."""
+    """Further words that name no subject, but turn small talk into a request."""
     talking: str
     """Words for the conversation itself: "What did we discuss?" names no subject."""
     past: str
@@ -40,7 +40,7 @@ class Language:
     weekdays: str
     months: str
     dates: tuple[str, ...]
-    """The most exact first."""
+    """The patterns of dates, most specific first."""
     times: dict[str, str]
     """A pattern for each kind of relative time that `dates.py` knows. They are tried in this order."""
     coming: dict[str, str]
