@@ -1,8 +1,9 @@
 """The Lua that finds the blocks of an index, deletes those whose rows leave it, and queues the indexes that lack some.
 
-Each partition has a queue, a sorted set of names. An index that is searched by words is in the queue exactly while 64
-or more of its rows could be in a block of words and are in none. Every transaction that changes its rows or its blocks
-sees to that. So the queue survives a projector, a rebuild fills it, and the name of an erased person leaves it.
+Each partition has a queue, a sorted set of index names. An index that is searched by words is in the queue exactly
+while 64 or more of its rows could be in a block of words and are not. Every transaction that changes the index's rows
+or blocks maintains this invariant. So the queue survives a projector, a rebuild fills it, and the name of an erased
+person leaves it.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ end
 """
 """The blocks of an index are a hash. A field is the first score, the last one, the number of rows and the name.
 
-The name ends in the format, which 1 has left out. So releases that share the views read only their own blocks, and an
-erasure by any of them deletes those of all.
+The name ends with the block format, except in format 1. So releases that share the views read only their own blocks,
+while an erasure by any release deletes the blocks of all.
 """
 
 DROP_BLOCKS = Script(f"""{LIST_BLOCKS}

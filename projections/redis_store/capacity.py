@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 _CACHE_SECONDS = 0.1
 _BACKOFF_SECONDS = 5.0
 _WAIT_SECONDS = 1.0
-"""How long after its start a measurement is waited for."""
+"""The timeout for callers of a measurement, counted from its start."""
 _DISCOVERY_SECONDS = 60.0
 
 
@@ -41,7 +41,7 @@ class Usage(NamedTuple):
 
 
 class StoreCapacity:
-    """The room that is left for the views. It belongs to one event loop."""
+    """Measures the free capacity of the views' server. For use on one event loop."""
 
     def __init__(self, client: Client, app: str, partitions: int, full_percent: int) -> None:
         """The store counts as full from `full_percent` of its limit; with 0 it never does."""
@@ -123,6 +123,9 @@ def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
 
 
 def _parse_disk_usage(info: Mapping[str, str]) -> Usage:
-    """Compare Kvrocks' files with the room that they can reach. Other programs' files only lower that limit."""
+    """Compare the size of Kvrocks' files with the size that they can reach.
+
+    Other programs' files only lower the limit.
+    """
     used = int(info.get("used_db_size", 0))
     return Usage("disk", used, used + int(info.get("disk_capacity", 0)) - int(info.get("used_disk_size", 0)))

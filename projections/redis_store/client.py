@@ -1,15 +1,15 @@
 """Connect to Redis, a Redis Cluster or Kvrocks: whole exchanges over pooled connections, errors as Unavailable.
 
-This uses the connections of redis-py below its clients, because a transaction may be larger than one buffer should be,
-and because writes must not be repeated by automatic retries.
+This module uses redis-py's connections directly instead of its clients, because a transaction may be too large for one
+buffer, and because writes must not be retried automatically.
 
 1. An exchange sends a limited chunk of commands, then reads their replies, so neither side buffers a whole batch.
-2. After any failure, including a cancelled wait, the connection is closed, so a late reply is never taken for
-   another's.
-3. A command that writes a batch is sent only once. If it is unknown whether it arrived, the checkpoint tells.
+2. After any failure, including a cancellation, the connection is closed, so a late reply is never mistaken for the
+   reply to another command.
+3. A command that writes a batch is not retried after a lost connection. The checkpoint tells whether it arrived.
 4. Each new connection asks which server it has reached, so a restart or a failover is noticed before the next answer.
-5. A master that is demoted keeps its connections, so those of a reader that must not go back ask again now and then.
-6. After a timeout, requests to that node are refused at once, until it answers again (`circuit_breaker.py`).
+5. A demoted master keeps its connections, so a reader that must not see older data rechecks the role periodically.
+6. After a timeout, a circuit breaker rejects requests to that node until it answers again (`circuit_breaker.py`).
 
 Redis Cluster:
 
@@ -55,7 +55,7 @@ from mnemolog.projections.circuit_breaker import CircuitBreaker
 
 
 class Pool(BlockingConnectionPool):
-    """A pool that limits the time of a new connection's first exchange, and closes it if that was not completed."""
+    """A pool with a timeout for a new connection's handshake. It closes a connection whose handshake is incomplete."""
 
     async def ensure_connection(self, connection: AbstractConnection) -> None:
         """Connect if necessary. Raises TimeoutError, also if Redis accepts the connection and then hangs."""
@@ -63,7 +63,7 @@ class Pool(BlockingConnectionPool):
             async with asyncio.timeout(self.timeout):
                 await super().ensure_connection(connection)
         except BaseException:
-            await connection.disconnect(nowait=True)  # it would get the reply that nobody has read
+            await connection.disconnect(nowait=True)  # the next user would get the unread reply
             raise
 
 
@@ -97,7 +97,7 @@ _CONFIRMED_SECONDS = 0.05
 
 
 async def _read_identity(connection: AbstractConnection, section: str) -> list[bytes]:
-    """Return what a section of INFO tells about a server and its data; nothing if INFO is refused."""
+    """Return the fields of an INFO section that identify a server and its data; an empty list if INFO is rejected."""
     await connection.send_command("INFO", section)
     with suppress(ResponseError):
         return _IDENTITY.findall(await connection.read_response())
@@ -112,7 +112,7 @@ class Client(Redis):
         super().__init__(connection_pool=pool)
         self._first = pool
         self.servers_met = 0
-        """Rises whenever an address leads to another server than before, which may have older data."""
+        """A counter that rises whenever an address leads to a different server, which may have older data."""
         self._identities: dict[str, list[bytes]] = {}
         self._confirmed: WeakKeyDictionary[AbstractConnection, tuple[float, list[bytes]]] = WeakKeyDictionary()
         """When each connection last asked for its server's role and replication id, and the answer."""
@@ -128,7 +128,7 @@ class Client(Redis):
         return self._slots.get(key_slot(key if isinstance(key, bytes) else str(key).encode()), self._first)
 
     def failed(self, pool: BlockingConnectionPool, error: Exception) -> None:
-        """Learn from an error: which node has a slot, or that a node does not answer."""
+        """Update the slot map after an error: follow a MOVED redirect, or evict the slots of an unreachable node."""
         if (
             isinstance(error, MovedError) and "path" not in self._first.connection_kwargs
         ):  # a Unix socket leads to one node only
@@ -146,7 +146,7 @@ class Client(Redis):
             self._confirmed[connection] = now, first_identity
 
     async def _greet(self, connection: AbstractConnection) -> None:
-        """Log in, and note which server this is. One that does not tell counts as new."""
+        """Log in, and record the server's identity. A server that does not reveal its identity counts as new."""
         await connection.on_connect()
         now = time.monotonic()
         replication = await _read_identity(connection, "replication")
@@ -155,7 +155,7 @@ class Client(Redis):
         self.kvrocks_connections.discard(connection)
         if any(field.startswith(b"kvrocks_mode:") for field in identity):
             self.kvrocks_connections.add(connection)
-            # It has no run id, but reports its start as the time of the last backup.
+            # Kvrocks has no run id, but reports its start as the time of the last backup.
             identity += await _read_identity(connection, "persistence")
         address = repr(connection.repr_pieces())  # type: ignore[no-untyped-call]
         if not identity or identity != self._identities.get(address):
@@ -187,18 +187,18 @@ class Client(Redis):
 _T = TypeVar("_T")
 RedisCommand = tuple[str | bytes | int, ...]
 RedisNode = str | bytes | int | BlockingConnectionPool
-"""A key, for the node that has it, or the pool of a node."""
+"""Selects a node: by a key that the node has, or by its pool."""
 
 _CHUNK_BYTES = 1 << 18
 _CHUNK_COMMANDS = 1000
 _KEYLESS = frozenset({"BGREWRITEAOF", "BGSAVE", "CONFIG", "INFO", "PING", "SCAN"})
 TIMEOUT_SECONDS = 10.0
 _MAX_REDIRECTS = 5
-"""How many nodes may name another one, until Redis counts as unavailable."""
+"""The most cluster redirects to follow before Redis counts as unavailable."""
 
 
 def connect(url: str, *, connections: int = 32, timeout: float = TIMEOUT_SECONDS, **options: Any) -> Client:
-    """Return a client for a URL (`redis://`, `rediss://`, `unix://`), with short time limits and without retries.
+    """Return a client for a URL (`redis://`, `rediss://`, `unix://`), with short timeouts and without retries.
 
     `options` are redis-py's, for login and certificates.
     """
@@ -206,7 +206,7 @@ def connect(url: str, *, connections: int = 32, timeout: float = TIMEOUT_SECONDS
         url,
         max_connections=connections,
         timeout=timeout,
-        socket_timeout=None,  # `Link` limits the time for a chunk of replies, which is cheaper than for each reply
+        socket_timeout=None,  # `Link` has a timeout per chunk of replies, which is cheaper than one per reply
         socket_connect_timeout=min(timeout, 3.0),
         retry=Retry(NoBackoff(), 0),
         protocol=2,
@@ -251,7 +251,8 @@ class Link:
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
         """Run a script. Its text is sent only if Redis does not know it, for example after a restart."""
         rest = (len(keys), *keys, *arguments)
-        # Kvrocks runs any other script alone, and counts it as a write that ends a WATCH. Redis 6.2 has no EVAL_RO.
+        # Kvrocks runs a script without `_RO` exclusively, and counts it as a write that ends a WATCH. Redis 6.2 has no
+        # EVAL_RO.
         suffix = "_RO" if self.is_kvrocks and script.read_only else ""
         try:
             (reply,) = await self.ask((f"EVALSHA{suffix}", script.sha, *rest))
@@ -279,7 +280,7 @@ class RedisTransport:
     """Sends requests to Redis and translates its errors."""
 
     def __init__(self, client: Client, timeout: float = TIMEOUT_SECONDS, *, confirms_server: bool = False) -> None:
-        """`timeout` is how many seconds Redis may take for an answer.
+        """`timeout` is the timeout for Redis' answers, in seconds.
 
         With `confirms_server`, an exchange fails like a lost connection if the server was demoted or promoted since.
         """
@@ -304,7 +305,7 @@ class RedisTransport:
             except BaseException as error:
                 await connection.disconnect(nowait=True)
                 if isinstance(error, LostConnection | ReadOnlyError | TimeoutError):
-                    # After a restart, the idle ones are closed, too. After a failover, they lead to the former master.
+                    # After a restart, idle connections are dead, too. After a failover, they lead to the former master.
                     await pool.disconnect(inuse_connections=False)
                 raise
             finally:
@@ -317,16 +318,16 @@ class RedisTransport:
             raise _explain_error(error) from error
 
     async def ask(self, *commands: RedisCommand) -> list[Any]:
-        """Send commands that are safe to repeat to the node that has the first one's key; return their replies."""
+        """Send idempotent commands to the node that has the first command's key, and return their replies."""
         node = commands[0][1] if commands and commands[0][0] not in _KEYLESS else None
         return await self._ask_owner(node, lambda link: link.ask(*commands))
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *arguments: str | bytes | int) -> Any:
-        """Run a script that is safe to repeat."""
+        """Run an idempotent script, with a retry if the connection was lost."""
         return await self._ask_owner(keys[0], lambda link: link.run(script, keys, *arguments))
 
     async def _ask_owner(self, node: RedisNode | None, exchange: Callable[[Link], Awaitable[_T]]) -> _T:
-        """Ask the node that has the key, and once more if the connection was lost: Redis may have restarted.
+        """Run an exchange on the key's node. Follow redirects, and retry once on a lost connection, as after a restart.
 
         While a slot moves, a node may name its former owner, which names the new one.
         """
@@ -394,7 +395,7 @@ _SCAN_STEP_KEYS = 500
 
 
 async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[bytes]]:
-    """Yield the keys that begin with a prefix, some at a time, maybe twice. Redis walks through all its keys."""
+    """Yield pages of the keys that begin with a prefix, possibly with duplicates. Redis scans all its keys for this."""
     cursor = b"0"
     pattern = _escape_pattern(prefix) + "*"
     while True:
@@ -407,7 +408,7 @@ async def scan_keys(wire: RedisTransport, prefix: str) -> AsyncIterator[list[byt
 
 
 async def scan_for_deletion(link: Link, prefix: str, spared: bytes = b"") -> AsyncIterator[list[bytes]]:
-    """Yield the node's keys that begin with a prefix, except one. The caller deletes each page, which may be empty."""
+    """Yield pages, possibly empty, of the node's keys with a prefix, except `spared`. The caller deletes each page."""
     cursor = b"0"
     pattern = _escape_pattern(prefix) + "*"
     may_have_skipped = False

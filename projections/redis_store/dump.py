@@ -28,7 +28,7 @@ class RedisDump:
         self._versions = VersionTracker(self._wire, app, None)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return how far the views are."""
+        """Return the checkpoint of a partition's views, or None."""
         for _ in range(_ATTEMPTS):
             (text,) = await self._wire.ask(("GET", (await self._versions.names(partition)).checkpoint))
             stored = parse_checkpoint(text)
@@ -128,4 +128,4 @@ def _parse_row(key: str, row: bytes) -> StoredRow:
     try:
         return StoredRow(key, unpack_fields(row, key), unpack_places(row))
     except Corrupt:
-        return StoredRow(key, {}, {})  # the comparison names it
+        return StoredRow(key, {}, {})  # the audit's comparison reports the row

@@ -1,7 +1,7 @@
 """The views that earlier releases have left in Redis.
 
-During an upgrade they serve the gateways that are not replaced yet, and their own projectors keep them up to date.
-Once those have stopped, no erasure reaches them any more. So they are deleted, by an operator or by `AbandonedViews`.
+During an upgrade they serve the gateways that are not replaced yet, and their own projectors keep them up to date. Once
+those projectors have stopped, no erasure reaches the old views. So an operator or `AbandonedViews` deletes them.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ class EarlierViews:
         return offsets
 
     async def drop(self, names: PartitionKeys) -> None:
-        """Delete the views of a partition. Their readers are refused from the first step on."""
+        """Delete the views of a partition. They are marked as discarded first, so reads fail from then on."""
         await self._wire.ask(("SET", names.checkpoint, text_of(DISCARDED)))
         async with self._wire.link(names.checkpoint) as link:
             await remove(link, names)
 
 
 class AbandonedViews:
-    """Deletes the earlier views of a partition once they have stood still behind the log for some minutes."""
+    """Deletes the earlier views of a partition once they have been stalled behind the log for ten minutes."""
 
     def __init__(self, views: EarlierViews, partition: int, clock: Callable[[], float] = time.monotonic) -> None:
         """`clock` returns seconds."""
@@ -61,7 +61,10 @@ class AbandonedViews:
         self._behind_since: Mapping[tuple[PartitionKeys, int], float] = {}
 
     async def drop_due(self, projected: int) -> bool:
-        """Delete what is due, given the offset of this release's views; return whether anything was deleted."""
+        """Delete the views that have been stalled behind the offset `projected` for too long.
+
+        Return whether any were.
+        """
         now = self._clock()
         offsets = await self._views.read_offsets(self._partition)
         behind = [(names, offset) for names, offset in offsets.items() if offset < projected]

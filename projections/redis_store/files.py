@@ -3,11 +3,11 @@
 An erased row leaves Redis' memory at once. But until Redis rewrites its files, the append-only file (AOF) still has the
 commands that wrote the row, and a snapshot (RDB) the row itself. Rewriting forks the process and writes everything, so:
 
-1. A projector records in Redis before and after it drops rows, so nothing is forgotten if it is killed in between.
+1. A projector sets a mark in Redis before and after it drops rows, so no drop is missed if it is killed in between.
 2. There is at most one rewrite in `pause` seconds, whichever projector starts it. Later drops wait for the next one.
 3. A rewrite counts only once Redis reports success, and only for rows dropped before it began.
-4. If Redis does not allow it, as many managed services do not, it is tried again after the next pause. `trouble` has
-   the error, and `find_oldest_drop` still returns since when dropped rows have been waiting.
+4. If Redis rejects the rewrite, as many managed services do, it is retried after `pause` seconds. `trouble` has the
+   error, and `find_oldest_drop` still returns since when dropped rows have been waiting.
 
 Kvrocks rewrites its files by a compaction (`kvrocks.py`). That may take hours, so the pause counts from its end.
 """
@@ -61,7 +61,7 @@ class RedisFiles:
     def __init__(
         self, client: Client, clock: Callable[[], int], *, app: str = "mnemolog", pause: float = 600.0
     ) -> None:
-        """`clock` returns µs, `pause` is the minimum time between rewrites in seconds; 0 switches them off."""
+        """`clock` returns µs. `pause` is the minimum interval between rewrites in seconds; 0 disables them."""
         self.trouble: str | None = None
         self._app = app
         self._mark_key = f"{app}:dropped"
@@ -77,7 +77,7 @@ class RedisFiles:
         )
 
     async def find_oldest_drop(self) -> int | None:
-        """Return since when (µs) dropped rows may still be in a file; None if there are none."""
+        """Return the timestamp (µs) since which dropped rows may still be in a file; None if there are none."""
         (since,) = await self._wire.ask(("HGET", self._mark_key, "since"))
         return None if since is None else int(since)
 
@@ -93,9 +93,9 @@ class RedisFiles:
             await asyncio.sleep(_CHECK_SECONDS)
 
     async def step(self) -> bool:
-        """Rewrite the files if dropped rows wait for it and the pause is over; return whether that was done.
+        """Rewrite the files if rows were dropped and the interval has passed. Return whether they were rewritten.
 
-        1. Take the turn, which blocks all processes for `pause` seconds.
+        1. Take a lease, which keeps all processes from starting a rewrite for `pause` seconds.
         2. Note the count of drops, then start each rewrite and wait until Redis has finished it.
         3. Clear the drops that were noted.
         """

@@ -1,6 +1,6 @@
 """Check that Redis keeps what is written: if it evicts keys, lists would silently be too short.
 
-1. It is checked before the first read or write, on a new server, and every minute, as settings can change at any time.
+1. The check runs before the first read or write, on a new server, and every minute, as settings can change at any time.
 2. If Redis may evict our keys, every read and write is refused, with a message that names the setting; `/health/ready`
    shows it, too.
 3. The same applies if scripts may read only declared keys: the rows in an index are not known beforehand.
@@ -26,10 +26,10 @@ _OTHER_KEY = Script("return redis.call('EXISTS', ARGV[1])", read_only=True)
 
 
 class FitnessCheck:
-    """The result of the last check, for one client."""
+    """Checks that Redis does not evict keys, and caches a positive result for one client."""
 
     def __init__(self, wire: RedisTransport, every: float = _CHECK_SECONDS) -> None:
-        """`every` is for how many seconds a check is valid."""
+        """`every` is how many seconds a successful check is cached."""
         self._wire = wire
         self._valid_seconds = every
         self._valid_until = 0.0

@@ -1,6 +1,6 @@
 """What differs on Apache Kvrocks, which speaks Redis' protocol and keeps its data on disk, in RocksDB.
 
-Some of its settings would break a guarantee, and are refused. Erased rows leave its files by a compaction.
+Settings that would break a guarantee are rejected. Erased rows leave Kvrocks' files through a compaction.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ async def require_safe_settings(link: Link) -> None:
 async def compact(link: Link, app: str, on_progress: Callable[[], Awaitable[None]]) -> None:
     """Rewrite the files without the rows that were deleted before this call. Raises Unavailable.
 
-    All of it uses one connection, so that a restart of the server is not taken for the end of the compaction.
+    All steps use one connection, so that a restart of the server is not mistaken for the end of the compaction.
     """
     await require_safe_settings(link)
     before = await _wait_until_idle(link, on_progress)

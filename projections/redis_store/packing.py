@@ -1,11 +1,11 @@
-"""The bytes of rows and index members in Redis, where every byte is memory.
+"""The compact encoding of rows and index members in Redis, where every byte costs memory.
 
 1. A row is one string. Each field is a line: its name, a tab and its JSON text; a frequent name is one letter. Texts
    are not compressed, so that Redis can filter by them, and an operator can search its files for erased data.
 2. After an empty line come the row's places in indexes, compressed. Only projectors and audits read them.
-3. A member of an index is the score (8 bytes, big-endian, offset by 2^63) and the row's key. Of most keys, the index's
-   name tells all but the id, which takes 16 bytes. Redis sorts members by their bytes, so 64-bit scores are exact, and
-   ties are ordered by key.
+3. A member of an index is the score (8 bytes, big-endian, offset by 2^63) and the row's key. For most keys, the index's
+   name implies everything but the id, which takes 16 bytes. Redis sorts members by their bytes, so 64-bit scores are
+   exact, and ties are ordered by key.
 
 A change to any of this needs a new `views.VERSION`.
 """
@@ -43,7 +43,7 @@ _DICTIONARY = (
     rb'],"group":["[\"messages\",\"\",\"group\",\"'
 )
 _DEFLATE = zlib.compressobj(wbits=_WINDOW, memLevel=2, zdict=_DICTIONARY)
-"""It is only copied, which saves reading the dictionary for each row."""
+"""A template that is copied for each row, which saves loading the dictionary again."""
 _ZERO = 1 << 63
 _SCORE_BYTES = 8
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -107,7 +107,7 @@ def unpack_places(row: bytes) -> Places:
 
 @lru_cache(4_096)
 def stem_of(index: str) -> str:
-    """Return what the keys in an index are expected to have before their ids. A wrong guess only costs memory."""
+    """Return the expected prefix of the keys in an index, before their ids. A wrong guess only costs memory."""
     match = _INDEX.match(index)
     return f"{match[2]}/{_KINDS[match[1]]}/" if match else ""
 

@@ -1,9 +1,9 @@
-"""Turn the changes of a batch into the fewest Redis commands: what is written twice is written once.
+"""Turn the changes of a batch into the fewest Redis commands, coalescing repeated writes.
 
 1. A row is a string, and an index a sorted set in which every score is 0 (`packing.py`). A page can start after any
    member, whatever has changed before it.
-2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it goes with
-   the last row of its index.
+2. One more sorted set, the directory, has the names of all indexes. A name may contain callers' texts, so it is deleted
+   with the last row of its index.
 3. `Drop` deletes the row, its places and the blocks that cover them. The files of Redis contain the
    row until they are rewritten, which `files.py` takes care of.
 """
@@ -36,13 +36,16 @@ LAST_UNMARKED_RELEASE = 8
 
 
 def name_release(app: str, release: int = VERSION) -> str:
-    """Return what the keys of a release's views begin with. So two releases can run side by side."""
+    """Return the key prefix of a release's views, which lets two releases run side by side."""
     return app if release <= LAST_UNMARKED_RELEASE else f"{app}:v{release}"
 
 
 @dataclass(frozen=True)
 class PartitionKeys:
-    """The keys of one partition in one version of the views. The tag in braces puts them all in one slot."""
+    """The keys of one partition in one version of the views.
+
+    The hash tag in braces puts them all in one cluster slot.
+    """
 
     app: str
     version: str
@@ -109,7 +112,7 @@ class Plan:
     """The combined changes of a batch, row by row. Raises ValueError or TypeError for values that cannot be stored."""
 
     def __init__(self, ops: Sequence[Op], stored: Mapping[str, bytes | None], start: int) -> None:
-        """`stored` has every row that the operations name. Fact offsets below `start` are in their lists already."""
+        """`stored` has every row that the operations name. Fact offsets below `start` are already in their lists."""
         self._rows = {key: _load(key, row) for key, row in stored.items()}
         self._appended: dict[str, list[int]] = defaultdict(list)
         for op in ops:
@@ -137,7 +140,7 @@ class Plan:
         return [index for index in self._leaving if index not in self._entering]
 
     def commands(self, names: PartitionKeys, sizes: Mapping[str, int]) -> Iterator[RedisCommand]:
-        """Yield the commands. `sizes` are the current ones of the `shrinking` indexes."""
+        """Yield the Redis commands. `sizes` has the current size of each `shrinking` index."""
         prefix = names.rows
         dropped = list[str]()
         written = list[str | bytes]()
@@ -195,7 +198,7 @@ def _fold(row: _Row, op: RowOp) -> None:
 
 
 def _split(command: RedisCommand, arguments: Sequence[str | bytes | int]) -> list[RedisCommand]:
-    """Return the command as often as its arguments need; not at all if there are none."""
+    """Split a command into several with a bounded number of arguments. Return no command if there are no arguments."""
     if len(arguments) <= _MAX_COMMAND_ARGUMENTS:
         return [(*command, *arguments)] if arguments else []
     return [

@@ -1,4 +1,4 @@
-"""The Lua scripts that read the views. Only that for blocks writes.
+"""The Lua scripts that read the views. Only the scripts that store and queue blocks write.
 
 Each returns the checkpoint together with its data, in one round trip and from a single state between two batches. Keys
 that are not declared in `KEYS` belong to the same partition, so they are in the same slot.
@@ -14,7 +14,7 @@ from mnemolog.projections.redis_store.versions import CURRENT
 _PRELUDE = f"""
 if at and not string.find(at, '{CURRENT}', 1, true) then return {{at}} end
 {LUA}"""
-"""Views of another release may have other types under the same keys: of them, only the checkpoint is read."""
+"""Views of another release may have other types under the same keys, so only their checkpoint is read."""
 
 
 def _make_script(body: str) -> Script:

@@ -3,12 +3,12 @@
 `plan.py` describes the layout. All keys of one call are in one partition, so in one slot.
 
 1. A batch and its checkpoint are one transaction that watches the checkpoint: of two projectors one wins, and the other
-   is told. If it is unknown whether a transaction arrived, it is not repeated: the checkpoint tells. (A Lua script
-   would need less work here, but 2.5 times as much in Redis, which all partitions share.)
-2. A read also returns the checkpoint of the same moment. It is refused (Unavailable) if that is missing, or lower than
-   the highest that this process has seen or was told (`expect`). So a Redis that was lost, flushed or restored from an
-   old dump is noticed, and no read is silently empty. Another process may have seen more: so when an answer comes from
-   a new server or a new filling of the views, the log is asked for its end, which is then expected.
+   is told. If it is unknown whether a transaction arrived, it is not retried: the checkpoint tells. (A Lua script would
+   need less work here, but 2.5 times as much in Redis, which all partitions share.)
+2. A read atomically returns the checkpoint, too. It raises Unavailable if the checkpoint is missing, or lower than the
+   highest that this process has seen or was told (`expect`). So a Redis that was lost, flushed or restored from an old
+   dump is noticed, and no read is silently empty. Another process may have seen more, so when an answer comes from a
+   new server or a new filling of the views, the log's current end becomes the expected offset.
 3. Pages without conditions continue after their last member, so rows that are added or removed meanwhile neither
    shorten nor repeat them.
 4. A store follows the live version of the views, partition by partition, unless it is pinned to one (`versions.py`).
@@ -60,7 +60,7 @@ _MAX_RANK = 2**31 - 1
 _ATTEMPTS = 10
 _LOG_SECONDS = 5.0
 _CATCH_UP_SECONDS, _CATCH_UP_PAUSE_SECONDS = 1.0, 0.02
-"""How long views may take to reach an end that the log has just named. Under load they are always a little behind."""
+"""The timeout and poll interval for views to reach the log's reported end. Under load they always lag a little."""
 
 
 class RedisStore:
@@ -99,11 +99,11 @@ class RedisStore:
         self._log_end_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def expect(self, partition: int, offset: int) -> None:
-        """Refuse reads of a partition until its checkpoint has reached this fact offset; 0 for an empty log."""
+        """Reject reads of a partition until its checkpoint has reached this fact offset; pass 0 for an empty log."""
         self._seen[partition] = max(offset, self._seen.get(partition, 0))
 
     async def identify_views(self, partition: int) -> tuple[int, str]:
-        """Return a value that changes once a call has met another server or version. Redis is asked only once."""
+        """Return a value that changes after a call has reached another server or version. Redis is asked only once."""
         return self._client.servers_met, (await self._versions.names(partition)).version
 
     async def list_later_skips(self, partition: int) -> set[int]:
@@ -131,7 +131,7 @@ class RedisStore:
             await note_drop()
         try:
             outcome = await self._apply(partition, follows, ops, checkpoint)
-        # Nothing was written, and the client now knows the right node, so one repeat is safe.
+        # Nothing was written, and the client now knows the right node, so one retry is safe.
         except SlotMovedError:
             outcome = await self._apply(partition, follows, ops, checkpoint)
         if note_drop is not None:
@@ -186,13 +186,13 @@ class RedisStore:
         raise _make_moving_error(partition)
 
     async def discard(self, partition: int) -> None:
-        """Refuse reads of a partition until it is filled again. The next `apply` deletes the old rows first."""
+        """Reject reads of a partition until it is filled again. The next `apply` deletes the old rows first."""
         redis_keys = await self._versions.names(partition)
         async with self._wire.link(redis_keys.checkpoint) as link:
             await redis_discard.discard(link, redis_keys)
 
     async def put_block(self, partition: int, index: str, name: str, span: Span, value: bytes) -> None:
-        """Keep bytes for consecutive rows, if all of them still exist."""
+        """Store a block for a span of consecutive rows, if all of the rows still exist."""
         bounds = (b"[" + pack_member(span.first, "", ""), b"(" + pack_member(span.last + 1, "", ""))
 
         async def ask(redis_keys: PartitionKeys) -> Any:
@@ -226,7 +226,7 @@ class RedisStore:
         return stored
 
     async def rows(self, partition: int, keys: Sequence[str]) -> Sequence[Row | None]:
-        """Return the rows with these keys, in order, from the same moment; None for missing ones."""
+        """Return the rows with these keys, in order and read atomically; None for missing rows."""
 
         async def ask(redis_keys: PartitionKeys) -> Any:
             return await self._wire.run(ROWS, [redis_keys.checkpoint, *map(redis_keys.row, keys)])
@@ -247,7 +247,7 @@ class RedisStore:
         unwanted: Sequence[tuple[str, int]] = (),
     ) -> Sequence[tuple[int, str, Row]]:
         """Return (score, key, row) for the rows of an index, ordered by score, then key."""
-        del unwanted  # a script would have to visit each of them all the same
+        del unwanted  # a script would have to visit the unwanted rows anyway
         # Redis can skip by rank only if every member counts and the scan begins at an end of the index.
         redis_skip = 0 if matches or after else skip
         end = None if limit is None else skip + limit - redis_skip
@@ -275,7 +275,7 @@ class RedisStore:
     async def names(
         self, partition: int, beginning: str, *, after: str = "", limit: int | None = None
     ) -> Sequence[tuple[str, int]]:
-        """Return the name and size of indexes whose names begin with a text, by name, from after the name `after`."""
+        """Return the name and size of each index whose name starts with `beginning` and follows `after`, by name."""
         indexes: list[tuple[str, int]] = []
 
         async def ask(redis_keys: PartitionKeys) -> Any:
@@ -324,9 +324,10 @@ class RedisStore:
     async def _read(
         self, partition: int, ask: Callable[[PartitionKeys], Awaitable[Any]]
     ) -> tuple[Checkpoint | None, Sequence[Any]]:
-        """Ask until the answer comes from the live version; return it if its checkpoint is high enough.
+        """Run a read on the live version, retrying if the partition has moved. Return its checkpoint and its answer.
 
-        Only what was expected before the request counts: of two simultaneous reads, the later may be answered first.
+        Raises Unavailable if the checkpoint is lower than expected. Only the offset that was expected before the
+        request counts, since the later of two concurrent reads may be answered first.
         """
         for _ in range(_ATTEMPTS):
             expected_offset = self._seen.get(partition)
@@ -360,7 +361,7 @@ class RedisStore:
     async def _expect_end(
         self, partition: int, origin: tuple[int, str], find_end: Callable[[int], Awaitable[int]]
     ) -> None:
-        """Expect all that the log has now, and give the views a moment to show it. Raises Unavailable."""
+        """Expect the log's current end, and wait briefly for the views to reach it. Raises Unavailable."""
         try:
             async with asyncio.timeout(_LOG_SECONDS), self._log_end_locks[partition]:
                 if self._origins.get(partition) == origin:
@@ -463,7 +464,7 @@ async def _write(
         chunk = keys[chunk_start : chunk_start + _STEP_ROWS]
         parts = ["places" if key in dropped else "all" for key in chunk]
         _, *packed_rows = await link.run(ROWS, [redis_keys.checkpoint, *map(redis_keys.row, chunk)], *parts)
-        stored |= zip(chunk, packed_rows, strict=False)  # none if the checkpoint has changed: then nothing is written
+        stored |= zip(chunk, packed_rows, strict=False)  # no rows if the checkpoint has changed; nothing is written
     plan = Plan(ops, stored, start)
     sizes = await link.ask(*(("ZCARD", redis_keys.index(index)) for index in plan.shrinking))
     commands = list(plan.commands(redis_keys, dict(zip(plan.shrinking, sizes, strict=True))))

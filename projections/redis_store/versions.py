@@ -1,10 +1,10 @@
 """Several versions of the projections in one Redis: which one is live, and how another one takes over.
 
 1. The key `{app}:v{VERSION}:live` names the live version of a release's views; without it, that is `FIRST`.
-2. A partition is handed over by one transaction on two checkpoints in the same slot. The new version must have come as
-   far as the old one, whose checkpoint becomes `find_successor` with the new version's name. Projectors and readers
-   look at the checkpoint anyway, so none of them uses an abandoned version.
-3. The live key changes after all partitions have moved. An interrupted hand-over is simply repeated.
+2. A partition is handed over by one transaction on two checkpoints in the same slot. The new version must have caught
+   up with the old version, whose checkpoint is then replaced by `moved` and the new version's name. Projectors and
+   readers read the checkpoint anyway, so none of them uses an abandoned version.
+3. The live key changes after all partitions have moved. An interrupted hand-over is simply retried.
 
 A lease (`hold_lease`) ensures that only one rebuild runs:
 
@@ -85,7 +85,7 @@ async def hold_lease(
         message = f"{activity} was stopped because it lost its lease in Redis; start it again"
         raise Unavailable(message) from error
     finally:
-        if is_acquired:  # processes that share it may end earlier
+        if is_acquired:  # a process that only shares the lease must not release it
             with contextlib.suppress(Unavailable):
                 await wire.run(_RENEW, [key], name, 0)
 
@@ -93,7 +93,7 @@ async def hold_lease(
 FIRST = "1"
 _MOVED = "moved "
 CURRENT = f" v{VERSION} "
-"""What stands between offset and position in the checkpoints of this release."""
+"""The separator between offset and position in the checkpoints of this release."""
 
 
 def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
@@ -103,12 +103,12 @@ def text_of(checkpoint: Checkpoint, filling: str = "-") -> str:
 
 
 def name_filling(skipped_offsets: Iterable[int]) -> str:
-    """Return a new name for a filling that passes over these facts."""
+    """Return a new random name for a filling that skips the facts at these offsets."""
     return "@".join([secrets.token_hex(4), *map(str, sorted(skipped_offsets))])
 
 
 def parse_skips(filling: str) -> set[int]:
-    """Return the offsets that a filling has passed over from its start."""
+    """Return the offsets that a filling has skipped from its start."""
     return set(map(int, filling.split("@")[1:]))
 
 
@@ -186,7 +186,7 @@ class RedisVersions:
     """Implements the port `Versions` for a rebuild."""
 
     def __init__(self, wire: RedisTransport, app: str = "mnemolog", rebuild: str = "") -> None:
-        """`rebuild` is the name of the rebuild that this process takes part in, if it is not a new one."""
+        """`rebuild` names the running rebuild that this process joins. If it is empty, a new name is generated."""
         self._wire = wire
         self._app = app
         self._key = live_key(app)
@@ -227,7 +227,7 @@ class RedisVersions:
             return await link.transaction([("SET", keys[0], _MOVED + new)]) is not None
 
     async def make_live(self, version: str) -> None:
-        """Make this the version that new readers start with."""
+        """Make this version the default for new readers."""
         await self._wire.ask(("SET", self._key, version))
 
     async def drop(self, version: str, partitions: Iterable[int]) -> AsyncIterator[int]:

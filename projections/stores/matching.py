@@ -1,6 +1,7 @@
 """Check the conditions (`Match`) on rows, in the same way for every store.
 
-A store may first search the stored JSON for `trace`, which skips most rows without parsing them; `fits` decides.
+A store may first search the stored JSON for the result of `trace`, which skips most rows without parsing them. `fits`
+then decides.
 """
 
 from __future__ import annotations
@@ -58,9 +59,9 @@ def build_matches(condition: Condition | None) -> tuple[Match, ...]:
 def _list_required_texts(condition: Condition) -> Iterator[str]:
     """Yield texts that occur in the JSON of all metadata that meet a condition."""
     for test in condition.tests:
-        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # these need no certain key
+        if isinstance(test, AnyOf) or test.how == "$nin" or None in test.values:  # no particular key is required
             continue
         yield canonical_json.text(test.key.rpartition(".")[2])[1:] + ":"
         single_value = test.values[0] if test.how == "$in" and len(test.values) == 1 else None
-        if isinstance(single_value, str) and parse_time(single_value) is None:  # a time has many spellings
+        if isinstance(single_value, str) and parse_time(single_value) is None:  # a timestamp has many spellings
             yield canonical_json.text(single_value)

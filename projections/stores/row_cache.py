@@ -2,9 +2,10 @@
 
 Only for a store whose tables one process alone writes, through one connection.
 
-1. A write is answered with its row, so that row is read just after the commit.
-2. Every request asks for a credential's row. These rows change seldom; while a batch changes any of them, and until it
-   is committed and known here, the table itself is asked. So nothing is answered that a finished commit has taken away.
+1. The response to a write contains the written row, so that row is read just after the commit.
+2. Every request reads a credential's row. These rows seldom change. From the start of a batch that changes any of them
+   until its commit is recorded here, reads bypass the cache. So the cache never serves a row that a finished commit has
+   removed.
 """
 
 from __future__ import annotations
@@ -19,15 +20,18 @@ from mnemolog.domain.values.view_ops import Op
 
 Page = Sequence[tuple[int, str, Row]]
 _MAX_ROWS, _MAX_ROW_CHARACTERS = 2_000, 2_000
-"""How many rows are kept, and how many characters one may have."""
+"""The most cached rows, and the most characters of a cached row."""
 _MAX_PAGES = 10_000
 
 
 class RowCache:
-    """Any thread may read. The writer calls `begin_batch` before each commit and `finish_batch` after it."""
+    """A cache of rows and pages.
+
+    Any thread may read; the writer wraps each commit in `begin_batch` and `finish_batch`.
+    """
 
     def __init__(self, kinds: Sequence[str] = ()) -> None:
-        """Take the kinds of rows whose indexes are read all the time."""
+        """`kinds` are the kinds of rows whose index pages are cached."""
         self._key_parts = tuple(f"/{kind}/" for kind in kinds)
         self._index_prefixes = tuple(f'["{kind}",' for kind in kinds)
         self._lock = threading.Lock()
@@ -35,7 +39,7 @@ class RowCache:
         self._pages: dict[object, Page] | None = {}
 
     def rows(self, keys: Sequence[str]) -> Sequence[Row | None]:
-        """Return all of these rows as the last batch has left them; nothing if one is not known."""
+        """Return these rows as of the last batch, or an empty sequence if any of them is not cached."""
         with self._lock:
             texts = [self._rows[key] for key in keys if key in self._rows]
         return [canonical_json.reread(text) for text in texts] if len(texts) == len(keys) else ()
@@ -51,7 +55,7 @@ class RowCache:
         return pages
 
     def begin_batch(self, ops: Sequence[Op]) -> None:
-        """Forget what a batch is about to change."""
+        """Invalidate the cached data that a batch is about to change."""
         with self._lock:
             for op in ops:
                 self._rows.pop(op.key, None)
@@ -59,7 +63,7 @@ class RowCache:
             self._pages = None
 
     def finish_batch(self, rows: Mapping[str, str]) -> None:
-        """Take the rows of a batch that is committed."""
+        """Cache the rows of a committed batch, and enable the page cache again."""
         with self._lock:
             self._rows.update((key, text) for key, text in rows.items() if len(text) <= _MAX_ROW_CHARACTERS)
             while len(self._rows) > _MAX_ROWS:
@@ -68,7 +72,7 @@ class RowCache:
             self._pages = {}
 
     def forget(self) -> None:
-        """Forget everything, until the next batch."""
+        """Clear the cache, and disable it until the next batch."""
         with self._lock:
             self._rows.clear()
         self._pages = None

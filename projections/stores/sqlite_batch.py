@@ -1,12 +1,12 @@
-"""One batch of ops for the embedded store: what they touch is read at once, changed in memory, written at once.
+"""Apply a batch of ops to the embedded store: load the affected rows in bulk, change them, and write them in bulk.
 
 One statement for each row and op would cost more than all the rest of an append.
 
 1. The rows and places that the ops name are loaded. A new row has none.
 2. The ops act on them in their order.
-3. What differs in the end is written: places that are left, rows, places that are taken; then the indexes' sizes.
-4. Each row has a checksum of its key and fields, which an edit by hand does not know. A batch that changes such a row
-   leaves it without one: it is still not what the log says.
+3. Only the net changes are written: removed places, rows, new places, and then the indexes' sizes.
+4. Each row has a checksum of its key and fields, which a manual edit does not update. A batch that changes an edited
+   row leaves it without a checksum, because the row still differs from the log.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _Place = tuple[int, int]
 
 @dataclass(slots=True)
 class _TouchedRow:
-    """A row: as it stands in the table (`number` None if it does not), and as it will."""
+    """A row's state before and after the batch. `number` is None if the row is not in the table yet."""
 
     number: int | None = None
     text: str | None = None
@@ -57,13 +57,13 @@ def select_in(
 
 
 class AlteredRow(Exception):
-    """A row is not as a batch has written it; the text is its key."""
+    """A row does not match its checksum. The exception's message is the row's key."""
 
 
 def checksum(key: str, text: str) -> int:
-    """Return the checksum of a row: it reveals edits and decay, but not a forger who computes it anew.
+    """Return the checksum of a row. It reveals edits and corruption, but not a forger who recomputes it.
 
-    It is that of the unpacked text. So a release that cannot unpack a row makes the views anew.
+    It covers the unpacked text, so a release that cannot unpack a row rebuilds the views.
     """
     return zlib.crc32(f"{key} {text}".encode())
 
@@ -78,7 +78,7 @@ def parse_checked_row(key: str, stored: str, stored_checksum: int | None) -> dic
 
 
 def list_number(name: str) -> int:
-    """Return what stands for a list of offsets. If two lists shared a number, their readers would only read more."""
+    """Hash the name of a list of offsets to its id. A collision would only make the lists' readers read more."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), signed=True)
 
 
@@ -86,7 +86,7 @@ class Batch:
     """Applies ops within the caller's transaction."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
-        """Take the connection that writes."""
+        """`database` is the writer's connection."""
         self._db = database
         self._rows: dict[str, _TouchedRow] = {}
         self._indexes: dict[str, int] = {}
@@ -105,7 +105,7 @@ class Batch:
         entries = [(number, offset) for number, offsets in lists for offset in offsets]
         self._execute_many("INSERT OR IGNORE INTO view_offsets VALUES (?, ?)", entries)
 
-    # ---- 1. what there is --------------------------------------------------------------------------------------------
+    # ---- 1. load -----------------------------------------------------------------------------------------------------
 
     def _load(self, ops: Sequence[RowOp]) -> None:
         self._rows = {op.key: _TouchedRow() for op in ops}
@@ -130,7 +130,7 @@ class Batch:
             self._indexes[name] = index_id
             self._new_index_ids.append(index_id)
 
-    # ---- 2. what becomes of it ---------------------------------------------------------------------------------------
+    # ---- 2. change ---------------------------------------------------------------------------------------------------
 
     def _change(self, row: _TouchedRow, op: RowOp) -> None:
         match op:
@@ -158,10 +158,10 @@ class Batch:
             case Drop():
                 row.alive, row.fields, row.text, row.places, row.altered = False, None, None, {}, False
 
-    # ---- 3. what is written ------------------------------------------------------------------------------------------
+    # ---- 3. write ----------------------------------------------------------------------------------------------------
 
     def _find_next_number(self) -> int:
-        """Return the number that the next new row gets, if there is one."""
+        """Return the number for the next new row, or 0 if the batch has no new row."""
         if all(row.number is not None for row in self._rows.values()):
             return 0
         (number,) = self._db.execute("SELECT coalesce(max(id), 0) + 1 FROM view_rows").fetchone()
@@ -221,13 +221,13 @@ class Batch:
             "UPDATE view_indexes SET size = size + ? WHERE id = ?",
             [(size_change, index) for index, size_change in size_changes.items() if size_change],
         )
-        # A name holds what callers wrote (agents, groups), so it goes with the last row that it ranks.
+        # An index name contains callers' texts (agents, groups), so it is deleted with the index's last row.
         possibly_empty = [(index,) for index, size_change in size_changes.items() if size_change <= 0]
         self._execute_many("DELETE FROM view_indexes WHERE id = ? AND size = 0", possibly_empty)
 
 
 def _get_fields(row: _TouchedRow) -> dict[str, Any]:
-    """Return a row's fields as they are by now."""
+    """Return a row's current fields, parsing them on first use."""
     if row.fields is None:
         try:
             row.fields = canonical_json.reread(row.text) if row.text is not None else {}

@@ -27,11 +27,11 @@ class SqliteDump:
     """Reads the tables of `SqliteStore` on a connection of its own."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
-        """`connection` is used only for this."""
+        """`connection` must not be used for anything else."""
         self._db = connection
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return how far the views are."""
+        """Return the checkpoint of the views, or None."""
         del partition
         row = self._db.execute("SELECT value FROM view_meta WHERE name = 'checkpoint'").fetchone()
         if row is None:
