@@ -1,4 +1,4 @@
-"""The view of what learning has cost: one row for each tenant, with its latest day."""
+"""The view of tokens spent on learning: one row for each tenant, with the total of its latest day."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mnemolog.projections.views import keys
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a budget's stream changes."""
+    """Return the view changes for a fact of a budget's stream."""
     if not isinstance(fact.payload, TokensSpent):
         return []
     return [Put(keys.budget(fact.tenant), {"day": fact.payload.day, "total": fact.payload.total})]

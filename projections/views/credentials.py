@@ -18,7 +18,7 @@ from mnemolog.projections.views import keys
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of an access stream changes."""
+    """Return the view changes for a fact of an access stream."""
     tenant = fact.tenant
     match fact.payload:
         case ClientCreated() as created:

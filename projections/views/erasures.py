@@ -1,8 +1,9 @@
-"""What is deleted but not yet erased: one row for each thing, ordered by the time since when it is hidden.
+"""The view of soft-deleted data that is not erased yet: one row per entity, ordered by when it was hidden.
 
-1. The retention worker finds here what is to be erased now; the operator sees how much waits, and for how long.
-2. `OwnerErased` hides rows at once that are only removed later, in steps. So every read of memories and messages first
-   asks which erasures are under way, and leaves out the rows that they hide.
+1. The retention worker finds here the entities that are due for erasure. The operator sees how many wait, and for how
+   long.
+2. `OwnerErased` hides rows at once, but they are removed later, in batches. So every read of memories and messages
+   first looks up the unfinished erasures, and filters out the rows that they hide.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from mnemolog.projections.views import keys
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of an owner's erasure changes."""
+    """Return the view changes for a fact of an owner's erasure."""
     identifier = own_id(fact.stream)
     key = keys.owner(fact.tenant, identifier)
     match fact.payload:
@@ -47,7 +48,7 @@ def list_as_hidden(fact: Fact, kind: str, entry: str = "") -> Sequence[Op]:
 
 
 def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequence[Op]:
-    """Return the changes that list the erasure which this fact ends. The row names no person, and stays."""
+    """Return the changes that list the erasure which this fact ends. The row names no person, and is kept."""
     key = keys.erasure(fact.tenant, own_id(fact.stream))
     row = {"id": own_id(fact.stream), "kind": kind, "time": fact.time, "actor": fact.actor, "things": thing_count}
     return [
@@ -59,10 +60,10 @@ def list_finished(fact: Fact, kind: str, thing_count: int | None = None) -> Sequ
 async def erased_owners(store: Store, partitions: Sequence[int], tenant: str) -> ErasedBelow:
     """Return which of a tenant's memories and messages are hidden by erasures under way.
 
-    Ask before reading the rows: if an erasure ends in between, its rows are removed by then.
+    Call this before reading the rows: if an erasure ends in between, its rows are removed by then.
     """
     index = keys.index("erased-owners", tenant)
-    if len(partitions) == 1:  # as in every search: without a task of its own
+    if len(partitions) == 1:  # the case of every search, so avoid creating a task
         pages = [await store.page(partitions[0], index)]
     else:
         pages = await asyncio.gather(*(store.page(partition, index) for partition in partitions))

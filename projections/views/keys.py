@@ -2,8 +2,8 @@
 
 1. A row's key is its tenant and two parts, an event's four. So no key of a tenant `provider/subscriber` equals one of
    the tenant `provider`.
-2. An index is named by a JSON list, so that no text in it can be mistaken for another part. Where names are
-   listed in the order of a last text, that follows the list as it is: JSON would change the order.
+2. An index is named by a JSON list, so that no text in it can be mistaken for another part. Where names must sort by
+   their last part, that part is appended raw after the list, because JSON escaping would change the order.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.values.streams import name_singleton
 
 EXTRACTIONS = '["extractions"]'
-"""The index of sessions whose memories are to be extracted, in all tenants, by since when."""
+"""The index of sessions whose memories are to be extracted, in all tenants, longest waiting first."""
 HIDDEN = '["hidden"]'
-"""The index of what is hidden and not yet erased, by since when."""
+"""The index of soft-deleted data that is not erased yet, ordered by when it was hidden."""
 PERSONS = '["persons"]'
-"""The index of holds and of erasures under way, of people, in all tenants."""
+"""The index of legal holds and unfinished erasures of people, in all tenants."""
 UNLEARNED = '["unlearned"]'
 """The index of messages that wait for the learning worker, in all tenants, by time."""
 LEARNED = '["learned"]'
@@ -29,14 +29,14 @@ POLICIES = '["policies"]'
 _MESSAGES_OF_OWNER = re.compile(r'\["messages","(?:[^"\\]|\\.)*","owner",')
 
 
-@lru_cache(4_096)  # a session's events all go to the same two
+@lru_cache(4_096)  # a session's events all go to the same two indexes
 def index(*parts: str) -> str:
     """Return the name of an index."""
     return canonical_json.text(list(parts))
 
 
 def prefix(*parts: str) -> str:
-    """Return how the names of all indexes begin that have these parts and more."""
+    """Return the common prefix of the names of all indexes that have these parts and more."""
     return index(*parts)[:-1] + ","
 
 
@@ -93,7 +93,7 @@ def renamings(tenant: str, agent: str, invoker: str, group: str) -> str:
 
 
 def spoken_by(tenant: str, name: str) -> str:
-    """Return how the indexes begin of what a speaker said, in any case of the name. There is one a conversation."""
+    """Return the name prefix of a speaker's indexes, of which each conversation has one. The name's case is ignored."""
     return prefix("speaker", tenant, name.casefold())
 
 
@@ -113,12 +113,12 @@ def lineage(tenant: str, identifier: str) -> str:
 
 
 def written_in(tenant: str, conversation: str, slot: int | str = "") -> str:
-    """Return the index of a slot's memories that name a conversation. An update does not say more of their owner."""
+    """Return the index of a slot's memories that name a conversation. It is by slot, as an update fact has no owner."""
     return index("written-in", tenant, conversation) + str(slot)
 
 
 def pinned(tenant: str, slot: int) -> str:
-    """Return the index of a slot's pinned memories, retired ones too. An update does not say more of their owner."""
+    """Return the index of a slot's pinned memories, retired ones too. It is by slot, as an update fact has no owner."""
     return index("pinned", tenant) + str(slot)
 
 
@@ -128,7 +128,7 @@ def undone(tenant: str, undo: str) -> str:
 
 
 def expiry_index(tenant: str) -> str:
-    """Return the index of the memories with an expiry that are not yet retired, by that time."""
+    """Return the index of the memories with an expiry that are not yet retired, ordered by expiry."""
     return index("expiring", tenant)
 
 
@@ -158,7 +158,7 @@ def erasure(tenant: str, identifier: str) -> str:
 
 
 def hidden_key(tenant: str, kind: str, identifier: str, entry: str = "") -> str:
-    """Return the key of what is hidden and not yet erased: a stream, or of a session the event with this number."""
+    """Return the key of the row for hidden data that is not erased yet: a stream, or a session's event `entry`."""
     return f"{tenant}/hidden/{kind}.{identifier}.{entry}"
 
 
@@ -188,7 +188,7 @@ def policy(tenant: str) -> str:
 
 
 def budget(tenant: str) -> str:
-    """Return the key of the row with what a tenant's learning has cost."""
+    """Return the key of the row with the tokens that a tenant has spent on learning."""
     return f"{tenant}/budget/budget"
 
 

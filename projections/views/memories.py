@@ -31,7 +31,7 @@ _CURRENT, _RETIRED = keys.prefix("memories"), keys.prefix("retired")
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a memory's stream changes."""
+    """Return the view changes for a fact of a memory's stream."""
     identifier = own_id(fact.stream)
     tenant = fact.tenant
     key = keys.memory(tenant, identifier)
@@ -132,7 +132,7 @@ def _link_conversation(key: str, fact: Fact, name: str | None) -> list[Op]:
 
 
 def link_undo(key: str, fact: Fact, undo: str | None) -> list[Op]:
-    """Return the change that lists a row under the undo that has written a fact, if one has."""
+    """Return the change that lists a row under the undo that wrote a fact; no change if `undo` is None."""
     return [Rank(key, f"undo/{undo}", keys.undone(fact.tenant, undo), fact.time)] if undo else []
 
 
@@ -163,9 +163,9 @@ def places(key: str, kind: str, tenant: str, agent: str, invoker: str, time: int
 
 
 def map_original_time(field: str, created: str | None) -> dict[str, int]:
-    """Return `field` with the original time of creation (µs) of an imported entry; empty for any other entry.
+    """Return `{field: timestamp}` with an imported entry's original creation time (µs); `{}` for other entries.
 
-    Earlier releases accepted times that do not exist in UTC; the nearest one that does is shown.
+    Earlier releases accepted timestamps that do not exist in UTC; these are clamped to the nearest valid value.
     """
     return {} if created is None else {field: clamp_time(from_text(created))}
 

@@ -1,7 +1,7 @@
 """The view of messages: a row each, listed by tenant, agent, invoker, owner and group in order of creation.
 
-A conversation has a row, too, under the name of its stream (see `conversations.py`). That of receipts has
-none, so it is in no list.
+A conversation has a row, too, under the name of its stream (see `conversations.py`). The conversation that holds
+receipts has no row, so it is in no list.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _OPTIONAL_FIELDS = {"name", "title", "given", "learner", "question", "regenerate
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a message group's stream changes."""
+    """Return the view changes for a fact of a message group's stream."""
     tenant = fact.tenant
     identifier = message_of(fact.subject)
     key = keys.message(tenant, identifier)
@@ -89,7 +89,7 @@ def _index_title(key: str, row: Json, fact: Fact) -> list[Op]:
 
 
 def _record_reading(key: str, reading: MessageRead) -> list[Op]:
-    """A message of the learning worker moves between two indexes, so that it waits again when it becomes unread."""
+    """Return the changes for a reading: the message moves to `LEARNED`, or back to `UNLEARNED` if it is unread."""
     fields: dict[str, object] = {"piece": reading.piece}
     if reading.seen_by or reading.partly:  # each later reading of the message has `seen_by`, too
         fields |= {"seen_by": reading.seen_by, "partly": reading.partly, "unread": reading.unread}

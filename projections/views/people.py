@@ -13,7 +13,7 @@ from mnemolog.projections.views.erasures import list_finished
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact about a person changes."""
+    """Return the view changes for a fact about a person."""
     identifier = own_id(fact.stream)
     key = keys.person(fact.tenant, identifier)
     match fact.payload:

@@ -12,7 +12,7 @@ from mnemolog.projections.views import keys
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a policy stream changes; the stream's first fact says when the policy was first set."""
+    """Return the view changes for a fact of a policy stream. The stream's first fact sets `created`."""
     if not isinstance(fact.payload, RetentionSet):
         return []
     key = keys.policy(fact.tenant)

@@ -4,9 +4,10 @@
    Sessions are also listed by participant, and events by emitter.
 2. A deleted session loses its row. The rows of its events are removed when they are erased; until then nobody can read
    them, as reads ask for the session first.
-3. An event's `created` is its concurrency token: the time when it was last written.
+3. An event's `created` is its concurrency token: the timestamp of its last write.
 4. Each type of strategy has an index of deadlines. A new session is entered with its earliest possible deadline, and
-   events do not move it: when it is due, the sequencer looks at the last event and puts it off (`StrategyRearmed`).
+   events do not move it: when it is due, the sequencer checks the last event and postpones the deadline
+   (`StrategyRearmed`).
 5. New strategies of a session are due at once, as an update does not say what their deadlines depend on.
 6. A due extraction of memories is in its tenant's index `extractions`, and in that of all tenants, until it is
    completed.
@@ -39,7 +40,7 @@ from mnemolog.projections.views.erasures import list_as_hidden
 
 
 def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: int) -> Sequence[Op]:
-    """Return the places of a new session."""
+    """Return the changes that enter a new session in the deadline index of each type of strategy with a timer."""
     ops: list[Op] = []
     for kind in KINDS:
         seconds = _list_timers(strategies, kind)
@@ -49,7 +50,7 @@ def timers_of_new(key: str, strategies: Sequence[Mapping[str, Any]], created: in
 
 
 def timers_of_changed(key: str, strategies: Sequence[Mapping[str, Any]], now: int) -> Sequence[Op]:
-    """Return the places of a session whose strategies have been replaced."""
+    """Return the changes that reset the deadlines of a session whose strategies have been replaced."""
     return [
         _rank_by_due(key, kind, now) if _list_timers(strategies, kind) else Unrank(key, _name_due_family(kind))
         for kind in KINDS
@@ -57,7 +58,7 @@ def timers_of_changed(key: str, strategies: Sequence[Mapping[str, Any]], now: in
 
 
 def deadlines(fact: Fact, key: str) -> Sequence[Op]:
-    """Return what a fact about a strategy changes."""
+    """Return the view changes for a fact about a strategy."""
     match fact.payload:
         case StrategyExecuted(type=kind):
             cancel_timer = Unrank(key, _name_due_family(kind))
@@ -89,7 +90,7 @@ def _rank_by_due(key: str, kind: str, due: int) -> Op:
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a session's stream changes."""
+    """Return the view changes for a fact of a session's stream."""
     identifier = own_id(fact.stream)
     tenant = fact.tenant
     key = keys.session(tenant, identifier)
@@ -161,7 +162,7 @@ def _view_event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
                 *([_rank_by_speaker(key, fact, fields["emitter"])] if "emitter" in fields else []),
             ]
         case _:
-            # It stays listed by its speaker, whose erasure does not wait for the grace period.
+            # A deleted event stays in its speaker's index, since erasing the speaker skips the grace period.
             emptied: list[Op] = [Put(key, {"deleted": True, "body": None}), Unrank(key, "session"), Unrank(key, "type")]
             return [*emptied, *list_as_hidden(fact, "event", str(sequence))]
 

@@ -14,7 +14,10 @@ from mnemolog.projections.views.erasures import list_as_hidden
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a space's stream changes. Its sessions stay: their reads ask for the space first."""
+    """Return the view changes for a fact of a space's stream.
+
+    Its sessions stay, as their reads check the space first.
+    """
     identifier = own_id(fact.stream)
     key = keys.space(fact.tenant, identifier)
     match fact.payload:

@@ -1,8 +1,8 @@
-"""What erasures look up beyond the rows that readers see.
+"""The view of traces: rows that readers do not see, by which erasures find data and earlier requests.
 
-1. A space or session has a trace, listed under its people, until its erasure begins. Its own row goes when it is
-   deleted, but its facts stay for the grace period, which a person's erasure must not wait for.
-2. An erasure that was asked for with an idempotency key has a trace for ever, so that a repeat never erases again.
+1. A space or session has a trace, listed under its people, until its erasure begins. A soft delete removes its own row,
+   but its facts stay for the grace period, which a person's erasure must not wait for.
+2. An erasure requested with an idempotency key keeps its trace forever, so that a retry never erases again.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ FACTS = frozenset({SpaceCreated, SpaceErased, SessionCreated, SessionErased, Per
 
 
 def view(fact: Fact) -> Sequence[Op]:
-    """Return what a fact of a space, a session or a person changes."""
+    """Return the changes to the traces for a fact of a space, a session or a person."""
     match fact.payload:
         case SpaceCreated(user=user):
             return _trace(fact, {"space": own_id(fact.stream)}, ("spaces",), ("user", user))
