@@ -1,10 +1,10 @@
-"""Keep what searches need of an owner's rows in stored blocks, so that no process reads all texts again.
+"""Cache the search data of an owner's rows in stored blocks, so that no process has to read all texts again.
 
-1. A block stands for up to a thousand consecutive rows of an index. The store deletes it in the transaction that
-   erases one of them (`Store.put_block`), and only this one block is made again.
+1. A block covers up to about a thousand consecutive rows of an index. The store deletes the block in the transaction
+   that erases one of its rows (`Store.put_block`), and only this block is rebuilt.
 2. The blocks of an index begin at the score 0 and follow each other without a gap. The newest rows have none yet.
 3. Rows are read in pages, and the texts of only one block are in memory at a time.
-4. Blocks are a cache. One that is damaged counts as missing, and one that cannot be stored is used all the same.
+4. Blocks are a cache. A damaged block counts as missing, and a block that cannot be stored is still used.
 5. In a folder, a search stores the blocks that it makes. In Redis only the projector does (`block_keeper.py`).
 """
 
@@ -25,7 +25,7 @@ from mnemolog.domain.values.errors import Unavailable
 _log = logging.getLogger(__name__)
 
 Entry = tuple[int, str, Row]
-"""A row as the store lists it, after its score and its key."""
+"""An index entry as the store lists it: score, key and row."""
 Fields = Mapping[str, Any]
 """The content of a block: arrays of numbers, and values of JSON."""
 MakeFields = Callable[[Sequence[Row]], Fields]
@@ -39,7 +39,7 @@ owner's next write. The views stay, and with them a folder's vectors of messages
 BLOCK_ROWS = 1_024
 _BLOCK_CHARACTERS = 1_000_000
 _LOOSE_ROWS = 64
-"""From so many rows after the last block on, they are put into one."""
+"""Once this many rows follow the last block, they are put into a block."""
 _PAGE_ROWS = 128
 _PAGE_BLOCKS = 8
 _WORDS = "words"
@@ -72,7 +72,7 @@ class BlockShelf:
             if len(page) < _PAGE_BLOCKS:
                 return
             start = page[-1][0].last + 1
-            await asyncio.sleep(0)  # A store in a file never waits, and other requests must go on.
+            await asyncio.sleep(0)  # Yield to other requests: a file-based store never suspends.
 
     async def write(self, name: str, block: Block, seal: int = 0) -> None:
         """Store a block, unless one of its rows is gone or the store cannot be written."""
@@ -82,9 +82,12 @@ class BlockShelf:
             _log.debug("a block of the search index is not stored: %s", error)
 
     async def load_words(self, make_fields: MakeFields, *, stored: bool = True) -> tuple[list[Block], list[Entry]]:
-        """Return blocks for the index, and the newest rows, which are in none. Missing blocks are made on a thread.
+        """Return the index's word blocks, and the newest rows, which are in no block.
 
-        They are stored if the store leaves that to its readers. Without `stored`, blocks are neither read nor written.
+        Missing blocks are built on a thread.
+
+        New blocks are stored if the store leaves that to its readers. If `stored` is False, blocks are neither read nor
+        written.
         """
         blocks: list[Block] = []
         is_writer = stored and self._store.readers_store_blocks
@@ -95,7 +98,7 @@ class BlockShelf:
                 await self.write(_WORDS, blocks[-1])
 
         async def add_blocks(end: int | None) -> list[Entry]:
-            """Return the rows that are left over, which happens only without an `end`."""
+            """Add blocks for the rows before `end`. Return the leftover rows, which exist only without an `end`."""
             left_over: list[Entry] = []
             async for entries, last in self._iterate_runs(_find_start(blocks), end):
                 if last is None:
@@ -107,11 +110,11 @@ class BlockShelf:
         for block in [block async for block in self.read(_WORDS)] if stored else ():
             if _find_start(blocks) < block.span.first:
                 await add_blocks(block.span.first)
-            if _find_start(blocks) <= block.span.first:  # Otherwise another process has replaced the one before it.
+            if _find_start(blocks) <= block.span.first:  # Otherwise another process replaced the previous block.
                 blocks.append(block)
         newest = await add_blocks(None)
         if is_writer and _count_settled(newest) >= _LOOSE_ROWS and blocks and not blocks[-1].fields["is_full"]:
-            blocks.pop()  # It grows, or short programs would leave many small blocks.
+            blocks.pop()  # Extend the last block, or short programs would leave many small blocks.
             newest = await add_blocks(None)
         if (settled := _count_settled(newest)) >= _LOOSE_ROWS:
             await add_block(newest[:settled], newest[-1][0] - 1)
@@ -205,7 +208,7 @@ def _count_settled(entries: Sequence[Entry]) -> int:
 
 
 def _pack_block(block: Block, seal: int) -> bytes:
-    """Return a checksum, the length of a head, the head in JSON and the arrays, each at a multiple of eight bytes."""
+    """Serialise a block: a checksum, the header's length, a JSON header and the arrays, each aligned to eight bytes."""
     arrays = {name: value for name, value in block.fields.items() if isinstance(value, np.ndarray)}
     values = {name: value for name, value in block.fields.items() if name not in arrays}
     layout = [(name, array.dtype.str, array.shape) for name, array in arrays.items()]

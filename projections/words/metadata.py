@@ -1,7 +1,7 @@
 """Find which of an owner's memories or messages meet a condition on their metadata, without reading them again.
 
-The values of a key are collected when a condition first names it. Each different value is then compared once for a
-query, however many entries have it. A repeated condition is tried only on the entries that were added since.
+The values of a key are collected when a condition first names the key. Each distinct value is then compared once per
+query, however many entries have it. Results are cached, so a repeated condition is evaluated only for new entries.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class _Column:
             self.places[place] = self._find_place(text)
 
     def _find_place(self, text: str | None) -> int:
-        """Return the position of an entry's value. Values are compared as JSON, because in Python `True` equals 1."""
+        """Return the position of an entry's value, adding it if new. Values are compared as JSON, as `True == 1`."""
         metadata: Mapping[str, Any] = {} if text is None else canonical_json.reread(text)
         value = value_at(metadata, self._key)
         place = self._place_by_json.setdefault(canonical_json.text(value), len(self.values))
@@ -77,7 +77,7 @@ class Metadata:
 
     def match_condition(self, condition: Condition) -> Mask:
         """Return for each entry whether its metadata meet a condition. The caller must not change the result."""
-        cache_key = repr(condition)  # The condition itself is no key, because `True` equals 1.
+        cache_key = repr(condition)  # The condition itself cannot be the key, because `True` equals 1.
         mask = self._masks.pop(cache_key, None)
         if mask is None:
             mask = self._evaluate(condition)

@@ -26,7 +26,7 @@ from mnemolog.projections.words.scoring import Scores, TermIndex, make_postings
 from mnemolog.projections.words.terms import hash_text
 
 _FIRST_PAGE_ROWS, _MAX_CHANGED_ROWS = 8, 500
-"""The rows to spare in the first page of changes, and the largest page. Beyond that, the blocks are loaded again."""
+"""The spare rows in the first page of changes, and the largest page. With more changes, the blocks are reloaded."""
 _SUMMARY_FIELDS = ("id", "text_version", "metadata", "created", "updated", "known", "retired")
 REPLACED = -1
 _NO_NUMBERS = np.zeros(0, np.int64)
@@ -43,9 +43,9 @@ class WordMatches(NamedTuple):
     """An owner's texts, the score of each for a query, and which are `eligible` as hits (None means all).
 
     `names` and `places` may grow later: only texts with a score were searched. Replaced texts are still in `names`.
-    `identical` are the positions of the texts that equal the query. `dates` are those of `date_memory`. Texts that
-    differ only in case and spacing have the same of the `text_numbers`, which is the position of the first. That of a
-    replaced text is `REPLACED`.
+    `identical` has the positions of the texts that equal the query, and `dates` the results of `date_memory`. Texts
+    that differ only in case and spacing share a value in `text_numbers`: the position of the first. A replaced text has
+    `REPLACED` there.
     """
 
     names: Sequence[TextVersion]
@@ -64,7 +64,7 @@ class WordMatches(NamedTuple):
 
 
 class Unchanged(NamedTuple):
-    """Today's `matches`, which of its texts are as they were at a time, and the ids of those changed since."""
+    """The current `matches`, a mask of the texts unchanged since a timestamp, and the ids of the changed memories."""
 
     matches: WordMatches
     is_unchanged: Mask
@@ -82,13 +82,13 @@ _UNREAD = _State(-1, -1)
 
 
 def _summarise(row: Row) -> Row:
-    """Return what a search needs of a memory besides its terms."""
+    """Return the fields that a search needs of a memory besides its terms."""
     hashes = {"hash": hash_text(row["content"]), "folded_hash": hash_text(fold_text(row["content"]))}
     return {"created": 0, "updated": 0} | {name: row[name] for name in _SUMMARY_FIELDS if name in row} | hashes
 
 
 def make_block_fields(rows: Sequence[Row]) -> Fields:
-    """Return what a block keeps of consecutive memories."""
+    """Return the fields of a block for consecutive memories: their summaries and postings."""
     return {"memories": [_summarise(row) for row in rows], **make_postings([row["content"] for row in rows])}
 
 
@@ -109,7 +109,7 @@ class _Memories:
             self.register(self.find_known(block["memories"]), (), block["memories"])
 
     def find_known(self, rows: Sequence[Row]) -> dict[int, Row]:
-        """Return those of these memories that are here already, by position."""
+        """Return the memories in `rows` that are already registered, by position."""
         return {self.places[row["id"]]: row for row in rows if row["id"] in self.places}
 
     def register(self, changed: Mapping[int, Row], same_text: Collection[int], added: Sequence[Row]) -> None:
@@ -141,7 +141,7 @@ class _Memories:
         self._retired |= {self.places[row["id"]] for row in (*changed.values(), *added) if row.get("retired")}
 
     def match(self, query: str, where: Condition | None, *, current: bool = False) -> WordMatches:
-        """Return the score of each text for a query, and which meet a condition and, if asked, are `current`."""
+        """Score each text for a query, and mark those that meet `where` and, with `current`, are not retired."""
         eligible = None if where is None else self.metadata.match_condition(where)
         if current and self._retired:  # After a large undo, retired memories would crowd out the candidates.
             # The mask of a condition is cached, so it must not be changed in place.
@@ -154,7 +154,7 @@ class _Memories:
         )
 
     def find_unchanged(self, query: str, where: Condition | None, time: int) -> Unchanged:
-        """Return what a search at an earlier time (µs) can use."""
+        """Return the matches and unchanged texts that a search as of an earlier timestamp (µs) can reuse."""
         is_unchanged = self._updated <= time
         # Memories that were created after that time did not exist yet, so they need no replay.
         changed = {self.names[place].id for place in np.flatnonzero(~is_unchanged & (self._created <= time))}
@@ -178,7 +178,7 @@ class _Owner:
 
     async def is_valid(self) -> bool:
         """Return whether it is certain that no memory was removed since the texts were read."""
-        if self._lock.locked():  # A search is reading them. Dropping its work would slow the next one, too.
+        if self._lock.locked():  # A search is reading them. Evicting its work would slow the next search, too.
             return True
         async with self._lock:
             return await self._is_current() or await self._read_changes() is not None
@@ -190,7 +190,7 @@ class _Owner:
         return self._state == _State(last_page[0][0] if last_page else -1, count)
 
     async def refresh(self) -> _Memories:
-        """Read what has changed. Use the result before the next `await`."""
+        """Apply any changes, and return the memories. Use the result before the next `await`."""
         async with self._lock:
             if not await self._is_current():
                 await self._catch_up()
@@ -210,7 +210,7 @@ class _Owner:
             fields = [block.fields for block in blocks]
             memories = self._memories = await asyncio.to_thread(_Memories, fields) if blocks else _Memories()
             last_offset = blocks[-1].span.last if blocks else -1
-        rows = list({row["id"]: row for _, _, row in changes}.values())  # One may have changed between two pages.
+        rows = list({row["id"]: row for _, _, row in changes}.values())  # A row may change between two pages.
         known_rows = {place: _summarise(row) for place, row in memories.find_known(rows).items()}
         same_text = {place for place, row in known_rows.items() if memories.names[place].version == row["text_version"]}
         added = [row for row in rows if memories.places.get(row["id"]) not in same_text]
@@ -220,7 +220,7 @@ class _Owner:
         self._state = _State(changes[-1][0] if changes else last_offset, len(memories.places))
 
     async def _read_changes(self) -> Sequence[Entry] | None:
-        """Return what has changed since the last read, oldest first; None after too many changes or a removal."""
+        """Return the entries changed since the last read, oldest first; None after too many changes or a removal."""
         growth = await self._store.count(self._partition, self._index) - self._state.row_count
         if self._state == _UNREAD or growth < 0:
             return None
@@ -238,7 +238,7 @@ class _Owner:
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
         memories = self._memories
         return memories.texts.size + memories.metadata.size
 
@@ -253,7 +253,7 @@ class WordSearch:
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
         return self._owners.size
 
     async def search(self, partition: int, scope: Scope, query: str, where: Condition | None = None) -> WordMatches:
@@ -263,7 +263,7 @@ class WordSearch:
     async def find_unchanged(
         self, partition: int, scope: Scope, query: str, where: Condition | None, time: int
     ) -> Unchanged:
-        """Return what a search at an earlier time (µs) can use of the memories as they are now."""
+        """Return the current matches and unchanged texts that a search as of an earlier timestamp (µs) can reuse."""
         return (await self._refresh(partition, scope)).find_unchanged(query, where, time)
 
     async def _refresh(self, partition: int, scope: Scope) -> _Memories:

@@ -57,7 +57,7 @@ class Phrase:
     def resembles(self, text: str) -> bool:
         """Tell whether a text, which may be JSON, has the phrase in another spelling."""
         text = _decode_escapes(text)
-        if self._letters not in extract_letters(text):  # This spares most texts the slower steps.
+        if self._letters not in extract_letters(text):  # A cheap filter before the slower steps.
             return False
         readings = {normalize_text(reading) for reading in _list_readings(_fold_case(text))}
         if any(phrase in reading for reading in readings for phrase in self._plain_readings):
@@ -70,13 +70,16 @@ class Phrase:
 
 
 def _fold_case(text: str) -> str:
-    """Turkish pairs its dotted and dotless i with other capitals than English does, so all four are one letter."""
+    """Case-fold a text. All four dotted and dotless forms of i become one letter, as Turkish pairs them differently."""
     folded = normalize_unicode("NFKC", text.replace("\u00b4", "'")).casefold()
     return folded.replace("i\u0307", "i").replace("\u0131", "i")
 
 
 def _list_readings(text: str) -> set[str]:
-    """Return a text without its layout. A hyphen at the end of a line may belong to its word, or only break it."""
+    """Return a text's readings without layout.
+
+    A hyphen at the end of a line may belong to its word or only break it.
+    """
     unquoted = _QUOTED_LINE.sub("", text)
     readings = map(_fold_layout, {text, _BROKEN_WORD.sub("-", unquoted), _BROKEN_WORD.sub("", unquoted)})
     return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.

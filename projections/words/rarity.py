@@ -21,7 +21,7 @@ from mnemolog.projections.words.telling import find_telling_words, split_plain
 _UNLISTED_RARITY = 5.75
 """The rarity of a word that its language's list lacks."""
 _MAX_LISTED_RARITY = 5.0
-"""A rarer word counts as unlisted. Then fewer echoes of one word, such as "poker", are lost in long answers."""
+"""A rarer word counts as unlisted, so that fewer one-word echoes, such as "poker", are missed in long answers."""
 _MAX_READ_RARITY = 5.5
 """Lists are read further, because the frequencies of a word's forms add up."""
 _MAX_RARITY = 10.0
@@ -29,13 +29,13 @@ _LETTER_RARITY = 3.0
 _YEAR_RARITY = 3.5
 _YEAR = re.compile(r"(?:19|20)\d\d")
 _UNLISTED_ALPHABET = re.compile("[\u0e00-\u17ff]")
-"""Of the scripts without spaces, Thai, Lao, Burmese and Khmer have no list. Their pairs are as common as letters."""
+"""Thai, Lao, Burmese and Khmer have no spaces and no list. Their character pairs count as common as letters."""
 _FREE_MENTIONS = 2
-"""A statement that was made and confirmed once before is no habit yet."""
+"""The mentions of a word that are ignored: a statement that was made and confirmed once is no habit yet."""
 _ASSUMED_WORDS = 3_000
-"""These are added to a history's words, so that a short history says little."""
+"""A prior that is added to a history's word count, so that a short history has little effect."""
 _MARKER_WORDS = 200
-"""A language is recognized by so many of its commonest words."""
+"""How many of a language's commonest words are used to detect it."""
 _SAMPLED_CHARACTERS = 2_000
 
 
@@ -104,7 +104,7 @@ def is_listed(word: str, language: str) -> bool:
 
 
 def list_commonest_words() -> list[str]:
-    """Return the commonest words of all languages that have a list."""
+    """Return the commonest words of all languages that have a frequency list."""
     return list(_load_markers())
 
 

@@ -23,13 +23,13 @@ from mnemolog.projections.words.terms import TEXT_BITS, Codes, list_han_characte
 Scores = NDArray[np.float64]
 
 _STEP_CHARACTERS = 250_000
-"""Characters that are split into terms at once, which takes a hundred times as many bytes."""
+"""The most characters that are split into terms at once. Splitting needs about a hundred bytes per character."""
 _PART_SIZE_RATIO = 8
 """Each added part has at least this many times the texts of the next one; otherwise the two are merged."""
 _WEIGHT_SCALE, _RARITY_SCALE = 2.0**12, 2.0**28
 """Weights and rarities are rounded to multiples of 1 / scale, so that their sums are exact in any order."""
 _MAX_FREQUENCY = 65_535
-"""Up to here, the occurrences of a term in a text are counted."""
+"""The cap on the counted occurrences of a term in a text."""
 _NO_PLACES = np.zeros(0, np.int64)
 _PLACE_MASK = (np.uint64(1) << TEXT_BITS) - np.uint64(1)
 
@@ -155,7 +155,7 @@ class TermIndex:
         return sum(part.size for part in self._parts)
 
     def add(self, texts: Sequence[str]) -> None:
-        """Add further texts. Another thread may do it."""
+        """Append texts. This may run on another thread."""
         new_terms = _Terms.of(texts)
         text_count = self._text_count + len(texts)
         length = self._total_length + int(new_terms.frequencies.sum(dtype=np.int64))
@@ -170,7 +170,7 @@ class TermIndex:
         )
 
     def keep(self, included: NDArray[np.bool_]) -> TermIndex:
-        """Return a cheap copy with only some of the texts, at their places."""
+        """Return a cheap copy with only the `included` texts, which keep their positions."""
         index = TermIndex()
         start = 0
         for part in self._parts:
@@ -196,7 +196,7 @@ class TermIndex:
         """Return a score in 0..1 for each text: how much of the query it contains, with rare terms counting more."""
         subject = " ".join(word for word in query.split() if not is_stop_word(word))
         subject = strip_chinese_stop_words(subject)
-        # A term counts by the first of these three texts that has it, so only stop words get the last factor.
+        # A term gets the factor of the first of these three texts that has it, so only stop words get the last factor.
         codes = np.sort(terms([subject, " ".join(list_han_characters(subject)), query], asked=True))
         query_terms, first_indexes = np.unique(codes >> TEXT_BITS, return_index=True)
         postings = [part.find_postings(query_terms) for part in self._parts]

@@ -82,7 +82,7 @@ def extract_letters(text: str) -> str:
 
 @cache
 def _compile_run_pattern() -> re.Pattern[str]:
-    """Python's class of word characters lacks the marks, so they are listed."""
+    """Compile the pattern for runs and words. Python's class of word characters lacks marks, so they are listed."""
     others = [character for codes in _RANGES_WITH_MARKS for character in map(chr, codes) if not character.isalnum()]
     marks = "".join(character for character in others if is_word_character(character) and not is_unspaced(character))
     signs = "".join(character for character in others if is_unspaced(character) and not is_word_character(character))

@@ -1,4 +1,4 @@
-"""The English and Chinese words that say nothing about a subject. In other languages, only their frequency tells."""
+"""English and Chinese stop words. In other languages, only its frequency marks a word as unimportant."""
 
 from __future__ import annotations
 
@@ -30,5 +30,5 @@ def is_stop_word(word: str) -> bool:
 
 
 def strip_chinese_stop_words(text: str) -> str:
-    """Put spaces in the place of Chinese stop words, which no spaces set apart."""
+    """Replace Chinese stop words with spaces. They cannot be found by splitting at spaces."""
     return text if text.isascii() else _CHINESE.sub(" ", text)

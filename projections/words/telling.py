@@ -1,4 +1,4 @@
-"""The words by which one text can be seen to repeat another."""
+"""Extract a text's *telling* words: the content words that show whether one text repeats another."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mnemolog.projections.words.splitting import UNSPACED, find_runs, normalize_
 from mnemolog.projections.words.stop_words import is_stop_word
 
 _DIGIT_GROUPS = re.compile(r"(?<![0-9])[0-9]++(?:[ .,'-][0-9]++)+")
-"""It starts only at the first digit of a run, or a long number would take quadratic time."""
+"""The pattern starts only at the first digit of a run, or a long number would take quadratic time."""
 _ENDING = re.compile(r"(?<=[a-z]{3})(?:ing|ed|es|e|s)$")
 _FULL_STOPS = "\u0589\u06d4\u0964\u0965\u0f0d\u104b\u1362\u17d4\u3002\uff01"
 """Those of Armenian, Urdu, the scripts of India, Tibetan, Burmese, Ethiopic, Khmer, Chinese and Japanese."""
@@ -46,7 +46,7 @@ def find_telling_words(text: str) -> set[str]:
 
 
 def find_neighbours(sentence: str) -> frozenset[tuple[str, str]]:
-    """Return each two telling words that follow one another. Scripts without spaces are counted in pairs anyway."""
+    """Return the pairs of adjacent telling words. Unspaced scripts are skipped, as they are counted in pairs anyway."""
     words = [
         _ENDING.sub("", word)
         for _, word in find_runs(normalize_text(sentence))

@@ -39,8 +39,8 @@ _POWERS = np.cumprod(np.full(64, _HASH_MULTIPLIER, np.uint64))
 def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> Codes:
     """Return a number for each term of each text, in no order: the term in the upper bits, the text's position below.
 
-    A single character of a script without spaces is a term, too, so that it is found alone. In a query (`asked`), it is
-    one only if it has no such neighbour. With `whole`, the pieces of words are left out.
+    A single character of an unspaced script is a term, too, so that it is found alone. In a query (`asked`), it is a
+    term only if it has no such neighbour. With `whole`, the four-character pieces and compounds of words are left out.
     """
     normalized_texts = [normalize_text(text[:MAX_TEXT_CHARACTERS]) for text in texts]
     joined = "\0".join(["", *normalized_texts, ""])
@@ -65,7 +65,7 @@ def terms(texts: Sequence[str], *, asked: bool = False, whole: bool = False) -> 
 
 
 def hash_text(text: str) -> int:
-    """Return a number that tells texts apart. Unlike `hash`, it is the same in every process."""
+    """Return a 64-bit hash of a text. Unlike `hash`, it is the same in every process."""
     return int.from_bytes(blake2b(text.encode(errors="surrogatepass"), digest_size=8).digest(), signed=True)
 
 
@@ -93,7 +93,7 @@ def _classify_characters() -> NDArray[np.uint8]:
 
 
 def _hash_words(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
-    """Return each word, and where it begins."""
+    """Return the hash of each word, and where the word begins."""
     begins = np.flatnonzero(mask[1:] & ~mask[:-1]) + 1
     if not len(begins):
         return np.zeros(0, np.uint64), begins
@@ -104,7 +104,7 @@ def _hash_words(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes, NDAr
 
 
 def _hash_four_grams(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes, NDArray[Any]]:
-    """Return every four consecutive characters whose inner two belong to a word."""
+    """Return the hash and position of every four consecutive characters whose inner two belong to a word."""
     positions = np.flatnonzero(mask[1:-2] & mask[2:-1])
     word_characters = np.where(mask, characters, 0)
     return sum(
@@ -113,7 +113,7 @@ def _hash_four_grams(characters: Codes, mask: NDArray[np.bool_]) -> tuple[Codes,
 
 
 def _hash_compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[Codes, NDArray[Any]]]:
-    """Return the words that have symbols attached: each as a whole, and every four characters that include a symbol."""
+    """Hash the words that have symbols attached: each as a whole, and every four characters that include a symbol."""
     positions = np.flatnonzero(kinds >= _BEFORE)
     if not len(positions):
         return []
@@ -137,7 +137,7 @@ def _hash_compounds(characters: Codes, kinds: NDArray[np.uint8]) -> list[tuple[C
 def _hash_pairs(
     characters: Codes, mask: NDArray[np.bool_], *, is_query: bool
 ) -> tuple[tuple[Codes, NDArray[Any]], tuple[Codes, NDArray[Any]]]:
-    """Return every two consecutive characters, and every single one."""
+    """Return the hashes and positions of every pair of consecutive characters, and of the single characters."""
     pair_positions = np.flatnonzero(mask[:-1] & mask[1:])
     single_positions = np.flatnonzero(mask)
     if is_query:
