@@ -1,12 +1,12 @@
-"""Make the blocks of words that the views in Redis lack, beside a projector, so that searches only read.
+"""Build the missing word index blocks in Redis in the background, so that searches only have to read them.
 
-1. The work is in Redis: a queue for each partition, which changes together with the rows (`block_scripts.py`). So a
-   keeper that dies loses at most the block that it was making.
-2. A process makes one block at a time. Partitions take turns, and so do the owners in a partition.
-3. The projection comes first. A partition with a backlog of facts gets no blocks, a block is followed by a pause that
-   is as long as its making, and no error here reaches the projector.
-4. Redis is asked only after a projector has called `request`.
-5. A store that is nearly full gets no blocks. Searches make the missing ones for themselves meanwhile.
+1. Each partition has a work queue in Redis, which is updated together with the rows (`block_scripts.py`). So a keeper
+   that dies loses at most the block that it was building.
+2. A process builds one block at a time, round-robin over the partitions and over the owners in a partition.
+3. The projection has priority. A partition with a backlog of facts gets no blocks, the keeper sleeps after each block
+   for as long as the block took, and no error here reaches the projector.
+4. Redis is polled only after a projector has called `request`.
+5. A store that is nearly full gets no blocks. Meanwhile, searches build the missing blocks in memory.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ from mnemolog.projections.words.blocks import BlockShelf
 
 _log = logging.getLogger(__name__)
 _GATHER_SECONDS = 1.0
-"""How long requests are gathered, so that a busy partition's queue is not read after every batch."""
+"""How long to debounce requests, so that a busy partition's queue is not read after every batch."""
 _RETRY_SECONDS = 5.0
 _ROOM_BYTES = 8 << 20
 """Enough for a block of long texts whose words all differ."""
 
 
 class BlockKeeper:
-    """Works off the queues of the partitions that one process projects."""
+    """Processes the block queues of the partitions that this process projects."""
 
     def __init__(self, store: RedisStore, measure_room: Callable[[], Awaitable[float]] | None = None) -> None:
         """`measure_room` returns how many bytes the store can still take."""
         self._store = store
         self._measure_room = measure_room
         self._requests: dict[int, float] = {}
-        """For each partition whose queue may have work, when it is to be read (`time.monotonic`)."""
+        """When to read each partition's queue next (`time.monotonic`), for the queues that may have work."""
         self._suspended: set[int] = set()
         self._requested = asyncio.Event()
 
     def request(self, partition: int) -> None:
-        """Have a partition's queue worked off, because its views have changed."""
+        """Schedule a partition's queue for processing, and resume it if suspended. Call this after its views change."""
         self._suspended.discard(partition)
         self._requests.setdefault(partition, time.monotonic() + _GATHER_SECONDS)
         self._requested.set()
@@ -72,8 +72,11 @@ class BlockKeeper:
                 await self._take_turn(partition)
 
     async def _take_turn(self, partition: int) -> None:
-        """Make one block for the first index in a partition's queue, and plan the next turn unless it is empty."""
-        del self._requests[partition]  # A request that comes from now on may concern what this turn does not see.
+        """Build one block for the first index in a partition's queue.
+
+        Unless the queue is empty, schedule another turn.
+        """
+        del self._requests[partition]  # A request that arrives during this turn may bring work that the turn misses.
         if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:
             self._requests[partition] = time.monotonic() + _RETRY_SECONDS
             return

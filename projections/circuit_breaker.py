@@ -1,8 +1,8 @@
-"""Keep a hanging server from costing more than one timeout.
+"""A circuit breaker and a shared timeout, so that a hanging server costs at most one timeout.
 
-1. After a timeout, a `CircuitBreaker` refuses calls to that server at once. A probe in the background closes it again,
-   so no caller waits to find out whether the server is back.
-2. A `WaitBudget` is one time limit for all calls of a search, because a slow server may answer each just in time.
+1. After a timeout, a `CircuitBreaker` opens and rejects calls to that server at once. A background probe closes the
+   breaker again, so no caller waits to find out whether the server is back.
+2. A `WaitBudget` is one timeout for all calls of a search, because a slow server may answer each call just in time.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from time import monotonic
 from mnemolog.domain.values.errors import Unavailable
 
 _PROBE_SECONDS = 2.0
-"""Seconds after which a probe starts again, on a new connection: the address may lead to another server by now."""
+"""The timeout of a probe. The retry uses a new connection, since the address may lead to another server by now."""
 
 
 class CircuitBreaker:
-    """Guards the calls to one server. Errors that come quickly cost no time, and do not open it."""
+    """Fails calls to one server fast after a timeout. Quick errors cost no time, so they do not open the breaker."""
 
     def __init__(self, probe: Callable[[], Awaitable[object]], timeout: float) -> None:
-        """`probe` makes a cheap call, which passes while the breaker is open. `timeout` is that of usual calls."""
+        """`probe` makes a cheap call, which bypasses the open breaker. `timeout` is the timeout of ordinary calls."""
         self._probe = probe
         self._probe_seconds = min(_PROBE_SECONDS, timeout / 2)
         self._probing: asyncio.Task[None] | None = None
@@ -35,7 +35,7 @@ class CircuitBreaker:
             raise Unavailable(self._reason)
 
     def open(self, reason: str) -> None:
-        """Refuse calls with this reason, until the server answers the probe in any way."""
+        """Open the breaker: reject calls with this reason until the server answers the probe, even with an error."""
         if self._probing is None or self._probing.done():
             self._reason = reason
             self._probing = asyncio.create_task(self._probe_until_answered(), name="mnemolog-circuit-breaker")
@@ -46,7 +46,7 @@ class CircuitBreaker:
             await asyncio.wait([self._probing])
 
     async def _probe_until_answered(self) -> None:
-        _budget.set(None)  # The task has inherited that of the search which timed out.
+        _budget.set(None)  # The task has inherited the budget of the search that timed out.
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._probe_seconds):
@@ -65,7 +65,7 @@ class WaitBudget:
 
     @contextmanager
     def spend(self, limit: float) -> Iterator[float]:
-        """Count the body as waiting; provide how many of `limit` seconds are left at its start."""
+        """Count the time in the body as waiting. Yield how many of `limit` seconds are left at its start."""
         self._count(1)
         try:
             yield limit - self._waited

@@ -1,7 +1,7 @@
-"""List conversations, the one with the newest message first.
+"""List conversations, most recently active first.
 
-A conversation's row is ranked by the time of its newest message. An erasure does not say which message is the newest
-then, so it ranks the row `UNDATED`, above all others, until the next message. Such rows are looked at for every page.
+A conversation's row is ranked by the timestamp of its newest message. An erasure does not say which remaining message
+is the newest, so it ranks the row `UNDATED`, above all others, until the next message. Every page checks these rows.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@
    another tenant's import delays nobody.
 2. Hits are read from the view, so that a lagging index shows neither erased nor old content. If a memory is gone, has
    another text now or no longer meets the condition, a later hit takes its place.
-3. If the index is behind, unavailable, or lost during the search, a strict search fails. Any other uses the words, and
-   says how many memories that affects.
+3. If the index is behind, unavailable, or lost during the search, a strict search fails. Any other search falls back to
+   words, and reports how many memories are affected.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class HybridSearch:
             match_words=partial(self._words.search, partition, scope, question.text, question.where),
             read_hits=partial(self._read_hits, partition, scope, question),
         )
-        # Together, as a model works on threads of its own.
+        # Run both concurrently, since the model has its own threads.
         (encoding, unindexed_count), _ = await asyncio.gather(
             self._wait_for_index(partition, scope, offset, question, query), ranking.prepare()
         )
@@ -87,7 +87,7 @@ class HybridSearch:
         except Unavailable:
             if question.strict or encoding is None:
                 raise
-            # The index has failed during the search, so words must do.
+            # The index failed during the search, so fall back to word search.
             return SearchAnswer(
                 await ranking.rank(None), await self._store.count(partition, keys.index("changed", *scope))
             )
@@ -97,7 +97,10 @@ class HybridSearch:
     async def find_past(
         self, partition: int, scope: Scope, question: SearchQuestion, query: LazyEncoding, past: PastMoment
     ) -> SearchAnswer:
-        """Search the past. If the index cannot help, all memories are read from the log and embedded."""
+        """Search the memories as they were in the past.
+
+        If the index cannot help, all are read from the log and embedded.
+        """
         last_page = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
         if not last_page:
             return SearchAnswer([])
@@ -119,7 +122,10 @@ class HybridSearch:
         return SearchAnswer(await search.run(encoding, unchanged))
 
     async def wait_for_index(self, partition: int, scope: Scope, query: LazyEncoding) -> IndexProgress:
-        """Wait a moment for an owner's memories to be indexed. Any query serves to look them up."""
+        """Wait briefly for an owner's memories to be indexed, and return the progress.
+
+        Any query serves for the lookup.
+        """
         index = keys.index("changed", *scope)
         last_page = await self._store.page(partition, index, limit=1, newest_first=True)
         if not last_page:
@@ -155,7 +161,10 @@ class HybridSearch:
     async def _read_hits(
         self, partition: int, scope: Scope, question: SearchQuestion, candidates: Sequence[Candidate]
     ) -> list[RankedMemory]:
-        """Return the candidates that are still current with the text that was found, and that meet the condition."""
+        """Read the candidates' rows.
+
+        Keep the memories that are current, still have the matched text, and pass the filters.
+        """
         erased_below = await erased_owners(self._store, [partition], scope.tenant)
         rows = await self._store.rows(
             partition, [keys.memory(scope.tenant, candidate.name.id) for candidate in candidates]

@@ -1,8 +1,9 @@
-"""Keep in memory what searches need of the owners who are being searched.
+"""An LRU cache of the search data of recently searched owners.
 
-1. Every few seconds the entries are checked, so that nothing of erased texts stays longer (guarantee 7). While the
-   checkpoint of a partition stands still, nothing in it is erased, so one read checks all of its entries.
-2. The total size is limited; the owner who was searched longest ago goes first. The last one stays, whatever its size.
+1. The entries are validated every few seconds, so that no data from erased texts stays longer (guarantee 7). Nothing is
+   erased in a partition while its checkpoint is unchanged, so one read validates all of its entries.
+2. The total size is limited, and the least recently searched owner is evicted first. The last entry stays, whatever its
+   size.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ from mnemolog.domain.values.errors import MnemologError
 
 _CHECK_SECONDS = 5.0
 _IDLE_CHECKS = 60
-"""Checks after which an owner is dropped if there was no search since."""
+"""The number of checks without a search after which an owner is evicted."""
 _ENTRY_BYTES = 4_096
-"""What the objects of an entry take, even without texts."""
+"""The overhead of an entry's objects, without any texts."""
 
 
 class CacheEntry(Protocol):
-    """What is kept of one owner."""
+    """The cached data of one owner."""
 
     @property
     def size(self) -> int:
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
 
     async def is_valid(self) -> bool:
-        """Return False if this may hold something that was erased."""
+        """Return False if the entry may contain erased data."""
 
 
 _T = TypeVar("_T", bound=CacheEntry)
@@ -46,11 +47,11 @@ class _Entry(Generic[_T]):
     idle: int = 0
     searches: int = 0
     is_suspect: bool = False
-    """Whether the last check met a search, which may have read its rows before an erasure."""
+    """Whether the last check overlapped a search, which may have read its rows before an erasure."""
 
 
 class OwnerCache(Generic[_T]):
-    """Belongs to one event loop. Using an owner takes the same time however many others there are."""
+    """An LRU cache by owner, for use on one event loop. Access takes constant time."""
 
     def __init__(self, store: Store, most_bytes: int) -> None:
         self._store = store
@@ -59,12 +60,12 @@ class OwnerCache(Generic[_T]):
         """By partition, a checkpoint that was read before any of its entries was last found valid."""
         self._most_bytes = most_bytes
         self.size = 0
-        """The number of bytes in memory, about."""
+        """The approximate size in memory, in bytes."""
         self._checking: asyncio.Task[None] | None = None
 
     @asynccontextmanager
     async def use(self, partition: int, scope: Scope, create: Callable[[], _T]) -> AsyncIterator[_T]:
-        """Provide what is kept of an owner. Afterwards, make room for what it has grown by."""
+        """Yield an owner's entry, creating it if missing. Afterwards, evict other entries if the cache is too large."""
         if partition not in self._checkpoints:
             self._checkpoints.setdefault(partition, await self._store.read_checkpoint(partition))
         entry = self._entries.get(scope) or self._entries.setdefault(scope, _Entry(create(), partition))
@@ -94,7 +95,7 @@ class OwnerCache(Generic[_T]):
             await asyncio.sleep(_CHECK_SECONDS)
             moved_partitions = await self._find_moved_partitions()
             for scope in list(self._entries):
-                await asyncio.sleep(0)  # a store in a file never waits, and searches must go on
+                await asyncio.sleep(0)  # Yield to searches: a file-based store never suspends.
                 if entry := self._entries.get(scope):
                     await self._check(scope, entry, has_moved=entry.partition in moved_partitions)
 
@@ -121,7 +122,7 @@ class OwnerCache(Generic[_T]):
                 is_valid = False
         if self._entries.get(scope) is not entry:
             return
-        if is_valid or not entry.idle:  # a search meanwhile has read it again
+        if is_valid or not entry.idle:  # A concurrent search has refreshed the entry.
             entry.is_suspect |= not is_valid
             self._measure(entry)
         else:

@@ -1,9 +1,10 @@
-"""List and count memories or messages: choose the narrowest indexes, merge them, and leave out what is being erased.
+"""List and count memories or messages: choose the narrowest indexes, merge them, and skip rows being erased.
 
 1. With agent and invoker there is one index, in one partition. For a key or a conversation's name, the names of the
    indexes tell which owners have it. Other conditions are checked row by row.
-2. Times never fall within a slot, so what an erasure hides comes first in its owner's indexes, and is skipped unread.
-   In the index of a tenant or an agent it is left out until the page is full; a folder does that unread, too.
+2. Timestamps never decrease within a slot, so the rows that an erasure hides come first in their owner's indexes, and
+   are skipped unread. In the index of a tenant or an agent, hidden rows are filtered out until the page is full; a
+   folder's store skips those unread, too.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from mnemolog.projections.views import keys
 from mnemolog.projections.views.erasures import erased_owners
 
 _MAX_NAMED_OWNERS = 32
-"""If more owners in a partition use a key or a name, it is so common that a wider index finds it sooner."""
+"""If more owners in a partition use a key or a name, scanning a wider index is faster than merging theirs."""
 _MAX_UNWANTED_OWNERS = 8
-"""Erased owners that a store is asked to leave out; each costs a lookup for every entry."""
+"""The most erased owners that a store is asked to filter out. Each owner costs a lookup per index entry."""
 _STEP_ROWS = 500
 _ATTEMPTS = 3
 _T = TypeVar("_T")
@@ -51,7 +52,7 @@ def match_fields(**fields: str | None) -> tuple[Match, ...]:
 
 
 async def gather(reads: Iterable[Awaitable[_T]]) -> Sequence[_T]:
-    """Await reads side by side; a single one, as in every data folder, without the cost of a task."""
+    """Await reads concurrently. A single read, the usual case in a data folder, is awaited without creating a task."""
     pending = list(reads)
     return [await pending[0]] if len(pending) == 1 else await asyncio.gather(*pending)
 
@@ -102,7 +103,7 @@ async def find_slots(store: Store, partitions: int, tenant: str, invoker: str, a
 
 @dataclass(frozen=True, slots=True)
 class OwnedRows:
-    """The rows that a filter selects. `hidden` has the unfinished erasures that concern them."""
+    """The rows that a filter selects. `hidden` has the unfinished erasures of their owners."""
 
     store: Store
     partitions: int
@@ -134,7 +135,7 @@ class OwnedRows:
         return sum(await gather(map(self._count, self.sources)))
 
     async def hidden_until(self, source: Source) -> int:
-        """Return the time of the newest hidden row in an owner's index, or 0. All older ones are hidden, too."""
+        """Return the timestamp of the newest hidden row in an owner's index, or 0. All older rows are hidden, too."""
         after = None
         size = 1
         while page := await self.store.page(source.partition, source.name, limit=size, after=after, newest_first=True):
@@ -148,7 +149,7 @@ class OwnedRows:
     async def _read_visible(
         self, source: Source, limit: int | None, after: Place | None = None
     ) -> Sequence[IndexEntry]:
-        """Return at least `limit` entries that no erasure hides, or all."""
+        """Return at least `limit` entries that no erasure hides; all if there are fewer or `limit` is None."""
         if source.owner in self.hidden and not self.newest_first:
             first_visible = (await self.hidden_until(source), "")
             after = max(first_visible, after or first_visible)
@@ -192,7 +193,7 @@ class OwnedRows:
         ]
         if not hidden_sources:
             return await self.store.count(source.partition, source.name, source.matches)
-        # Subtracting is right only if the erasure took nothing between the counts.
+        # The subtraction is right only if the erasure removed no row between the counts.
         for _ in range(_ATTEMPTS if self._includes_whole_owners(source) else 0):
             hidden_counts = await self._count_rows(hidden_sources)
             total = await self.store.count(source.partition, source.name)

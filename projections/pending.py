@@ -1,4 +1,4 @@
-"""Read on in a conversation, to find out whether a later reply has accepted a pending message."""
+"""Read ahead in a conversation to find out whether a later reply has accepted a pending message."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Any
 from mnemolog.domain.transcript import find_pending, get_pending_mark
 
 _FIRST_ROWS, _PAGE_ROWS = 2, 100
-"""The reply usually follows at once. It is looked for up to a page after the last message with the same mark."""
+"""The reply usually follows at once. The search ends a page after the last message with the same mark."""
 _Row = Mapping[str, Any]
 
 
 async def read_pending(rows: Sequence[_Row], read_after: Callable[[Any, int], Awaitable[Sequence[_Row]]]) -> set[str]:
-    """Return the ids of those among consecutive messages that are still pending.
+    """Return the ids of the messages in `rows` that are still pending. The rows must be consecutive.
 
-    `read_after` returns up to so many of the messages that follow a row in its conversation.
+    `read_after(row, n)` returns up to `n` messages that follow the row in its conversation.
     """
     pending_ids = find_pending(rows)
     marks = {get_pending_mark(row) for row in rows if row["id"] in pending_ids}

@@ -1,6 +1,6 @@
-"""What the views contain about people: counts for all people of a tenant, everything about one, and a copy of it.
+"""Queries about people: counts for all people of a tenant, a summary of one person, and an export of their data.
 
-Each kind of row has an index for each person. Their names end with the person's, so people are listed and counted
+Each kind of row has an index per person. The index's name ends with the person's name, so people are listed and counted
 without reading rows.
 """
 
@@ -38,15 +38,18 @@ _OMITTED_FIELDS |= {"moved", "original", "kept", "piece", "seen_by", "partly", "
 _OMITTED_FIELDS |= {"regenerated"}
 """Fields left out of a person's copy: internal ones, and the person's own name."""
 _ORDER_OF_STORING = itemgetter("created", "ordinal")
-"""Memories that were learned together have the same time, and their order decides which replaces which."""
+"""The sort key of an export.
+
+Memories learned together share a timestamp, and their order decides which replaces which.
+"""
 _ORIGINAL_TIME_FIELDS = {"known", "said"}
-"""The times of imported memories and messages in the other system."""
+"""The timestamps that imported memories and messages had in the source system."""
 
 
 class HoldOrErasure(NamedTuple):
-    """A legal hold in a slot, or an erasure of a person that is under way.
+    """A legal hold in a slot, or an unfinished erasure of a person.
 
-    `things` are what is being erased, `actor` is who asked for it.
+    `things` lists the data being erased, and `actor` is who requested the erasure.
     """
 
     id: str
@@ -64,7 +67,7 @@ class HoldOrErasure(NamedTuple):
 
 
 class StorePeople:
-    """Answers questions about people from all partitions of a store."""
+    """Runs queries about people on all partitions of a store."""
 
     def __init__(self, store: Store, partitions: int = 1) -> None:
         """`partitions` is the store's number of partitions."""
@@ -73,7 +76,7 @@ class StorePeople:
         self._queries = StoreQueries(store, partitions)
 
     async def people(self, tenant: str, after: str, limit: int, prefix: str = "") -> Sequence[PersonListed]:
-        """Return the people with stored data whose names begin with `prefix`, by name, from after the name `after`."""
+        """Return up to `limit` people with stored data, by name, whose names start with `prefix` and follow `after`."""
         listed_people: list[PersonListed] = []
         while len(listed_people) < limit:
             erasing_users = await self._find_erasing_users(
@@ -168,7 +171,7 @@ class StorePeople:
         return row | {"events": [_export_row(event) for _, _, event in events]}
 
     async def _is_extraction_due(self, tenant: str, session: Row) -> bool:
-        """Tell whether a session is still in the index of due extractions, where its score is the time it came."""
+        """Return whether a session is still in the index of due extractions, which is scored by `extraction_due`."""
         index = keys.index("extractions", tenant)
         before = session["extraction_due"], keys.session(tenant, "")
         partition = self._find_partition(session["id"])
@@ -269,7 +272,10 @@ def _export_memory(row: MemoryRow) -> Json:
 
 
 def _export_message(row: MessageRow) -> Json:
-    """`read` tells which memories go with the message, and that no model needs to read it again."""
+    """Export a message row.
+
+    The `read` field links the message to its learned memories, so no model has to read it again.
+    """
     if "piece" not in row:
         return _export_row(row)
     flags = {name: row.get(name) for name in ("piece", "partly", "unread")}
@@ -277,9 +283,9 @@ def _export_message(row: MessageRow) -> Json:
 
 
 def _export_row(row: Any) -> Json:
-    """Return a row for people: times as text, metadata as JSON, without internal and empty fields.
+    """Export a row: timestamps as text, metadata as JSON, without internal and empty fields.
 
-    What was imported has been `created` in the other system.
+    For an imported row, `created` is the timestamp from the source system, and `imported` that of the import.
     """
     fields = {
         name: value for name, value in dict(row).items() if name not in _OMITTED_FIELDS and value not in (None, [], {})

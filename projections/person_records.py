@@ -1,4 +1,4 @@
-"""Find what an erasure or a legal hold concerns: also what is soft-deleted, but not what is being erased already."""
+"""Find the data that an erasure or a legal hold covers. Soft-deleted data is included, data being erased is not."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OWNED = ("memories", "retired", "messages")
 """The kinds of rows that belong to an agent and a person."""
 _PAGE_ROWS = 1_000
 Wanted = Callable[[int, Row], bool]
-"""Tells from its slot and its row whether a record counts."""
+"""A predicate that selects a record by its slot and row."""
 Bookmarks = dict[tuple[int, str], tuple[tuple[int, str] | None, int]]
 """For each partition and index, the place of the last row that was read, and how many rows were read."""
 
@@ -46,7 +46,7 @@ class Records:
     sessions: dict[str, str] = field(default_factory=dict)
     """The sessions in `spaces`, and those of which the person is a participant, each with its space."""
     events: list[EventRef] = field(default_factory=list)
-    """What the person said in other sessions."""
+    """The person's events in other sessions."""
     tokens: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
@@ -60,7 +60,7 @@ class Records:
         self.events += other.events
 
     def count(self) -> dict[str, int]:
-        """Count by kind. Sessions that go with their space are not counted."""
+        """Count the records by kind. Sessions that are deleted by cascade from their space are not counted."""
         return {
             "agents": len(self.owners),
             "spaces": len(self.spaces),
@@ -85,12 +85,12 @@ class Records:
 
 
 def everything(_slot: int, _row: Row) -> bool:
-    """Count every record."""
+    """Select every record."""
     return True
 
 
 def before_edge(extent: Extent) -> Wanted:
-    """Count the records whose commands lie before an erasure's edge."""
+    """Return a predicate that selects the records whose commands precede an erasure's edge."""
     return lambda slot, row: extent.covers(slot, row.get("source", 0))
 
 
@@ -104,7 +104,7 @@ class Speech(NamedTuple):
 
 
 class RecordFinder:
-    """Reads all partitions of a store."""
+    """Finds the data of a person or a tenant in all partitions of a store."""
 
     def __init__(self, store: Store, partitions: int = 1) -> None:
         self._store = store
@@ -173,7 +173,7 @@ class RecordFinder:
         return {row["id"] for index in indexes async for _, row in self._scan(index)}
 
     async def find_erasing(self, tenant: str) -> dict[str, str]:
-        """Return key and id of the rows that wait for the eraser, and not for the end of a grace period."""
+        """Return the ids, by row key, of hidden rows that wait for the eraser rather than for a grace period."""
         return {
             key: row["id"]
             for kind in ("owner", "memory", "space", "session")
@@ -182,7 +182,7 @@ class RecordFinder:
         }
 
     async def find_request(self, tenant: str, request: str) -> tuple[str, Extent] | None:
-        """Return id and extent of the erasure that was asked for with this command id."""
+        """Return the id and extent of the erasure requested with this command id, or None."""
         traces = [row async for _, row in self._scan(keys.traces(tenant, "request", request), slot_of(tenant))]
         return (own_id(traces[0]["stream"]), Extent.model_validate(traces[0]["extent"])) if traces else None
 
@@ -192,7 +192,7 @@ class RecordFinder:
         return [event for event, key in event_keys if await self.read_row(event.session, key)]
 
     async def find_similar(self, tenant: str, user: str, limit: int | None) -> tuple[Sequence[str], bool]:
-        """Return the other users whose names have this one as a part, in any case; and whether all were compared.
+        """Return the other users whose names contain `user` as a word, ignoring case, and whether all were compared.
 
         At most `limit` names are compared.
         """
@@ -250,14 +250,14 @@ class RecordFinder:
         return row
 
     async def find_space(self, tenant: str, kind: str, identifier: str) -> str | None:
-        """Return the space of a session, or a space itself; None if it or that space is being erased, or is gone."""
+        """Return the space id of a session or space; None if the entity or its space is being erased or is gone."""
         trace = await self._read_trace(tenant, kind, identifier)
         return trace["space"] if trace and await self._read_trace(tenant, "space", trace["space"]) else None
 
     async def scan_new(self, index: str, bookmarks: Bookmarks, slot: int | None = None) -> AsyncIterator[Row]:
-        """Yield the rows that have entered an index since its bookmarks, and move these.
+        """Yield the rows added to an index since its bookmarks, and advance the bookmarks.
 
-        If the index has more rows than were read, some have entered before a bookmark, and all are yielded again.
+        If the index has more rows than were read, some were inserted before a bookmark, so all rows are yielded again.
         """
         for partition in self._list_partitions(slot):
             after, read_count = bookmarks.get((partition, index), (None, 0))

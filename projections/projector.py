@@ -43,7 +43,7 @@ _log = logging.getLogger(__name__)
 BATCH = 2 * WORK_LIMIT
 
 OnApplied = Callable[[Sequence[FactRecord], float], None]
-"""Called with the records of a batch and the seconds that it took, for metrics."""
+"""A metrics callback, called with the records of a batch and its duration in seconds."""
 
 _VIEWS: dict[str, Callable[[Fact], Sequence[Op]]] = {
     "space": spaces.view,
@@ -103,7 +103,7 @@ class Projector:
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """How far this projector has come."""
+        """The checkpoint up to which this projector has applied the log."""
         return self._checkpoint or Checkpoint(0, START)
 
     @property
@@ -116,7 +116,7 @@ class Projector:
         try:
             return await self._step()
         except Unavailable:
-            self._checkpoint = self._next_batch = None  # the store may come back with less than it had
+            self._checkpoint = self._next_batch = None  # The store may lose data before it is back.
             raise
 
     async def _step(self) -> int:
@@ -149,7 +149,7 @@ class Projector:
         return Checkpoint(0, START)
 
     async def _prepare_batch(self, checkpoint: Checkpoint) -> _PreparedBatch | None:
-        """Read the facts after a checkpoint and make their changes; None if there are none."""
+        """Read the facts after a checkpoint and compute their view changes. Return None if there are no facts."""
         page = await self._log.facts(self._partition, checkpoint.offset, BATCH)
         records = drop_partial_command(page, BATCH)
         return (

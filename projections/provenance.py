@@ -1,4 +1,4 @@
-"""Find memories by where they came from, and what learning and undo need to know beside that."""
+"""Provenance queries for learning and undo: where memories came from, and which messages and memories are related."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Provenance:
         self.partitions = partitions
 
     async def find_learned(self, tenant: str, message: MessageRow) -> Sequence[MemoryRow]:
-        """Return the memories of the pieces that have seen a message: those that are erased with it."""
+        """Return the memories learned from the pieces that saw a message. Erasing the message cascades to them."""
         indexes = [keys.piece(tenant, piece) for piece in list_pieces(message)]
         return [row for index in indexes for row in await self._read_memories(tenant, message["id"], index)]
 
@@ -49,7 +49,10 @@ class Provenance:
         return sorted(rows, key=lambda row: row.get("known", row["created"])) if has_late_member else rows
 
     async def find_predecessors(self, tenant: str, memory: MemoryRow) -> Sequence[MemoryRow]:
-        """Return what a memory has replaced, newest first: those that are erased with it."""
+        """Return the chain of memories that a memory has replaced, newest first.
+
+        Erasing the memory cascades to them.
+        """
         chain = [memory]
         for row in reversed(await self.find_lineage(tenant, memory)):
             if row.get("retired") in SUPERSEDED and row.get("successor") == chain[-1]["id"]:
@@ -57,7 +60,7 @@ class Provenance:
         return chain[1:]
 
     async def find_superseded(self, tenant: str, agent: str, user: str, *, limit: int) -> Sequence[MemoryRow]:
-        """Return an owner's newest memories that were replaced, and those that were removed, `limit` of each."""
+        """Return an owner's newest replaced memories and newest removed memories, up to `limit` of each."""
         partition = partition_of(slot_of(tenant, agent, user), self.partitions)
         index = keys.by_owner("retired", tenant, agent, user)
         rows = [
@@ -93,7 +96,7 @@ class Provenance:
         return cast("Sequence[MessageRow]", await self._drop_hidden(tenant, [partition], [row for _, _, row in page]))
 
     async def find_earlier(self, tenant: str, message: MessageRow) -> Sequence[MessageRow]:
-        """Return the last few messages before one, oldest first."""
+        """Return the last few messages that precede a message in its conversation, oldest first."""
         owner = message["agent"], message["invoker"]
         partition = partition_of(slot_of(tenant, *owner), self.partitions)
         index = keys.by_name("messages", tenant, "group", message["group"], *owner)
@@ -103,18 +106,18 @@ class Provenance:
         return cast("Sequence[MessageRow]", rows)
 
     async def find_before(self, tenant: str, agent: str, user: str, time: int, limit: int) -> Sequence[MessageRow]:
-        """Return an owner's last messages before a time (µs), newest first."""
+        """Return an owner's last messages before a timestamp (µs), newest first."""
         partition = partition_of(slot_of(tenant, agent, user), self.partitions)
         index = keys.by_owner("messages", tenant, agent, user)
         page = await self._store.page(partition, index, limit=limit, newest_first=True, after=(time, ""))
         return cast("Sequence[MessageRow]", await self._drop_hidden(tenant, [partition], [row for _, _, row in page]))
 
     async def read_memories(self, tenant: str, ids: Iterable[str]) -> Sequence[MemoryRow]:
-        """Return the memories among these ids."""
+        """Return the memories with these ids, skipping missing and hidden ones."""
         return cast("Sequence[MemoryRow]", await self._read_by_ids(tenant, keys.memory, ids))
 
     async def read_messages(self, tenant: str, ids: Iterable[str]) -> Sequence[MessageRow]:
-        """Return the messages among these ids."""
+        """Return the messages with these ids, skipping missing and hidden ones."""
         return cast("Sequence[MessageRow]", await self._read_by_ids(tenant, keys.message, ids))
 
     async def find_slots(self, tenant: str, user: str, agent: str | None) -> set[int]:
@@ -124,7 +127,10 @@ class Provenance:
     async def find_written_in(
         self, tenant: str, conversation: str, user: str | None, agent: str | None
     ) -> Sequence[MemoryRow]:
-        """Return the memories that were learned or written in conversations of this name; None means anybody's."""
+        """Return the memories learned or written in conversations of this name.
+
+        A `user` or `agent` of None matches any.
+        """
         if user is None:
             stem = keys.written_in(tenant, conversation)
             partitions = range(self.partitions)
@@ -151,7 +157,7 @@ class Provenance:
     async def find_waiting(
         self, partition: int, before: int, after: Place | None, tags: Container[str | None] = (None,)
     ) -> tuple[Sequence[WaitingConversation], Place | None]:
-        """Return conversations with a message that has waited since before a time (µs), and where more follow.
+        """Return the conversations with an unlearned message older than `before` (µs), and the next cursor or None.
 
         Only the messages for the endpoints with these `tags` count.
         """
@@ -165,7 +171,7 @@ class Provenance:
         return list(dict.fromkeys(waiting)), page[-1][:2] if len(due) == _PAGE_ROWS else None
 
     async def read_spent_tokens(self, tenant: str, day: int) -> int:
-        """Return the tokens that learning has cost on a day, which is counted from 1970."""
+        """Return the tokens that learning has spent on a day, given in days since 1970."""
         (row,) = await self._store.rows(partition_of(slot_of(tenant), self.partitions), [keys.budget(tenant)])
         return int(row["total"]) if row and row["day"] == day else 0
 

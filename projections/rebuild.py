@@ -1,7 +1,7 @@
 """Rebuild the projections without downtime: fill a new version beside the live one, compare, then switch.
 
-1. The new version is filled from offset 0 while the live one continues. What an earlier attempt left is deleted first,
-   unless it had begun to hand over partitions: then this one continues there.
+1. The new version is filled from offset 0 while the live one continues. The leftovers of an earlier attempt are deleted
+   first, unless that attempt had begun to hand over partitions: then the rebuild resumes there.
 2. Samples are compared: rows named by facts from the whole log, and the ends and sizes of indexes. New facts arrive all
    the time, so a difference counts only if both versions have the same checkpoint.
 3. If there are differences, the new version is not used unless a person accepts them (`accept`): they may be the very
@@ -53,7 +53,7 @@ class Versions(Protocol):
         ...
 
     async def make_live(self, version: str) -> None:
-        """Make this the version that new readers start with."""
+        """Make this version the default for new readers."""
         ...
 
     def drop(self, version: str, partitions: Iterable[int]) -> AsyncIterator[int]:
@@ -65,7 +65,7 @@ _Side = tuple[Store, Projector]
 _ReadSample = Callable[[Store], Awaitable[object]]
 
 Filling = Callable[[str], Awaitable[None]]
-"""Fills all partitions of a version in other processes, each as `fill` does."""
+"""Fills all partitions of a version in other processes, each of which runs `fill`."""
 
 
 RequireRoom = Callable[[], Awaitable[None]]
@@ -89,7 +89,7 @@ class RebuildResult:
 async def fill(
     log: Log, store: Store, partition: int, on_progress: OnProgress, require_room: RequireRoom = _assume_room
 ) -> None:
-    """Fill a partition up to the end that the log has now."""
+    """Project a partition's facts into a store, up to the current end of the log."""
     projector, end = Projector(log, store, partition), await log.end(partition)
     while projector.checkpoint.offset < end and await projector.step():
         on_progress(f"fill partition {partition}", projector.checkpoint.offset, end)
@@ -111,7 +111,7 @@ class Rebuild:
         require_room: RequireRoom = _assume_room,
         seed: int = 0,
     ) -> None:
-        """`on_progress` is called with the progress. `filling` fills the partitions elsewhere, if it is given."""
+        """`on_progress` receives progress reports. `filling`, if given, fills the partitions in other processes."""
         self._log = log
         self._versions = versions
         self._open_store = store
@@ -169,7 +169,7 @@ class Rebuild:
             self._on_progress(f"drop version {version}", deleted_count, 0)
 
     async def _fill_from_start(self, version: str, projectors: Sequence[Projector]) -> None:
-        """Fill a version anew. If the store becomes full, delete the version and raise Unavailable."""
+        """Fill a version from scratch. If the store becomes full, delete the version and raise Unavailable."""
         await self._drop(version)
         try:
             if self._filling is not None:
@@ -181,7 +181,10 @@ class Rebuild:
             raise Unavailable(message) from error
 
     async def _fill(self, projectors: Sequence[Projector], require_room: RequireRoom) -> None:
-        """Fill up to the ends that the log has now. With constant writes, a final end would never come."""
+        """Fill all partitions up to the log's current ends.
+
+        Under constant writes, the live end would never be reached.
+        """
         ends = [await self._log.end(partition) for partition in self._partitions]
         unfinished = set(self._partitions)
         while unfinished:
@@ -200,7 +203,7 @@ class Rebuild:
         if await old_store.checkpoint(partition) is None:
             return 0, []  # the live version was lost: nothing to compare with
         rows, indexes = await self._choose_samples(partition)
-        old_projector = Projector(self._log, old_store, partition)  # there may be no worker that updates it now
+        old_projector = Projector(self._log, old_store, partition)  # A worker may not be running.
         samples: list[tuple[str, _ReadSample]] = [(f"row {key}", partial(_read_row, partition, key)) for key in rows]
         samples += [(f"index {name}", partial(_read_index, partition, name)) for name in indexes]
         differences = [

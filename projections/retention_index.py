@@ -19,7 +19,7 @@ _KINDS_BY_CATEGORY = {"memories": ("memories", "retired"), "messages": ("message
 
 
 class StoreRetentionIndex:
-    """Finds what is due, in the indexes of every partition."""
+    """Finds the records that are due for deletion or extraction, in the indexes of every partition."""
 
     def __init__(self, store: Store, partitions: int = 1) -> None:
         """`partitions` is the store's number of partitions."""
@@ -40,7 +40,7 @@ class StoreRetentionIndex:
     async def records(
         self, partition: int, tenant: str, category: Category, before: int, skip: int, limit: int
     ) -> Sequence[DueRecord]:
-        """Return a tenant's records that were created before an instant, oldest first.
+        """Return a tenant's records that were created before a timestamp, oldest first.
 
         Records that an owner's erasure hides have the id "": the eraser removes them.
         """
@@ -51,7 +51,7 @@ class StoreRetentionIndex:
         return [DueRecord(row["id"] if is_visible(row, erased_below) else "", created) for created, _, row in rows]
 
     async def count_older(self, tenant: str, category: Category, before: int, invoker: str | None = None) -> int:
-        """Count a tenant's or a person's records that were created before an instant, and that no erasure hides."""
+        """Count a tenant's or a person's records that were created before a timestamp, and that no erasure hides."""
         partitions = range(self.partitions)
         erased_below = await erased_owners(self._store, partitions, tenant)
         sources = [source for partition in partitions for source in _list_sources(partition, tenant, category, invoker)]
@@ -69,22 +69,22 @@ class StoreRetentionIndex:
         return max(0, total)
 
     async def timers(self, partition: int, kind: str, until: int, skip: int, limit: int) -> Sequence[DueTimer]:
-        """Return the sessions or memories with a timer of this type that is due at an instant."""
+        """Return the sessions or memories with a timer of this kind that is due by `until`."""
         rows = await self._read_until(partition, keys.due(kind), until, skip, limit)
         return [DueTimer(tenant_of(key), own_id(key), due) for due, key, _ in rows]
 
     async def extractions(self, partition: int, skip: int, limit: int) -> Sequence[DueExtraction]:
-        """Return the sessions whose memories are to be extracted, by since when."""
+        """Return the sessions whose memories are to be extracted, longest waiting first."""
         page = await self._store.page(partition, keys.EXTRACTIONS, skip=skip, limit=limit)
         return [DueExtraction(tenant_of(key), row["space"], row["id"]) for _, key, row in page]
 
     async def list_hidden(self, partition: int, until: int, skip: int, limit: int) -> Sequence[HiddenRecord]:
-        """Return what was hidden at an instant and is not erased yet, oldest first."""
+        """Return the records that were hidden by `until` and are not erased yet, oldest first."""
         rows = await self._read_until(partition, keys.HIDDEN, until, skip, limit)
         return [_parse_hidden(row) for _, _, row in rows]
 
     async def count_hidden(self, partition: int) -> int:
-        """Count what is hidden and not erased yet."""
+        """Count a partition's records that are hidden and not erased yet."""
         return await self._store.count(partition, keys.HIDDEN)
 
     async def count_spaces(self, tenant: str) -> int:
@@ -93,7 +93,7 @@ class StoreRetentionIndex:
         return sum([await self._store.count(partition, index) for partition in range(self.partitions)])
 
     async def hidden_of(self, tenant: str) -> Sequence[HiddenRecord]:
-        """Return everything of a tenant that is hidden and not erased yet."""
+        """Return a tenant's records that are hidden and not erased yet."""
         records: list[HiddenRecord] = []
         for partition in range(self.partitions):
             for index, _ in await self._store.names(partition, keys.prefix("hidden", tenant)):
@@ -115,7 +115,7 @@ class StoreRetentionIndex:
         return row
 
     async def is_pending(self, tenant: str, kind: str, identifier: str) -> bool:
-        """Return whether a thing is hidden and not erased yet."""
+        """Return whether an entity is hidden and not erased yet."""
         partition = partition_of(slot_in(identifier), self.partitions)
         (row,) = await self._store.rows(partition, [keys.hidden_key(tenant, kind, identifier)])
         return row is not None
@@ -129,7 +129,10 @@ class StoreRetentionIndex:
     async def _count_below(
         self, partition: int, index: str, before: int, is_counted: Callable[[Row], bool] = lambda _: True
     ) -> int:
-        """Return how many rows of an index have a lower score, by binary search. Rows that count must come first."""
+        """Count an index's rows with a score below `before`, by binary search.
+
+        Rows that pass `is_counted` must come first.
+        """
         low = 0
         high = await self._store.count(partition, index)
         while low < high:

@@ -1,8 +1,8 @@
 """List and count current or retired memories.
 
-Retired memories have indexes of their own. Expired ones stay among the current until the retention worker comes, so
-each read first looks for these few, and treats them as retired. A person's pinned memories come from an index of
-their own, because every context reads them.
+Retired memories have their own indexes. Expired memories stay in the current indexes until the retention worker moves
+them, so each read looks for these few and treats them as retired. A person's pinned memories have a separate index,
+because every context reads them.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class SelectedMemories:
                 return rows
             if not (overdue := await self._find_overdue(selection)) and all(is_current(row, self.now) for row in rows):
                 return rows
-            # Expired rows may lie before `skip`, so the list is read from its start, with as many rows to spare.
+            # Expired rows may precede `skip`, so read from the start, with one extra row for each expired row.
             rows = await selection.page(0, None if end is None else end + len(overdue), after)
             return [row for row in rows if is_current(row, self.now)][skip:end]
         rows = await (self._find_overdue(selection) if self.wanted.retired else selection.page(0, end, after))
@@ -111,7 +111,7 @@ class SelectedMemories:
         return await select_owned(self.store, self.partitions, kind, self.tenant, self.wanted)
 
     async def _find_overdue(self, selection: OwnedRows) -> Sequence[Row]:
-        """Return those of the listed rows that have expired."""
+        """Return the selected rows that have expired but are not retired yet."""
         hidden = selection.hidden
         overdue_by_partition = await gather(map(self._read_overdue, {source.partition for source in selection.sources}))
         matches = self._list_matches()

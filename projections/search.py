@@ -37,7 +37,7 @@ from mnemolog.projections.words.owners import WordSearch
 
 _ALL_TIMES = Period(-(1 << 62), 1 << 62)
 _EMBEDDED_QUERY_CHARACTERS = 1_000
-"""Characters of a query for messages that are embedded. Such a query is often a whole message."""
+"""The most characters of a message query that are embedded. Such a query is often a whole message."""
 
 
 class ScopedSearch:
@@ -87,7 +87,7 @@ class ScopedSearch:
             return await self._memories.find(self._find_partition(scope), scope, question, self._encode(question.text))
 
     async def find_past(self, scope: Scope, question: SearchQuestion, past: PastMoment) -> SearchAnswer:
-        """Return what `find` would have at a moment, without the memories that were erased since."""
+        """Return the result that `find` would have given in the past, without the memories that were erased since."""
         with share_wait_budget():
             return await self._memories.find_past(
                 self._find_partition(scope), scope, question, self._encode(question.text), past
@@ -121,9 +121,10 @@ class ScopedSearch:
         return await asyncio.gather(memories, messages)
 
     async def advance_index(self, scope: Scope) -> IndexProgress:
-        """Have an owner's texts embedded, and wait a few seconds for that.
+        """Start embedding an owner's texts, wait a few seconds, and return the progress.
 
-        Raises Unavailable if the model or the index does. No message is embedded for a model that the index refuses.
+        Raises Unavailable if the model or the index is unavailable. No message is embedded with a model that the index
+        rejects.
         """
         partition = self._find_partition(scope)
         messages = await self._messages.advance_index(partition, scope, partial(self._require_index, partition))
@@ -133,11 +134,11 @@ class ScopedSearch:
         return IndexProgress(messages.total + memories.total, messages.waiting + memories.waiting)
 
     async def wind_down(self) -> None:
-        """Embed waiting messages for a moment longer. Call this before a process ends that may have been short."""
+        """Keep embedding the waiting messages briefly. Call this before a short-lived process exits."""
         await self._indexing.wind_down(self._wait)
 
     def measure_cache(self) -> int:
-        """Return about how many bytes hold the indexes of the owners who were searched lately."""
+        """Return the approximate size in bytes of the cached indexes of recently searched owners."""
         return self._words.size + self._messages.size
 
     def count_backlog(self) -> int:
