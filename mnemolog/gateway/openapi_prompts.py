@@ -49,7 +49,7 @@ _DIALOGUE: Schema = {
         ]
     },
 }
-_ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
+ANSWER: Schema = {"description": "a text, a list of parts or streamed pieces, or a model's whole message or response"}
 """The schema names no type, because TypeScript does not accept an SDK's interface as an object with arbitrary keys."""
 _HELD_FIELDS: Schema = {
     "role": {**_TEXT, "description": "user, assistant, system or tool; `developer` and `model` are understood, too"},
@@ -63,7 +63,7 @@ def adapt_request(schema: Schema) -> Schema:
     """Adapt a request's schema to accept a model's reply or a history with the types of a model SDK."""
     fields = dict(schema.get("properties", {}))
     if "answer" in fields:
-        return schema | {"properties": fields | {"answer": _ANSWER}}
+        return schema | {"properties": fields | {"answer": ANSWER}}
     if schema.get("title") == "HeldMessages":
         held = {key: value for key, value in fields["messages"]["items"].items() if key != "additionalProperties"}
         held |= {"properties": held["properties"] | _HELD_FIELDS, "required": ["role"]}

@@ -9,6 +9,7 @@ from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
+from mnemolog.service.learning.learner import Task
 from mnemolog.service.learning.piece import is_unread
 from mnemolog.settings.settings import Settings
 from tests.support import models
@@ -36,7 +37,7 @@ def test_learning_waits_until_the_earlier_views_are_dropped(request, tmp_path):
         assert await worker.learn_due([0]) == 0
         talk = Conversation(agent="assistant", invoker="ann", group="monday")
         with pytest.raises(ServiceError, match="projections drop-old") as refusal:
-            await worker._learner.learn_piece(Context(Principal("acme", "client/x")), talk, is_unread, None)
+            await worker._learner.learn_piece(Context(Principal("acme", "client/x")), talk, is_unread, None, Task())
         assert (refusal.value.reason, refusal.value.retry_after) == (Failure.AWAY, 60)
         assert await story.core.store.read_checkpoint(0) == before
         assert not story.model.asked
