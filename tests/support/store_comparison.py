@@ -22,7 +22,8 @@ async def same_store(corner: Corner, redis: RedisStore, memory: MemoryStore, par
         for index in indexes:
             assert await redis.page(p, index) == list(await memory.page(p, index))
             assert await redis.count(p, index) == await memory.count(p, index)
-        keys += 2 * (await memory.checkpoint(p) is not None)  # the checkpoint and its command; none without a fact
+        if (checkpoint := await memory.checkpoint(p)) is not None:
+            keys += 1 + bool(checkpoint.command)  # Control records alone complete no command.
         keys += len(rows) + len(indexes)
         for name in memory._lists.get(p, {}):
             assert list(await redis.offsets(p, name, limit=10_000)) == list(await memory.offsets(p, name, limit=10_000))
