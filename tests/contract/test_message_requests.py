@@ -57,9 +57,7 @@ class Site:
         monkeypatch.setattr(qdrant, "create_qdrant_client", lambda *_: client)
         # The guard is middleware of HTTP, which Qdrant's local mode does not use.
         open_vectors = qdrant.open_vectors
-        monkeypatch.setattr(
-            qdrant, "open_vectors", lambda settings, embedder, guard=None: open_vectors(settings, embedder)
-        )
+        monkeypatch.setattr(qdrant, "open_vectors", lambda settings, embedder, **_: open_vectors(settings, embedder))
         monkeypatch.setattr(qdrant, "store", lambda _: self.views)
         monkeypatch.setattr(client, "close", partial(asyncio.sleep, 0))
 

@@ -20,6 +20,16 @@ from mnemolog.client.importer import import_items, read_exports
 
 SECRET = "oak"
 """A word in all that Bob has stored."""
+
+
+def add_result(view, of):
+    chat = view.conversation("chat")
+    if of.user == view.user:  # For another person, `add_results` itself must refuse.
+        call = {"id": "dig", "type": "function", "function": {"name": "dig", "arguments": "{}"}}
+        chat.finish_turn(of.turn, {"role": "assistant", "tool_calls": [call]})
+    return chat.add_results(of.turn, {"dig": "Nothing."})
+
+
 BY_ID = {
     "get": lambda view, of: view.get(of.entry.id),
     "update": lambda view, of: view.update(of.entry.id, text="Changed."),
@@ -36,6 +46,7 @@ BY_ID = {
     "send": lambda view, of: view.send(requests.delete_message(of.answer.id)),
     "Conversation.delete_message": lambda view, of: view.conversation("chat").delete_message(of.answer.id),
     "Conversation.finish_turn": lambda view, of: view.conversation("chat").finish_turn(of.turn, "Here."),
+    "Conversation.add_results": add_result,
     "Conversation.regenerate": lambda view, of: view.conversation("chat").regenerate(of.answer.id).finish("Here."),
 }
 """Another person's id is missing."""
@@ -64,6 +75,9 @@ BY_USER = {
     ),
     "Conversation.context": lambda view, user: view.conversation("chat", user=user).context("The treasure?"),
     "Conversation.messages": lambda view, user: view.conversation("chat", user=user).messages(last=5),
+    "Conversation.sync": lambda view, user: view.conversation("chat", user=user).sync(
+        [{"role": "user", "text": "Hello."}]
+    ),
     "Conversation.rename": lambda view, user: view.conversation("chat", user=user).rename("Trees"),
     "Conversation.delete": lambda view, user: view.conversation("chat", user=user).delete(),
 }
