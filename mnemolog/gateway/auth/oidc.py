@@ -134,10 +134,9 @@ async def verify_token(
     key = await issuer.keys.key(identifier)
     if key is None:
         return Invalid(f"the issuer does not show its key {_shorten_for_log(identifier)}, or not any more")
-    if header.get("alg") not in key.algorithms:
+    if not isinstance(algorithm := header.get("alg"), str) or algorithm not in key.algorithms:
         return Invalid(
-            f"it is signed with {_shorten_for_log(header.get('alg'))},"
-            f" and its key is for {', '.join(sorted(key.algorithms))}"
+            f"it is signed with {_shorten_for_log(algorithm)}, and its key is for {', '.join(sorted(key.algorithms))}"
         )
     # PyJWT would go by the system's clock; `_explain_untimely` checks `exp` and `nbf` by the gateway's.
     options: Any = {"require": _REQUIRED, "verify_exp": False, "verify_iat": False, "verify_nbf": False}

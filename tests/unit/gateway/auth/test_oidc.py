@@ -72,10 +72,10 @@ def public(oidc: Issuer) -> bytes:
     return key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
-def confused(oidc: Issuer) -> str:
+def confused(oidc: Issuer, algorithm: object = "HS256") -> str:
     """Return a token signed by HMAC with the public key as its secret."""
     body = oidc.token().split(".")[1]
-    head = base64.urlsafe_b64encode(json.dumps({"alg": "HS256", "typ": "JWT", "kid": "first"}).encode()).rstrip(b"=")
+    head = base64.urlsafe_b64encode(json.dumps({"alg": algorithm, "typ": "JWT", "kid": "first"}).encode()).rstrip(b"=")
     signed = head + b"." + body.encode()
     mac = hmac.new(public(oidc), signed, hashlib.sha256).digest()
     return (signed + b"." + base64.urlsafe_b64encode(mac).rstrip(b"=")).decode()
@@ -93,6 +93,7 @@ BAD: dict[str, Callable[[Issuer], str]] = {
     "of a key that nobody knows": lambda o: o.token(kid="made-up"),
     "unsigned": lambda o: o.token(by="", algorithm="none"),
     "signed with the public key as a secret": confused,
+    "with a list of algorithms": lambda o: confused(o, ["RS256"]),
     "with another algorithm": lambda o: o.token(by=ec.generate_private_key(ec.SECP256R1()), algorithm="ES256"),
     "without a tenant": lambda o: o.token(tenant=None),
     "with a tenant that is no name": lambda o: o.token(tenant=["acme"]),
