@@ -53,7 +53,7 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
     prompt, undo, _ = read_programs("../README.md", "text")
     fact = "Ann prefers dark mode."
     printed = capsys.readouterr().out
-    assert matches(f"{prompt}{undo}{fact}\n", printed), printed
+    assert matches(f"{prompt}True\n{undo}{fact}\n", printed), printed
     assert "My daughter is called Mia." in subprocess.check_output(find_command("search"), text=True)
     with start_command("console") as console:
         link = next(line for line in console if line.startswith("http")).strip()
