@@ -186,7 +186,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--events", type=int, default=200_000, help="the events of the long stream")
     with tempfile.TemporaryDirectory() as folder:
         rows = asyncio.run(_measure(parser.parse_args(arguments), Path(folder)))
-    sys.stdout.write(format_table(["The chat route", ""], rows))
+    sys.stdout.write(format_table(["The chat route", "Measured"], rows))
 
 
 if __name__ == "__main__":

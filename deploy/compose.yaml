@@ -216,6 +216,8 @@ services:
       <<: *settings
       MNEMOLOG_TOKEN_KEY_FILE: /signing/token-key
       MNEMOLOG_EXTRACT_KEY:
+      MNEMOLOG_CHAT_URL:
+      MNEMOLOG_CHAT_KEY:
     volumes: ["secrets:/secrets:ro", "signing:/signing:ro"]
     ports: ["127.0.0.1:8080:8080"]
     healthcheck:
