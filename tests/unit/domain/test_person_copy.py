@@ -16,7 +16,7 @@ def make_copy(text):
     return {
         "user": text,
         "memories": [row],
-        "messages": [row | {"group": "chat", "role": "USER"}],
+        "messages": [row | {"id": "m1", "group": "chat", "role": "USER"}],
         "spaces": [created | {"description": text}],
         "sessions": [{"description": text, "events": [created | body | {"emitter": {"id": text}, "earlier": [body]}]}],
         "searches": [{"first": "2026-01-01", "texts": [text]}],
