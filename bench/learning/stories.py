@@ -140,7 +140,7 @@ def _load_checking(folder: Path) -> dict[str, list[Piece]]:
             Piece(
                 read_realtalk(folder, "Chat_7_Nebraas_Vanessa", slice(4, 17), "Nebraas"),
                 ("bakery", "school"),
-                false=("animal science|brunch",),
+                false=("animal science|brunch",),  # codespell:ignore brunch
             )
         ],
         # More than 6,000 bytes, so that the first piece has the full size.
