@@ -1,6 +1,6 @@
 """Stand-ins for Claude Code and Codex, which call the hooks in this process.
 
-Their transcripts have the form of the real ones, which `tests/system/test_coding_agents.py` produces.
+Their transcripts have the form of the real ones, which `tests/system/hooks/test_coding_agents.py` produces.
 """
 
 import json

@@ -11,10 +11,10 @@ pytestmark = pytest.mark.unit
 SUITE = {
     "unit/test_quick.py": "def test_quick(): pass",
     "system/test_late.py": "def test_late(): pass",
-    "system/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
-    "system/test_kill.py": "def test_guarantee_9_a(): pass",
-    "system/test_killing.py": "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass",
-    "system/test_kafka_log.py": "def test_guarantee_7_what_was_erased_leaves_the_files(): pass",
+    "system/hooks/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
+    "system/folder/test_kill.py": "def test_guarantee_9_a(): pass",
+    "system/kafka/test_killing.py": "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass",
+    "system/kafka/test_kafka_log.py": "def test_guarantee_7_what_was_erased_leaves_the_files(): pass",
     "sdk/test_sap_guide.py": "@pytest.mark.parametrize('x', ['kafka'])\ndef test_sdk(x): pytest.skip('no Java')",
 }
 

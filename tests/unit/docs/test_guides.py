@@ -24,17 +24,17 @@ BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTA
 LINE_CHARACTERS = 88
 RUN_ELSEWHERE = {
     "audit.md": "unit/docs/test_audit.py",
-    "chat.md": "system/test_chat_page.py",
+    "chat.md": "system/chat/test_chat_page.py",
     "client.md": "unit/docs/test_client.py",
-    "coding-agents.md": "system/test_hooks.py",
-    "consuming.md": "system/test_kafka_pages.py",
-    "hooks-setup.md": "system/test_hooks_setup.py",
-    "http.md": "system/test_http_page.py",
+    "coding-agents.md": "system/hooks/test_hooks.py",
+    "consuming.md": "system/docs/test_kafka_pages.py",
+    "hooks-setup.md": "system/hooks/test_hooks_setup.py",
+    "http.md": "system/docs/test_http_page.py",
     "integrations.md": "unit/docs/test_integrations.py",
-    "kafka-backup.md": "system/test_kafka_pages.py",
-    "kafka.md": "system/test_kafka_pages.py",
+    "kafka-backup.md": "system/docs/test_kafka_pages.py",
+    "kafka.md": "system/docs/test_kafka_pages.py",
     "learning.md": "unit/service/learning/test_learning_rules.py",
-    "publishing.md": "system/test_kafka_pages.py",
+    "publishing.md": "system/docs/test_kafka_pages.py",
     "server.md": "unit/docs/test_server.py",
     "testing.md": "unit/docs/test_first_guides.py",
     "tutorial.md": "unit/docs/test_tutorial.py",
@@ -44,8 +44,8 @@ RUN_ELSEWHERE = {
 NOT_RUN = re.compile(
     r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
     r"|mnemolog models get"  # test_readme.py
-    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair)"  # system/test_guides_in_a_shell.py
-    r"|--runtime kafka"  # system/test_kafka_pages.py
+    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair)"  # system/docs/test_guides_in_a_shell.py
+    r"|--runtime kafka"  # system/docs/test_kafka_pages.py
     r"|\"http://127.0.0.1:8080|^memory = AsyncMemory",  # sdk/test_page.py, test_client.py
     re.MULTILINE,
 )

@@ -1,6 +1,7 @@
 """A session that was soft-deleted comes back under no race: replayed, restored, rebuilt, late or repeated.
 
-Its events go by their session: the face reads that first, and `tests/system/test_soft_deleted.py` tries every route.
+Its events go by their session: the face reads that first, and `tests/system/erasure/test_soft_deleted.py` tries every
+route.
 """
 
 from __future__ import annotations

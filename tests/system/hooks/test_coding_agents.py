@@ -37,7 +37,7 @@ def sandbox(tmp_path):
 
 def run_agent(sandbox, kind, *arguments, answer="Understood.", prints_answer=True, **variables):
     """Have one turn with an agent, and return the requests that its model has received."""
-    script = Path(__file__).parents[1] / "support" / "system" / "scripted_agents.py"
+    script = Path(__file__).parents[2] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], answer, *arguments, **variables)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)

@@ -150,7 +150,7 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
     pytest.importorskip("openai")
     pytest.importorskip("fastapi")
     Path("app.py").write_text(*read_programs("web-application.md"))
-    page = (Path(__file__).parents[2] / "docs" / "web-application.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs" / "web-application.md").read_text("utf-8")
     port = str(free_port())
     with models.serving() as model:
         model.says = lambda request: request.reply(b'data: {"choices": [{"delta": {"content": "Noted."}}]}\n\n')

@@ -15,7 +15,7 @@ from tests.support import models
 from tests.support.examples import fill_in, read_programs
 
 pytestmark = pytest.mark.system
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 *CURL, TYPESCRIPT = read_programs("http.md", "sh")
 
 

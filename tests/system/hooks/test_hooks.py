@@ -236,7 +236,7 @@ def test_a_server_takes_over_and_can_be_named(sandbox):
         until mnemolog search x --to http://127.0.0.1:8798 >/dev/null 2>&1; do kill -0 $!; sleep 0.5; done
         echo '{json.dumps(prompt("second", QUESTION))}' | mnemolog hook --timeout {PATIENCE} --to http://127.0.0.1:8798
     """
-    done = sandbox.run("sh", "-c", script, PYTHONPATH=str(Path(__file__).parents[1] / "support" / "system"))
+    done = sandbox.run("sh", "-c", script, PYTHONPATH=str(Path(__file__).parents[2] / "support" / "system"))
     assert RULE in read_context(json.loads(done.stdout or "{}")), done.stderr
     until(lambda: not sandbox.list_processes())
 

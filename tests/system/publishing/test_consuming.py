@@ -21,7 +21,7 @@ from tests.support.system.gateways import Workers, gateway, surround
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
-AGENT = Path(__file__).parents[2] / "examples" / "faust_projection.py"
+AGENT = Path(__file__).parents[3] / "examples" / "faust_projection.py"
 
 
 def read_copy(file):

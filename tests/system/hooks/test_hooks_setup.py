@@ -15,7 +15,7 @@ from tests.support.examples import read_programs
 from tests.support.sandbox import PATIENCE, Sandbox, answer, prompt, read_context
 from tests.support.waiting import until
 
-SUPPORT = Path(__file__).parents[1] / "support" / "system"
+SUPPORT = Path(__file__).parents[2] / "support" / "system"
 _ENDPOINTS = """
 from http.server import BaseHTTPRequestHandler, HTTPServer
 import json

@@ -23,7 +23,7 @@ from tests.support.model_clients.scripted_calls import CALLS, RESULT, WORDS
 from tests.support.sdk.servers import Embedded
 from tests.support.waiting import until
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PROGRAMS = ROOT / "tests/support/model_clients"
 PYTHON = os.environ.get("TEST_MODEL_CLIENTS")
 LLAMA_SERVER = os.environ.get("TEST_LLAMA_SERVER")

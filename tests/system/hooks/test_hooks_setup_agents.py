@@ -35,7 +35,7 @@ def sandbox(tmp_path):
 
 def talk(sandbox, kind, *arguments, **options):
     """Have one turn with an agent, and return the last request that its model has received."""
-    script = Path(__file__).parents[1] / "support" / "system" / "scripted_agents.py"
+    script = Path(__file__).parents[2] / "support" / "system" / "scripted_agents.py"
     done = sandbox.run(sys.executable, script, kind, PROGRAMS[kind], "Understood.", *arguments, **options)
     assert done.returncode == 0, done.stderr
     result = json.loads(done.stdout)
