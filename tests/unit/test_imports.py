@@ -328,7 +328,7 @@ def test_each_feature_of_the_service_imports_only_features_before_it() -> None:
 
 
 def test_the_manual_names_the_rooms_and_features_in_their_order() -> None:
-    page = (ROOT / "docs" / "flow.md").read_text("utf-8").partition("## The rooms")[2].partition("\n## ")[0]
+    page = (ROOT / "docs" / "flow.md").read_text("utf-8").partition("## The packages")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `(?:mnemolog/)?([\w/]+?)(?:/|\.py)`", page, re.MULTILINE)
     assert [row.replace("/", ".") for row in rows] == [*MAY_IMPORT, *FEATURES]
 
