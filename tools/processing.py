@@ -36,12 +36,12 @@ _CONCLUSION = """
 ## Usage log
 
 - **Data:** who has read whose data, when and how often. If the operator chooses so, also what was searched for.
-- **Kept:** as long as the tenant's retention policy says, by default for ever, or until the person is erased.
+- **Kept:** as long as the tenant's retention policy says, by default forever, or until the person is erased.
 - **Read by:** auditors.
 
 ## What stays after an erasure
 
-A record of each erasure is kept for ever, as proof. That record has times, identifiers that mnemolog has made, and
+A record of each erasure is kept forever, as proof. That record has timestamps, generated identifiers, and
 salted hashes of what was removed. It has no name and no text. [Erasing data](erasure.md#when-the-bytes-are-gone) says
 how long the erased bytes stay in the files, and what no erasure reaches.
 
@@ -103,7 +103,7 @@ class _Category(NamedTuple):
     """Whether only DataRobot's SDK stores it. Then it is described on that SDK's page."""
 
 
-_BY_POLICY = "as long as the tenant's retention policy says, by default for ever, or until it is erased"
+_BY_POLICY = "as long as the tenant's retention policy says, by default forever, or until it is erased"
 _CATEGORIES = (
     _Category("Memories", ("memory.",), ("Memories",), _BY_POLICY, "Earlier versions are kept, too."),
     _Category(
@@ -123,7 +123,7 @@ _CATEGORIES = (
         "Credentials",
         ("access.",),
         (),
-        "for ever, also after they were revoked",
+        "forever, also after they were revoked",
         "The name and the rights of each credential, and a hash of its secret. A person's token has a hash in place of"
         " the person's name.",
     ),

@@ -64,16 +64,16 @@ class Settings:
     cors: Annotated[
         str, "origins of web pages that may use the server, like https://app.example, separated by commas; * is all"
     ] = ""
-    write_wait: Annotated[float, "seconds that a write may take until it is answered with 504 or 500"] = 10.0
-    search_wait: Annotated[float, "seconds that a search waits for new memories to be indexed"] = 5.0
-    search_cache_mib: Annotated[int, "MiB that a process keeps of the search indexes of people searched lately"] = 256
+    write_wait: Annotated[float, "the timeout of a write, after which it gets 504 or 500"] = 10.0
+    search_wait: Annotated[float, "the timeout for which a search waits for new memories to be indexed"] = 5.0
+    search_cache_mib: Annotated[int, "the size in MiB of a process's cache of people's search indexes"] = 256
     search_exact: Annotated[bool, "compare every memory of owners with over 100,000 on a Qdrant server"] = False
     token_seconds: Annotated[int, "how long an OAuth2 access token is valid, in seconds"] = 43_199
     tenant_rate: Annotated[
-        int, "requests per second and process that a tenant may make; further ones get 429; 0 is no limit"
+        int, "a tenant's rate limit, in requests per second and process; further ones get 429; 0 is no limit"
     ] = 2_000
     tenant_burst: Annotated[
-        int, "how many requests may come at once before that limit applies; 0 is twice the rate"
+        int, "the burst of requests that is allowed before that rate limit applies; 0 is twice the rate"
     ] = 0
     model: Annotated[
         str, "the embedding model, NAME or NAME@REVISION: built in, a hub's, a folder, api:NAME, `hashing` (tests)"
@@ -87,7 +87,7 @@ class Settings:
     ] = "auto"
     embed_url: Annotated[str, "the URL that runs a model named api:NAME: OpenAI's protocol, up to /v1"] = ""
     embed_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
-    embed_wait: Annotated[float, "seconds that an answer of that endpoint may take, also while its model loads"] = 120.0
+    embed_wait: Annotated[float, "the timeout of a request to that endpoint, also while its model loads"] = 120.0
     embed_dimensions: Annotated[int, "the length of the vectors to ask that endpoint for; 0 leaves it to the model"] = 0
     embed_query_prefix: Annotated[str, "what that endpoint's model wants before a query, such as `query: `"] = ""
     embed_text_prefix: Annotated[str, "what that endpoint's model wants before a stored text, such as `passage: `"] = ""
@@ -109,7 +109,7 @@ class Settings:
     ] = ""
     extract_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
     extract_model: Annotated[str, "the model to ask, unless a memory space names another"] = ""
-    extract_wait: Annotated[float, "seconds that an answer of that model may take"] = 120.0
+    extract_wait: Annotated[float, "the timeout of a request to that model"] = 120.0
     extract_proxy: Annotated[bool, "reach that model through HTTP_PROXY or HTTPS_PROXY, like other servers"] = False
     extract_piece: Annotated[int, "bytes of text that the model reads at once; it needs 1,500 tokens more"] = 6_000
     learn_after: Annotated[int, "idle seconds after which a conversation is learned from; 0 for never"] = 0
@@ -123,7 +123,7 @@ class Settings:
         "the URL of the model that the chat route forwards to: OpenAI's protocol, up to /v1; without one, it is off",
     ] = ""
     chat_key: Annotated[str, "the API key for it, if it requires one"] = field(default="", repr=False)
-    chat_wait: Annotated[float, "seconds that a whole answer of that model may take, also as a stream"] = 600.0
+    chat_wait: Annotated[float, "the timeout for a whole response of that model, also as a stream"] = 600.0
     runtime: Annotated[str, "where the log is: embedded (in a data folder), or kafka"] = "embedded"
     token_key: Annotated[
         str, "the key that signs access tokens, at least 32 bytes in hex; the same for every gateway"
@@ -153,7 +153,7 @@ class Settings:
         str, "more parameters for the console's sign-in, as a query; Auth0 needs audience=…"
     ] = ""
     oidc_pause: Annotated[
-        float, "the least seconds between two fetches of the issuer's keys because of an unknown key"
+        float, "the minimum interval between two fetches of the issuer's keys because of an unknown key"
     ] = 10.0
     oidc_client: Annotated[str, "our client id at the issuer; with one, people can sign in to the console there"] = ""
     oidc_client_secret: Annotated[str, "the client's secret; without one, it is a public client"] = field(
@@ -210,7 +210,7 @@ class Settings:
     ] = ""
     redis_key: Annotated[str, "the file of that certificate's key, in PEM without a passphrase"] = ""
     redis_rewrite: Annotated[
-        float, "the least seconds between two rewrites of Redis' files after rows were removed; 0 requests none"
+        float, "the minimum interval between two rewrites of Redis' files after rows were removed; 0 requests none"
     ] = 600.0
     redis_full_percent: Annotated[
         int, "additions are refused while this much of Redis' memory or Kvrocks' disk is used; 0 refuses none"
@@ -230,7 +230,7 @@ class Settings:
     ] = False
     skip_facts: Annotated[
         str,
-        "damaged or deleted facts in Kafka that all readers pass over, each as PARTITION@OFFSET, separated by commas",
+        "damaged or deleted facts in Kafka that all readers skip, each as PARTITION@OFFSET, separated by commas",
     ] = ""
     audit_key: Annotated[
         str, "the file of the Ed25519 key that signs heads and receipts; keep the key of heads from the log's operator"
