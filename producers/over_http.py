@@ -109,7 +109,7 @@ class OverHttp:
         self._thread.start()
 
     def send(self, wish: PreparedCommand) -> Receipt:
-        """Queue a command. Blocks while the queue is full."""
+        """Queue a command. Blocks while the queue is full. Raises Away once the publisher is closing."""
         prepared = wish  # `wish` is the released keyword.
         identifier = prepared.key or self._entropy.new_id()
         # The slot is not needed here. The call rejects a target that cannot exist, before it is queued.
@@ -128,11 +128,11 @@ class OverHttp:
         )
         sent = _SentCommand(identifier, raw, user="user" in prepared.target)
         with self._changed:
+            while self._queued_bytes > _MAX_QUEUED_BYTES and not self._closing:
+                self._changed.wait()
             if self._closing:
                 message = "this publisher has been closed"
                 raise Away(message)
-            while self._queued_bytes > _MAX_QUEUED_BYTES:
-                self._changed.wait()
             self._queue.append(sent)
             self._queued_bytes += len(raw)
             self._changed.notify_all()

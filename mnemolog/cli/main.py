@@ -145,12 +145,19 @@ def _run_command(argv: Sequence[str]) -> int:
         sys.stderr.close()  # the reader of the pipe has ended, so there is nobody to tell
         return 0
     except OSError as error:
-        if (shortage := explain_descriptor_shortage(error)) is None:
+        if (reason := _explain_os_error(error)) is None:
             raise
-        sys.stderr.write(f"mnemolog: {shortage}\n")
+        sys.stderr.write(f"mnemolog: {reason}\n")
         return 1
     except KeyboardInterrupt:
         return _EXIT_INTERRUPTED
+
+
+def _explain_os_error(error: OSError) -> str | None:
+    """Return the message for a lack of descriptors or an unusable path; None for any other error."""
+    if shortage := explain_descriptor_shortage(error):
+        return shortage
+    return None if error.filename is None else f"{error.filename}: {error.strerror}"
 
 
 def _explain_database_error(error: sqlite3.DatabaseError) -> str:

@@ -198,6 +198,7 @@ class EdgeVectors:
     async def load_checkpoint(self, partition: int) -> Checkpoint | None:
         """Return the whole checkpoint."""
         with self._state.lock_for_reading():
+            self._require_open()
             return self._read_checkpoint(partition)
 
     def _read_checkpoint(self, partition: int) -> Checkpoint | None:
@@ -295,6 +296,7 @@ class EdgeVectors:
         self._scrubbed = self._clock()
         mark = {PARTITION: PARTITIONS, OFFSET: 0, POINTS: 0, BATCH: 0, DOOMED: []}
         with self._writing:
+            self._require_open()
             push_out(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
             dirty_mark.clear()
         return True
@@ -361,7 +363,7 @@ class EdgeVectors:
 
     def _require_open(self) -> None:
         if self._closed:
-            message = "the vector index was closed during the search; try again shortly"
+            message = "the vector index was closed; try again shortly"
             raise Unavailable(message)
 
     async def compare_messages(

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import qdrant_edge as engine
 
+from mnemolog.domain.values.errors import Unavailable
 from tests.support.edge_scrubbing import scrubbed
 from tests.support.files import find_files
 from tests.support.points import apply, found, identifier, point, reopened, vector
@@ -42,6 +43,21 @@ def test_guarantee_7_an_erased_vector_is_in_no_file(tmp_path: Path) -> None:
     again = reopened(tmp_path)
     assert found(again) == {identifier(2): 0, identifier(3): 0}
     assert asyncio.run(again.checkpoint(0)) == 3
+    assert holding(tmp_path, vector(1)) == set()
+    asyncio.run(again.close())
+
+
+def test_a_closed_index_leaves_the_scrub_to_the_next_opening(tmp_path):
+    made = reopened(tmp_path)
+    apply(made, [point(1), point(2)])
+    apply(made, gone=[identifier(1)], checkpoint=2)
+    asyncio.run(made.close())
+    with pytest.raises(Unavailable, match="closed"):
+        scrubbed(made)
+    with pytest.raises(Unavailable, match="closed"):
+        asyncio.run(made.checkpoint(0))
+    again = reopened(tmp_path)
+    assert scrubbed(again)
     assert holding(tmp_path, vector(1)) == set()
     asyncio.run(again.close())
 

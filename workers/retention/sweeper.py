@@ -136,6 +136,8 @@ class Retention:
 
     async def tick(self, as_of: int) -> RetentionReport:
         """Execute due lifecycle strategies, retire expired memories, and start erasing data past its grace period."""
+        now = time.monotonic()
+        self._held_until = {record: until for record, until in self._held_until.items() if until > now}
         report = RetentionReport()
         for partition in range(self._due.partitions):
             for kind in strategy.KINDS:

@@ -25,8 +25,9 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.operations import Parameter
 from mnemolog.service.audit.models import ChangesQuery
-from mnemolog.service.errors import STATUS, ServiceError
+from mnemolog.service.errors import STATUS
 from mnemolog.service.models import dump_result, parse_request
+from mnemolog.service.rpc import explain_error
 from mnemolog.service.services import find_signature
 
 logger = logging.getLogger("mnemolog.gateway")
@@ -61,8 +62,10 @@ async def _stream_progress(call: Call, operation: str, arguments: Mapping[str, A
             yield canonical_json.dumps(report) + b"\n"
         try:
             yield b'{"result":%b}\n' % dump_result(task.result())
-        except ServiceError as error:
-            yield canonical_json.dumps({"error": {"code": str(STATUS[error.reason]), "message": error.detail}}) + b"\n"
+        except Exception as error:  # noqa: BLE001 -- the status has been sent, so only this line can report the failure
+            problem = explain_error(error, operation)
+            last_line = {"error": {"code": str(STATUS[problem.reason]), "message": problem.detail}}
+            yield canonical_json.dumps(last_line) + b"\n"
     finally:
         # If the client has disconnected, the result is no longer needed.
         task.cancel()

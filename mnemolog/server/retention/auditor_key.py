@@ -10,6 +10,7 @@ from pathlib import Path
 from mnemolog.audit.proof.signed_heads import HeadKey
 from mnemolog.domain.text_files import text_of
 from mnemolog.domain.values.errors import Malformed
+from mnemolog.files import fsync_path
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 _SEED_BYTES = 32
@@ -26,6 +27,7 @@ def load_key(settings: Settings, *, make: bool = False) -> HeadKey:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "w") as output:
             output.write(secrets.token_bytes(_SEED_BYTES).hex() + "\n")
+        fsync_path(file)  # Heads are flushed, so a power cut must not lose the key that signed them.
     return read_key(file)
 
 

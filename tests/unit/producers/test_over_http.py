@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -199,6 +200,29 @@ def test_what_waits_behind_a_command_that_was_given_up_is_given_up_with_it(
             lost[-1].placed()
         assert isinstance(agent.outcome(add(agent, "k4")).result, Accepted)
     assert fake.published() == [["k0"], ["k4"]]
+
+
+def test_a_command_that_waits_for_room_is_refused_when_the_publisher_closes(fake, monkeypatch):
+    """Queued after the thread's end, it would have a receipt and never be sent."""
+    monkeypatch.setattr(over_http, "_MAX_QUEUED_BYTES", 0)
+    with Publisher(fake.url) as agent, ThreadPoolExecutor() as pool:
+        fake.gate.clear()
+        add(agent, "k0")
+        under_way(agent)
+        add(agent, "k1")
+        transport = agent._transport._connect_once()
+        waiting = threading.Event()
+        wait = transport._changed.wait
+        monkeypatch.setattr(transport._changed, "wait", lambda *timeout: waiting.set() or wait(*timeout))
+        blocked = pool.submit(add, agent, "k2")
+        try:
+            assert waiting.wait(30)
+            pool.submit(transport.close)
+            with pytest.raises(Away, match="has been closed"):
+                blocked.result(30)
+        finally:
+            fake.gate.set()
+    assert fake.published() == [["k0"], ["k1"]]
 
 
 def test_of_a_refused_batch_only_the_wrong_one_is_refused(fake: Fake) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from mnemolog.audit import verifier
+from mnemolog.files import identify_file
 from tests.support.command_line import Run, bring, facts
 from tests.support.sample_commands import add_memory, delete_memory
 
@@ -131,6 +132,30 @@ def test_a_place_gets_every_head_also_those_it_missed(
         assert run("audit", "sign", *signer, *also).code == 0
     assert endpoint.taken == verifier.read_heads(tmp_path / "heads")
     assert "must hold http" in run("audit", "sign", *signer, "--also", "ftp://x").err
+
+
+def test_a_place_gets_all_heads_again_if_its_progress_file_is_empty(run, tmp_path, memory, signer, endpoint):
+    """Up to 0.3.0, a crash or a full disk could leave the file so."""
+    endpoint.status = 200
+    also = ("--also", f"http://127.0.0.1:{endpoint.server_port}/heads")
+    run("audit", "sign", *signer, *also)
+    (progress_file,) = (tmp_path / "heads").glob("sent-*")
+    progress_file.write_bytes(b"")
+    truncated_file = identify_file(progress_file)
+    with progress_file.open("rb"):  # While the file is open, its inode is not reused.
+        assert run("audit", "sign", *signer, *also).code == 0
+        assert identify_file(progress_file) != truncated_file
+    first, second = verifier.read_heads(tmp_path / "heads")
+    assert endpoint.taken == [first, first, second]
+    assert progress_file.read_bytes() == b"2"
+
+
+@pytest.mark.parametrize(("option", "path"), [("--key", "missing/audit.key"), ("--heads", "file/heads")])
+def test_a_path_that_cannot_be_created_is_named(run, tmp_path, memory, signer, option, path):
+    (tmp_path / "file").touch()
+    said = run("audit", "sign", *signer, option, str(tmp_path / path))
+    assert said.code == 1
+    assert said.err.startswith(f"mnemolog: {tmp_path / path}: ")
 
 
 def test_guarantee_7_an_erasure_is_proved(

@@ -16,10 +16,12 @@ from mnemolog.audit.log_reader import Facts
 from mnemolog.audit.service import LogAudits
 from mnemolog.domain.ports.audit import AuditQuestion
 from mnemolog.domain.ports.storage import Scope
+from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.streams import name_singleton
 from mnemolog.domain.values.times import to_text
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.projector import project
+from mnemolog.service.services import Services
 from tests.support.audit.routes import got, served
 from tests.support.gateway_fakes import API_TOKEN
 from tests.support.given import NOON
@@ -148,6 +150,19 @@ def test_who_asks_for_lines_is_told_how_far_it_is(line: Any) -> None:
     assert last == {"result": server.sap("POST", "/audit/search", json=asked | {"threshold": 0.0}).json()}
     assert {"progress": {"what": "embedding", "done": 1, "of": 1}} in before
     assert lines("GET", "state", params={"asOf": "soon"})[-1]["error"]["code"] == "400"
+
+
+@pytest.mark.parametrize(("error", "code"), [(Unavailable("the log is away"), "503"), (KeyError("a secret"), "500")])
+def test_a_failed_audit_ends_its_lines_with_the_error_of_a_plain_request(line, monkeypatch, error, code):
+    async def fail(*_):
+        raise error
+
+    monkeypatch.setattr(Services, "call", fail)
+    server = served(line)
+    question = {"stream": line.memory}
+    answer = server.sap("GET", "/audit/history", headers={"accept": "application/x-ndjson"}, params=question)
+    assert answer.json()["error"]["code"] == code
+    assert answer.json() == server.sap("GET", "/audit/history", params=question).json()
 
 
 def test_guarantee_8_how_far_an_audit_is_tells_nothing_of_other_tenants(line: Any) -> None:

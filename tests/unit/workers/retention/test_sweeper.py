@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -368,6 +369,27 @@ def test_what_is_refused_is_proposed_once_and_holds_nothing_up(
     worker = Retention(StoreRetentionIndex(deployment.store), picky, deployment.rules, bytes, rate=1e9)
     assert deployment.sweep(at, worker) == {(TENANT, "memories"): 25}
     assert len({outcome.command for outcome in outcomes}) == len(outcomes) == 40
+
+
+def test_a_worker_forgets_held_records_after_their_retry_delay(deployment, monkeypatch):
+    """Otherwise a worker would grow with every record that was ever held."""
+    at = filled(deployment, 5)
+    proposed = []
+
+    async def refuse(envelopes):
+        proposed.extend(envelopes)
+        return [Outcome(envelope.id, Rejected(Reason.HELD, "held"), START) for envelope in envelopes]
+
+    worker = Retention(StoreRetentionIndex(deployment.store), refuse, deployment.rules, bytes, rate=1e9)
+    for _ in range(2):
+        deployment.sweep(at, worker)
+        asyncio.run(worker.tick(at))
+    assert len(proposed) == 5
+    assert deployment.sweep(at) == {(TENANT, "memories"): 5}
+    later = module.time.monotonic() + module._HELD_RETRY_SECONDS
+    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: later))
+    asyncio.run(worker.tick(at))
+    assert worker._held_until == {}
 
 
 def _target(envelope: Envelope) -> str:
