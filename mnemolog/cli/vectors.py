@@ -26,8 +26,8 @@ from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.qdrant_edge_index.migration import (
+    chown_to_folder_owner,
     drop,
-    hand_over,
     is_ready,
     list_pending_indexes,
     locate_other_index,
@@ -67,7 +67,7 @@ async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int
                 # A running server may have written more during the comparison.
                 await reindexer.fill(new)
                 mark_ready(locate_other_index(folder.vectors, identity))
-    hand_over(locate_other_index(folder.vectors, identity))
+    chown_to_folder_owner(locate_other_index(folder.vectors, identity))
     return _print_comparison(comparison, options.model, ready=is_ready(folder.vectors, identity))
 
 

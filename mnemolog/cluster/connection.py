@@ -25,7 +25,7 @@ _POLL_SECONDS = 0.02
 _STORE_SECONDS = 2.0
 
 
-class Connections:
+class ClusterConnections:
     """Connections to Kafka and Redis. Use them only in the event loop that called `start`."""
 
     def __init__(self, settings: Settings, role: str = OPERATOR) -> None:

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 from typing import Any, cast
 
 from mnemolog.cluster.clients import UpgradeWatch, cluster
-from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.domain.values.topics import FACTS
 from mnemolog.process.threads import run_until_stopped
 from mnemolog.projections.search import ScopedSearch
@@ -23,7 +23,7 @@ class ExtractionRole:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._connections = Connections(settings, "extraction")
+        self._connections = ClusterConnections(settings, "extraction")
         self._assignment = Assignment(
             cluster(settings, "extraction").for_followers(), FACTS, "extraction", _hold_partition
         )

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import uvicorn
 
 from mnemolog.cluster.clients import UpgradeWatch, cluster, store
-from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.cluster.deployment import KafkaDeployment
 from mnemolog.cluster.inbox import follow_backlogs
 from mnemolog.domain.ports.storage import Log, Store
@@ -60,7 +60,7 @@ def serve(settings: Settings) -> int:
 
 async def _serve(settings: Settings, folder: FolderFiles, listening: socket.socket) -> None:
     """Print the address, then connect and serve at the same time. At the end, close everything in reverse order."""
-    connections = Connections(settings, "gateway")
+    connections = ClusterConnections(settings, "gateway")
     connections.signatory.ready()
     watch = Instrumentation(create_tracing("gateway"))
     token_key = _load_token_key(settings, folder)

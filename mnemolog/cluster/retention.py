@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from mnemolog.cluster.clients import cluster, redis_files
-from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.cluster.inbox import KafkaInbox
 from mnemolog.cluster.topic_settings import TopicWatch
 from mnemolog.domain.codec import Envelope
@@ -67,7 +67,7 @@ class UsageFollower:
                 try:
                     await eraser.step()
                     if time.monotonic() - marked_at > _MARK_SECONDS:
-                        await self._usage.mark()
+                        await self._usage.append_empty_records()
                         marked_at = time.monotonic()
                 except MnemologError as error:  # A damaged fact must not end the process either.
                     _log.warning("usage records of what was erased wait: %s", error)
@@ -102,7 +102,7 @@ class RetainingRole:
     def __init__(self, settings: Settings, watch: Instrumentation) -> None:
         """Create the clients without connecting."""
         self._settings = settings
-        self._connections = Connections(settings, _ROLE)
+        self._connections = ClusterConnections(settings, _ROLE)
         self._usage = KafkaUsage(cluster(settings, _ROLE))
         connections = self._connections
         self._files = redis_files(settings)

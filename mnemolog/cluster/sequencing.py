@@ -122,7 +122,7 @@ async def _decide(
                 continue  # `step` waits at the end of the log, so this loop does not spin
             condition.report_caught_up()
             if now - written_at > mark_seconds:
-                await sequencing.mark()
+                await sequencing.write_control_record()
                 written_at = now
             elif not settled and now - written_at > settle_seconds:
                 await sequencing.settle()

@@ -45,7 +45,7 @@ from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
 from mnemolog.server.retention.unpurged import NotPurged
 from mnemolog.service.read_counter import Recorder
-from mnemolog.workers.retention.eraser import FACTS
+from mnemolog.workers.retention.eraser import FACTS_PER_ROUND
 
 _log = logging.getLogger("mnemolog.runtime.embedded.log_loop")
 _ERASING_WAIT_SECONDS = 0.001
@@ -248,7 +248,7 @@ class LogLoop:
     async def _step_eraser(self) -> None:
         """Propose the next batch of erasures: a large batch if a caller waits for it, a small one while users write."""
         if self._runs_eraser:
-            unhurried = BESIDE if self._inbox.users_write else FACTS
+            unhurried = BESIDE if self._inbox.users_write else FACTS_PER_ROUND
             most_facts = ERASE_LIMIT if self._housekeeping.has_scrub_requests else unhurried
             await self._pipeline.propose_erasures(self._encode, most_facts)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.folder.sharing.guest import Guest
-from mnemolog.folder.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, RECORD_READS, Call, HolderGone, Reply
+from mnemolog.folder.sharing.protocol import EXPLAIN_MODEL_FAILURE, OPEN, RECORD_READS, Call, HolderGone, HolderReply
 from mnemolog.hooks.own_settings import OwnSettings, apply_own_settings, choose_default_settings
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ _PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
 class Refused(MnemologError):
     """An error response to a call. `reason` comes from its problem details."""
 
-    def __init__(self, reply: Reply) -> None:
+    def __init__(self, reply: HolderReply) -> None:
         problem: dict[str, str] = {}
         with suppress(ValueError, TypeError):
             problem.update(json.loads(reply.body))
@@ -94,7 +94,7 @@ class Caller:
             with suppress(OSError):  # The next hook retries, and unread messages wait.
                 keep_learning(self._memory, self._settings.program, self._settings.learning_seconds)
 
-    def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply | None:
+    def _ask_holder(self, operation: str, arguments: dict[str, Any], key: str | None) -> HolderReply | None:
         """Return the reply of the folder's holder, or None if there is none."""
         if self._guest is None or self._transport is not None or not _PLAIN_TENANT.fullmatch(self._tenant or ""):
             return None
@@ -107,12 +107,12 @@ class Caller:
             return self._guest.call(Call(operation, self._tenant or "", key, body, program=self._settings.program))
         return None
 
-    def _ask_client(self, operation: str, arguments: dict[str, Any], key: str | None) -> Reply:
+    def _ask_client(self, operation: str, arguments: dict[str, Any], key: str | None) -> HolderReply:
         from mnemolog.client.requests import make_request, set_key
 
         self._transport = self._transport or self._open_transport()
         answer = self._transport.send(set_key(make_request(operation, dict, **arguments), key))
-        return Reply(answer.status, answer.body)
+        return HolderReply(answer.status, answer.body)
 
     def _open_transport(self) -> Transport:
         from mnemolog.client.transport import FolderOptions, FolderTransport, open_transport

@@ -25,7 +25,7 @@ from mnemolog.extraction.model import (
     TextRefused,
     WindowExceeded,
 )
-from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
+from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, EndpointReply, ModelEndpoint, NoReply
 from mnemolog.settings.settings import Settings
 
 _ANSWER_BYTES = 1 << 20
@@ -54,7 +54,7 @@ class _Dialect(NamedTuple):
     answer_tokens: int | None = _ANSWER_TOKENS
     system_role: bool = True
 
-    def adapt(self, reply: Reply) -> Iterator[_Dialect]:
+    def adapt(self, reply: EndpointReply) -> Iterator[_Dialect]:
         """Yield the options to retry with after a rejected request, the likeliest first."""
         if _is_too_long(reply):
             if self.answer_tokens == _THINKING_TOKENS:  # The allowance for reasoning may be what does not fit.
@@ -159,7 +159,7 @@ class ChatEndpoint:
                 self._remember(model, dialect)
             return completion
 
-    async def _post_when_free(self, request: Json, prompt: Prompt) -> Reply:
+    async def _post_when_free(self, request: Json, prompt: Prompt) -> EndpointReply:
         """Post a request, retrying while a rate limit asks for short delays. Raises NoReply, ModelUnavailable."""
         patience = PATIENCE_SECONDS
         pauses = 0
@@ -175,7 +175,7 @@ class ChatEndpoint:
             patience -= pause
             pauses += 1
 
-    def _describe_refusal(self, reply: Reply, prompt: Prompt) -> _Failure:
+    def _describe_refusal(self, reply: EndpointReply, prompt: Prompt) -> _Failure:
         """Return the failure. Raises WindowExceeded if a shorter prompt may help."""
         reason = self._endpoint.explain(reply, [prompt.question])
         if _is_too_long(reply):
@@ -196,7 +196,7 @@ def open_reader(settings: Settings) -> ModelReader:
     return ModelReader(endpoint, settings.extract_model, settings.extract_piece)
 
 
-def _is_too_long(reply: Reply) -> bool:
+def _is_too_long(reply: EndpointReply) -> bool:
     """Tell whether a request is larger than the model's window, or than a whole minute's quota."""
     overflows = reply.status in _MAYBE_AN_OPTION and bool(_OVERFLOW.search(reply.text))
     return overflows or reply.exceeds_quota or reply.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
@@ -224,7 +224,7 @@ def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool)
     return request
 
 
-def _read_completion(request: Json, reply: Reply, meter: Meter) -> _Completion | None:
+def _read_completion(request: Json, reply: EndpointReply, meter: Meter) -> _Completion | None:
     """Count the tokens, and return the completion if the reply has one."""
     match reply.body:
         case {"usage": {"total_tokens": int(tokens)}} if 0 < tokens < 1 << 32:

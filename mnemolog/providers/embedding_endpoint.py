@@ -29,7 +29,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.projections.embedding.batching import normalise_vector
 from mnemolog.projections.embedding.encoding import Encoding, Steps, TextRefused, encode, run_steps
 from mnemolog.projections.embedding.model_files import API_PREFIX
-from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, ModelEndpoint, NoReply, Reply
+from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, EndpointReply, ModelEndpoint, NoReply
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class _Window(NamedTuple):
 
 
 _HARMLESS = _Window("", "mnemolog")
-_BROKEN_OFF = Reply(status=0, text="", body=None, retry_after=None)
+_BROKEN_OFF = EndpointReply(status=0, text="", body=None, retry_after=None)
 
 
 class _Refusal(NamedTuple):
@@ -80,7 +80,7 @@ class _Refusal(NamedTuple):
         return max(reversed(self.replies), key=self.replies.count)
 
 
-class _Outcomes:
+class _OutcomeCache:
     """A cache of the vector or the rejections of recent windows, by their digests."""
 
     def __init__(self) -> None:
@@ -101,7 +101,7 @@ class _Outcomes:
 class _Call:
     """The state of one call. A query has its own cache, so that its timing reveals nothing about others' texts."""
 
-    outcomes: _Outcomes
+    outcomes: _OutcomeCache
     is_query: bool = False
     patience_seconds: float = PATIENCE_SECONDS
     vectors: dict[_Window, Matrix] = field(default_factory=dict)
@@ -124,7 +124,7 @@ class EndpointEmbedder:
             wait_setting="MNEMOLOG_EMBED_WAIT",
             limit_bytes=_ANSWER_BYTES,
         )
-        self._outcomes = _Outcomes()
+        self._outcomes = _OutcomeCache()
         self._batch_windows = _BATCH_WINDOWS
         self._small_batches_until = 0.0
         self._limited_until = 0.0
@@ -150,7 +150,7 @@ class EndpointEmbedder:
         """Encode texts, yielding while the endpoint is awaited. A rejected query gets a zero vector."""
         is_query = any(isinstance(text, QueryText) for text in texts)
         prefix = self._settings.embed_query_prefix if is_query else self._settings.embed_text_prefix
-        call = _Call(_Outcomes() if is_query else self._outcomes, is_query)
+        call = _Call(_OutcomeCache() if is_query else self._outcomes, is_query)
         parts = [_Window(prefix, text).split(-(-len(text) // _LONGEST_WINDOW_CHARACTERS)) for text in texts]
         yield from self._embed_windows([window for windows in parts for window in windows], call)
         return [Encoding(cast("Sequence[float]", _average_vectors(windows, call))) for windows in parts]
@@ -221,7 +221,7 @@ class EndpointEmbedder:
             reason += f"; check MNEMOLOG_EMBED_URL, MNEMOLOG_EMBED_KEY and the name in {self._settings.model}"
         raise self._report_outage(reason)
 
-    def _send(self, batch: Sequence[_Window], call: _Call) -> _Paused[Reply | None]:
+    def _send(self, batch: Sequence[_Window], call: _Call) -> _Paused[EndpointReply | None]:
         """Send a batch once any rate limit has passed. Return None if it hit a rate limit. Raises Unready."""
         if not call.is_query and time.monotonic() < self._resting_until:
             raise Unready(self._outage)
@@ -266,7 +266,7 @@ class EndpointEmbedder:
         self._resting_until = time.monotonic() + self._rest_seconds
         return Unready(self._outage)
 
-    def _read_vectors(self, reply: Reply, count: int) -> list[Matrix] | None:
+    def _read_vectors(self, reply: EndpointReply, count: int) -> list[Matrix] | None:
         """Return a reply's normalised vectors, or None if they are invalid. Success closes the circuit breaker."""
         if reply.status >= HTTPStatus.MULTIPLE_CHOICES:
             return None
@@ -287,15 +287,15 @@ class EndpointEmbedder:
         self._rest_seconds = self._resting_until = 0.0
         return [normalise_vector(row) for row in rows]
 
-    def _explain(self, reply: Reply, texts: Sequence[str]) -> str:
+    def _explain(self, reply: EndpointReply, texts: Sequence[str]) -> str:
         if reply.status < HTTPStatus.MULTIPLE_CHOICES:
             return f"it does not answer with one vector of {self._settings.model} for each text"
         return self._endpoint.explain(reply, texts)
 
 
-def _post_in_steps(endpoint: ModelEndpoint, request: Json) -> _Paused[Reply]:
+def _post_in_steps(endpoint: ModelEndpoint, request: Json) -> _Paused[EndpointReply]:
     """Post on another thread, so that a program can end while a model is still loading. Raises NoReply."""
-    reply: Future[Reply] = Future()
+    reply: Future[EndpointReply] = Future()
 
     def post() -> None:
         try:

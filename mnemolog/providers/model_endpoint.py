@@ -46,7 +46,7 @@ class NoReply(MnemologError):
         self.timed_out = timed_out
 
 
-class Reply(NamedTuple):
+class EndpointReply(NamedTuple):
     """An endpoint's answer. `body` is its JSON, if it has any. An error that came with 200 has the error's status."""
 
     status: int
@@ -90,7 +90,7 @@ class ModelEndpoint:
         self._timeout = httpx2.Timeout(wait, connect=min(wait / 2, _CONNECT_SECONDS))
         self._ssl = http_client.create_ssl_context(url)
 
-    def post(self, request: Json) -> Reply:
+    def post(self, request: Json) -> EndpointReply:
         """Send a request. Raises NoReply."""
         deadline = time.monotonic() + self._wait
         body = bytearray()
@@ -102,7 +102,7 @@ class ModelEndpoint:
                     raise TimeoutError
         return _parse_reply(response, bytes(body))
 
-    async def post_async(self, request: Json) -> Reply:
+    async def post_async(self, request: Json) -> EndpointReply:
         """Send a request from any event loop. Cancelling it closes the connection. Raises NoReply."""
         with self._translate_errors():
             async with (
@@ -114,7 +114,7 @@ class ModelEndpoint:
             ):
                 return _parse_reply(response, await http_client.read_body(response, self._limit_bytes))
 
-    def explain(self, reply: Reply, texts: Sequence[str]) -> str:
+    def explain(self, reply: EndpointReply, texts: Sequence[str]) -> str:
         """Return the endpoint's reason for a refusal, without the parts that quote `texts` or the key."""
         secrets = [secret for text in (*texts, self._key) if (secret := " ".join(text.split()))]
         error = _find_error(reply.body) or (reply.body if isinstance(reply.body, dict) else {})
@@ -159,7 +159,7 @@ def join_route(url: str, route: str) -> str:
     return f"{base.rstrip('/').removesuffix(f'/{route}')}/{route}{mark}{query}"
 
 
-def _parse_reply(response: httpx2.Response, content: bytes) -> Reply:
+def _parse_reply(response: httpx2.Response, content: bytes) -> EndpointReply:
     text = content.decode(errors="replace")
     body = None
     with suppress(ValueError, RecursionError):
@@ -169,7 +169,7 @@ def _parse_reply(response: httpx2.Response, content: bytes) -> Reply:
     if response.is_success and (error := _find_error(body)):
         code = error.get("code")
         status = code if isinstance(code, int) and code in _ERRORS else HTTPStatus.BAD_GATEWAY.value
-    return Reply(status, text, body, _parse_retry_after(response.headers))
+    return EndpointReply(status, text, body, _parse_retry_after(response.headers))
 
 
 def _find_error(body: Any) -> Json | None:

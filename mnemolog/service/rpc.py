@@ -21,7 +21,7 @@ _AWAY = "what answers this is away, being rebuilt or behind; try again shortly"
 _EDITED = "a part of this was edited in the database, past the server, and is not shown; /health/ready says what to do"
 
 
-class Reply(NamedTuple):
+class RpcReply(NamedTuple):
     """The result as JSON, or the problem (RFC 9457) with its status. `retry_after` is in seconds."""
 
     status: int
@@ -29,7 +29,7 @@ class Reply(NamedTuple):
     retry_after: int | None = None
 
 
-async def answer_call(services: Services, ctx: Context, operation: str, arguments: bytes) -> Reply:
+async def answer_call(services: Services, ctx: Context, operation: str, arguments: bytes) -> RpcReply:
     """Run a use case by name, with a JSON object of arguments. Errors are returned as replies, not raised."""
     ctx.request_bytes = len(arguments)
     if len(arguments) > COMMAND_LIMIT:
@@ -39,11 +39,11 @@ async def answer_call(services: Services, ctx: Context, operation: str, argument
             fields = parse_json_object(arguments)
             if USER_ARGUMENT in fields:
                 ctx.narrow(fields.pop(USER_ARGUMENT))
-            return Reply(200, dump_result(await services.call(ctx, operation, fields)))
+            return RpcReply(200, dump_result(await services.call(ctx, operation, fields)))
         except Exception as cause:  # noqa: BLE001 -- the caller gets an answer in any case
             error = explain_error(cause, operation, ctx.command_id)
     problem = error.to_problem()
-    return Reply(problem["status"], canonical_json.dumps(problem), error.retry_after)
+    return RpcReply(problem["status"], canonical_json.dumps(problem), error.retry_after)
 
 
 def explain_error(error: Exception, operation: str, command_id: str | None = None) -> ServiceError:

@@ -48,7 +48,7 @@ def mark_ready(pending: Path) -> None:
     (pending / _READY).touch()
 
 
-def hand_over(pending: Path) -> None:
+def chown_to_folder_owner(pending: Path) -> None:
     """If running as root, change the owner of a closed index to the owner of the data folder."""
     if not WINDOWS and os.geteuid() == 0:
         parent_stat = pending.parent.stat()

@@ -98,7 +98,7 @@ class Candidates(NamedTuple):
     messages: Sequence[ContextLine] = ()
 
 
-class Block(NamedTuple):
+class PackedContext(NamedTuple):
     """A packed context: text, tokens and lines (pinned first, then oldest first). Without lines, the text is empty."""
 
     text: str
@@ -107,7 +107,7 @@ class Block(NamedTuple):
     pinned_omitted: int
 
 
-def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_first: bool = False) -> Block:
+def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_first: bool = False) -> PackedContext:
     """Return the block with as many of the best lines as fit. Lines are dated in the zone of `now`."""
     head = f"{_OPEN}Today is {ENGLISH.weekdays.split()[now.weekday()].title()}, {now.date()} ({_name_zone(now)}).\n"
     frame_tokens = estimate_tokens(head) + estimate_tokens(_CLOSE)
@@ -142,7 +142,7 @@ def pack_context(candidates: Candidates, budget: int, now: datetime, *, pins_fir
         packer.units.pop()
     omitted = len(set(map(_identify, pinned)) - set(map(_identify, units)))
     body = "".join(marks.get(line.id, "") + line.render(now.tzinfo) for line in lines)
-    return Block(head + body + _CLOSE, tokens, lines, omitted) if lines else Block("", 0, [], omitted)
+    return PackedContext(head + body + _CLOSE, tokens, lines, omitted) if lines else PackedContext("", 0, [], omitted)
 
 
 def _join_exchanges(messages: Sequence[ContextLine]) -> list[_Unit]:

@@ -37,7 +37,7 @@ _ROUNDING = 1e-6
 _NO_WORDS = WordMatches([], {}, np.zeros(0), TermIndex())
 
 Nearest = Callable[[Sequence[float], int, Sequence[str] | None], Awaitable[Sequence[VectorHit]]]
-Cosines = dict[TextVersion, float]
+CosineByVersion = dict[TextVersion, float]
 
 
 class Candidate(NamedTuple):
@@ -198,7 +198,9 @@ class MemoryRanking:
             promoted, key=lambda candidate: (-candidate.score, candidate.name not in identical, candidate.name)
         )
 
-    async def _find_near(self, vector: Sequence[float], top: int, eligible: Mask | None) -> tuple[Cosines, bool]:
+    async def _find_near(
+        self, vector: Sequence[float], top: int, eligible: Mask | None
+    ) -> tuple[CosineByVersion, bool]:
         """Return about `top` nearest of the eligible memories, and whether no others reach the threshold."""
         words = self._words
         candidate_ids = None
@@ -217,10 +219,10 @@ class MemoryRanking:
             hits = [hit for hit in hits if (place := words.place(hit[:2])) is not None and eligible[place]]
         return _index_by_name(hits), exhausted
 
-    async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> Cosines:
+    async def _compare(self, vector: Sequence[float], names: Sequence[TextVersion]) -> CosineByVersion:
         return _index_by_name(await self._nearest(vector, len(names), [name.id for name in names])) if names else {}
 
-    def _round_up_identical(self, cosines: Cosines) -> Cosines:
+    def _round_up_identical(self, cosines: CosineByVersion) -> CosineByVersion:
         """Give the query's own text the cosine 1, also if the model has made its vector in another precision."""
         names = self._list_names(self._filter.identical)
         return cosines | {name: 1.0 for name in names if cosines.get(name, 0) >= LEAST_COSINE_ACROSS_PRECISIONS}
@@ -242,5 +244,5 @@ def _keep_newest_copies(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
     return list(newest.values())
 
 
-def _index_by_name(hits: Sequence[VectorHit]) -> Cosines:
+def _index_by_name(hits: Sequence[VectorHit]) -> CosineByVersion:
     return {TextVersion(hit.id, hit.version): hit.similarity for hit in hits}

@@ -54,7 +54,7 @@ def asks_for_overview(text: str, *, about_talk: bool = True) -> bool:
     return False
 
 
-def list_statements(table: MessageTable, among: Mask) -> list[Unit]:
+def list_own_messages(table: MessageTable, among: Mask) -> list[Unit]:
     """Return the person's messages, newest first. Their questions say less about them, so these get fewer places."""
     places = np.flatnonzero(among & ~table.by_assistant)[::-1]
     places = places[np.argsort(-table.time[places], kind="stable")]

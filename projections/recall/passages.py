@@ -16,7 +16,7 @@ _MAX_QUERY_CHARACTERS = 2_000
 _QUESTION_BYTES = 150
 
 
-def split_sentences(text: str) -> list[str]:
+def split_sentences_keeping_dates(text: str) -> list[str]:
     """Return the sentences and lines of a text. The dot of "12. März" or "2026. 5. 4." ends no sentence."""
     return [sentence for sentence in _SENTENCE_END_AFTER_WORD.split(text) if sentence.strip()]
 

@@ -20,7 +20,7 @@ from mnemolog.projections.recall.day_names import name_day
 from mnemolog.projections.recall.days import DayMentions, find_days
 from mnemolog.projections.recall.languages import LANGUAGES, Language
 from mnemolog.projections.recall.message_table import Mask, MessageTable
-from mnemolog.projections.recall.passages import find_passage, split_sentences
+from mnemolog.projections.recall.passages import find_passage, split_sentences_keeping_dates
 from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.recall.wording import (
     detect_languages,
@@ -49,7 +49,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def find_asked_days(query: str, today: date) -> set[date]:
     """Return the days whose plans a query asks for. "What is the weather today?" asks for none."""
     days: set[date] = set()
-    sentences = split_sentences(query) if today.year in _YEARS else []
+    sentences = split_sentences_keeping_dates(query) if today.year in _YEARS else []
     for sentence in (sentence for sentence in sentences if len(sentence) <= _QUESTION_CHARACTERS):
         languages = detect_languages(split_words(sentence))
         if (mentions := find_days(sentence, languages, today)).days:
@@ -102,7 +102,7 @@ def find_plan(text: str, said: date, days: Collection[date], *, by_assistant: bo
     """Return the first sentence of a message that names one of the days, counted from the day when it was said."""
     text = text[:_READ_CHARACTERS]
     languages = detect_languages(split_words(text))
-    for sentence in split_sentences(text):
+    for sentence in split_sentences_keeping_dates(text):
         mentions = find_days(sentence, languages, said)
         named = mentions.days.intersection(days)
         # "How can I help you today?" is no plan, but "Can you remind me to call Mia tomorrow?" is one.

@@ -247,10 +247,10 @@ def test_a_record_of_another_kind_is_passed_over_on_kafka(kafka: object) -> None
 
     async def work(usage: Usage) -> None:
         assert isinstance(usage, KafkaUsage)
-        await usage.mark()
+        await usage.append_empty_records()
         await usage._send([(0, b"\xff", b"no json"), (1, b"k", b"[]")])
         await usage.write([used(1)])
-        await usage.mark()
+        await usage.append_empty_records()
         assert await usage.records(UsageFilter()) == [used(1)]
 
     run(lambda: KafkaUsage(topics), work)

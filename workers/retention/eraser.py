@@ -21,12 +21,12 @@ from mnemolog.workers.sequencer.state import State
 
 ACTOR = f"{WORKERS}eraser"
 _ERASURES_AT_ONCE = 20
-FACTS = 100
+FACTS_PER_ROUND = 100
 """Facts erased in one round, over all streams. A user's write may have to wait for one round."""
 
 
 def proposals(
-    state: State, entropy: Callable[[int], bytes], encode: Encode = encode_command, facts: int = FACTS
+    state: State, entropy: Callable[[int], bytes], encode: Encode = encode_command, facts: int = FACTS_PER_ROUND
 ) -> Sequence[CommandRecord]:
     """Return commands that each erase the next range of a waiting stream, at most 20.
 

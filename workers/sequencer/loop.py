@@ -118,7 +118,7 @@ class SequencerLoop:
             return await self.step()
         return await self._decide(page_of(admitted, BATCH)) if admitted else None
 
-    async def mark(self) -> None:
+    async def write_control_record(self) -> None:
         """Write only the control record. Kafka never compacts a partition to which nothing is appended."""
         await self._pass_holes()
         await self._commit((), Sequencer.make_control_transaction)

@@ -100,7 +100,7 @@ class KafkaUsage:
             await self._read(partition, lambda record: _take_use(record.key, record.value, last_uses))
         return list(last_uses.values())
 
-    async def mark(self) -> None:
+    async def append_empty_records(self) -> None:
         """Append an empty record to every partition, so that Kafka compacts the quiet ones, too."""
         await self._send([(partition, _MARK, b"{}") for partition in range(self._cluster.partitions)])
 

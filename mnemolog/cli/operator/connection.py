@@ -109,9 +109,9 @@ async def open_store(settings: Settings) -> AsyncIterator[Store]:
 @asynccontextmanager
 async def _connect_to_kafka(settings: Settings) -> AsyncIterator[tuple[Store, Propose]]:
     """Connect, and wait until reads include everything in the log."""
-    from mnemolog.cluster.connection import Connections
+    from mnemolog.cluster.connection import ClusterConnections
 
-    async with Connections(settings) as connections:
+    async with ClusterConnections(settings) as connections:
         await connections.caught_up(settings.write_wait)
         yield connections.store, propose_each(connections.commands.submit)
 

@@ -16,7 +16,7 @@ from mnemolog.domain.ports.usage import UsageRecord, UsageScope
 from mnemolog.domain.values.errors import Corrupt, MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome, Reason
 from mnemolog.domain.values.records import CommandRecord, OutcomeRecord
-from mnemolog.folder.sharing.protocol import Reply
+from mnemolog.folder.sharing.protocol import HolderReply
 from mnemolog.service.errors import STATUS, Failure, ServiceError
 from mnemolog.settings.settings import BadConfiguration
 
@@ -24,16 +24,16 @@ _REASONS: dict[str, Reason | Failure] = {reason.value: reason for reason in STAT
 _ERRORS: dict[str, type[MnemologError]] = {"configuration": BadConfiguration, "corrupt": Corrupt}
 
 
-def dump_error(error: MnemologError) -> Reply:
+def dump_error(error: MnemologError) -> HolderReply:
     """Serialize an error as a reply, from which `require_result` raises an equal error."""
     if isinstance(error, ServiceError):
         document = {"reason": error.reason.value, "detail": error.detail, "fields": error.fields}
-        return Reply(STATUS[error.reason], json.dumps(document).encode())
+        return HolderReply(STATUS[error.reason], json.dumps(document).encode())
     kind = next((name for name, kind in _ERRORS.items() if isinstance(error, kind)), "")
-    return Reply(HTTPStatus.SERVICE_UNAVAILABLE, json.dumps({"kind": kind, "detail": str(error)}).encode())
+    return HolderReply(HTTPStatus.SERVICE_UNAVAILABLE, json.dumps({"kind": kind, "detail": str(error)}).encode())
 
 
-def require_result(reply: Reply) -> bytes:
+def require_result(reply: HolderReply) -> bytes:
     """Return the body of a successful reply, or raise the error that the reply contains."""
     if reply.status == HTTPStatus.OK:
         return reply.body

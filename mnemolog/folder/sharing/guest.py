@@ -22,7 +22,7 @@ from mnemolog.folder.sharing.protocol import (
     Connection,
     Greeting,
     HolderGone,
-    Reply,
+    HolderReply,
     get_version,
     locate_socket,
 )
@@ -51,7 +51,7 @@ class Guest:
         self._busy: set[Connection] = set()
         self._aborted = False
 
-    def call(self, call: Call, silence: float = MAX_SILENCE_SECONDS) -> Reply:
+    def call(self, call: Call, silence: float = MAX_SILENCE_SECONDS) -> HolderReply:
         """Return the holder's reply. Raises HolderGone, or FolderInUse if the holder cannot serve this guest."""
         try:
             connection = self._take_idle() or self._connect(silence)
@@ -70,7 +70,7 @@ class Guest:
         self._idle.append(connection)
         return reply
 
-    def _exchange(self, connection: Connection, call: Call) -> Reply:
+    def _exchange(self, connection: Connection, call: Call) -> HolderReply:
         self._busy.add(connection)
         try:
             # The check follows the line above, so `abort` either finds this connection or is noticed here.
@@ -164,14 +164,14 @@ class Guest:
         return HolderGone() if dismiss_lingering(self.lock) else self._explain(reason)
 
 
-def _make_call(connection: Connection, call: Call) -> Reply:
+def _make_call(connection: Connection, call: Call) -> HolderReply:
     header = call._asdict()
     del header["on_progress"]
     connection.send(header, header.pop("arguments"))
     while True:
         header, body = connection.receive()
         if "progress" not in header:
-            return Reply(**header, body=body)
+            return HolderReply(**header, body=body)
         if call.on_progress is not None:
             call.on_progress(*header["progress"])
 

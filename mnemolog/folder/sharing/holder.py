@@ -35,7 +35,7 @@ from mnemolog.folder.sharing.protocol import (
     Call,
     Greeting,
     HolderGone,
-    Reply,
+    HolderReply,
     get_version,
 )
 from mnemolog.process.threads import open_runner
@@ -106,9 +106,9 @@ class Dispatcher:
                 task.cancel()
             await asyncio.gather(*self._tasks, *self._endless, return_exceptions=True)
 
-    def submit(self, call: Call) -> Future[Reply]:
+    def submit(self, call: Call) -> Future[HolderReply]:
         """Start a call; see `_ends_with_caller` for cancellation. This method, or the future, may raise HolderGone."""
-        pending: Future[Reply] = Future()
+        pending: Future[HolderReply] = Future()
         if not _ends_with_caller(call):
             # A running future cannot be cancelled, so this call is finished even if its caller leaves.
             pending.set_running_or_notify_cancel()
@@ -127,7 +127,7 @@ class Dispatcher:
         self._answered_at = time.monotonic()
         self._calls_in_flight -= 1
 
-    def _begin(self, call: Call, pending: Future[Reply]) -> None:
+    def _begin(self, call: Call, pending: Future[HolderReply]) -> None:
         task = asyncio.create_task(self._answer_call(call))
         self._calls_in_flight += 1
         task.add_done_callback(self._end_call)
@@ -156,48 +156,48 @@ class Dispatcher:
         program.used_at = time.monotonic()
         return program
 
-    async def _answer_call(self, call: Call) -> Reply:
+    async def _answer_call(self, call: Call) -> HolderReply:
         if call.operation == OPEN:
             self._parts.apply_kept_settings()
             tenant = call.tenant or ("" if call.actor == OPERATOR else choose_tenant(self._folder))
-            return Reply(HTTPStatus.OK, tenant.encode())
+            return HolderReply(HTTPStatus.OK, tenant.encode())
         if call.operation == RECORD_READS:
             await asyncio.to_thread(self._parts.write_usage, parse_reads(call.arguments))
-            return Reply(HTTPStatus.OK)
+            return HolderReply(HTTPStatus.OK)
         if call.operation == FINISH_ERASURES:
             return await self._finish_erasures(call)
         if call.operation == HAND_OVER:
             return self._make_way()
         if call.operation == EXPLAIN_MODEL_FAILURE:
             fault = (await self._parts.services.health.find_faults()).get("search", "")
-            return Reply(HTTPStatus.OK, fault.encode() if fault.startswith(NOT_LOADED) else b"")
+            return HolderReply(HTTPStatus.OK, fault.encode() if fault.startswith(NOT_LOADED) else b"")
         if call.operation == DESCRIBE_MODEL:
             embedding = {name: getattr(self._settings, name) for name in OF_EMBEDDING if self._settings.model}
-            return Reply(HTTPStatus.OK, json.dumps(embedding).encode())
+            return HolderReply(HTTPStatus.OK, json.dumps(embedding).encode())
         return await (self._answer_command(call) if call.actor == OPERATOR else self._answer_program(call))
 
-    async def _answer_command(self, call: Call) -> Reply:
+    async def _answer_command(self, call: Call) -> HolderReply:
         try:
             with self._folder.translate_damage():
                 if call.operation == APPEND:
                     outcomes = await self._parts.core.commands.decide_records(parse_commands(call.arguments))
-                    return Reply(HTTPStatus.OK, dump_outcomes(outcomes))
+                    return HolderReply(HTTPStatus.OK, dump_outcomes(outcomes))
                 ctx = self._find_program(call).make_context(call)
                 result = await self._parts.services.call(ctx, call.operation, json.loads(call.arguments))
         except MnemologError as error:
             return dump_error(error)
         body = b"" if result is None else result.model_dump_json(exclude_unset=True).encode()
-        return Reply(HTTPStatus.OK, body, erased=find_signature(call.operation).erases)
+        return HolderReply(HTTPStatus.OK, body, erased=find_signature(call.operation).erases)
 
-    async def _answer_program(self, call: Call) -> Reply:
+    async def _answer_program(self, call: Call) -> HolderReply:
         program = self._find_program(call)
         if call.operation == LEARN_WHEN_IDLE:
             await program.learn_when_idle()
         reply = await answer_call(program.services, program.make_context(call), call.operation, call.arguments)
         refused = HTTPStatus.BAD_REQUEST <= reply.status < HTTPStatus.INTERNAL_SERVER_ERROR
-        return Reply(*reply, erased=not refused and find_signature(call.operation).erases)
+        return HolderReply(*reply, erased=not refused and find_signature(call.operation).erases)
 
-    async def _finish_erasures(self, call: Call) -> Reply:
+    async def _finish_erasures(self, call: Call) -> HolderReply:
         """Scrub erased data from the files, or reply with a conflict if that would block others' writes for long.
 
         A long rewrite is not done in a server, nor for a CLI command while a program holds the folder.
@@ -205,15 +205,15 @@ class Dispatcher:
         spared = self._hand_over is None or (call.actor == OPERATOR and bool(self._settings.model))
         if spared and not is_quick(self._folder):
             remains = self._parts.core.sequencing.erasing or is_dirty(self._folder)
-            return Reply(HTTPStatus.CONFLICT, _TOO_LARGE.encode()) if remains else Reply(HTTPStatus.OK)
+            return HolderReply(HTTPStatus.CONFLICT, _TOO_LARGE.encode()) if remains else HolderReply(HTTPStatus.OK)
         await asyncio.to_thread(self._parts.purge_erased)
-        return Reply(HTTPStatus.OK)
+        return HolderReply(HTTPStatus.OK)
 
-    def _make_way(self) -> Reply:
+    def _make_way(self) -> HolderReply:
         if self._hand_over is None:
-            return Reply(HTTPStatus.CONFLICT)
+            return HolderReply(HTTPStatus.CONFLICT)
         self._hand_over()
-        return Reply(HTTPStatus.OK)
+        return HolderReply(HTTPStatus.OK)
 
 
 def _ends_with_caller(call: Call) -> bool:
@@ -227,17 +227,17 @@ def _ends_with_caller(call: Call) -> bool:
     return call.operation == LEARN_WHEN_IDLE
 
 
-def _pass_reply(pending: Future[Reply], task: asyncio.Task[Reply]) -> None:
+def _pass_reply(pending: Future[HolderReply], task: asyncio.Task[HolderReply]) -> None:
     with suppress(InvalidStateError):  # the caller has cancelled it
         if task.cancelled():
             pending.set_exception(HolderGone())
         elif error := task.exception():  # of the holder's own operations; the caller raises it
-            pending.set_result(Reply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
+            pending.set_result(HolderReply(HTTPStatus.INTERNAL_SERVER_ERROR, str(error).encode()))
         else:
             pending.set_result(task.result())
 
 
-def _cancel_from_any_thread(task: asyncio.Task[Reply]) -> None:
+def _cancel_from_any_thread(task: asyncio.Task[HolderReply]) -> None:
     with suppress(RuntimeError):  # its loop has ended
         task.get_loop().call_soon_threadsafe(task.cancel)
 

@@ -50,7 +50,7 @@ from mnemolog.folder.sharing.protocol import (
     RECORD_READS,
     Call,
     HolderGone,
-    Reply,
+    HolderReply,
 )
 from mnemolog.process.threads import finish_loading
 from mnemolog.server.lingering import HANDOVER_LOCK
@@ -120,19 +120,19 @@ class FolderLease:
             self.release()
             raise
 
-    def call(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+    def call(self, operation: str, arguments: bytes, key: str | None) -> HolderReply:
         """Run a use case for the caller's tenant. Raises FolderInUse, MemoryClosed, and the errors of opening."""
         return self.send(Call(operation, self._tenant, key, arguments))
 
-    async def acall(self, operation: str, arguments: bytes, key: str | None) -> Reply:
+    async def acall(self, operation: str, arguments: bytes, key: str | None) -> HolderReply:
         """Like `call`, without blocking the event loop."""
         return await self.asend(Call(operation, self._tenant, key, arguments))
 
-    def send(self, call: Call) -> Reply:
+    def send(self, call: Call) -> HolderReply:
         """Make any call as this lease's caller."""
         return self._note_erasure(self._folder.call(self._prepare(call), self._patience))
 
-    async def asend(self, call: Call) -> Reply:
+    async def asend(self, call: Call) -> HolderReply:
         """Like `call`, without blocking the event loop."""
         return self._note_erasure(await self._folder.acall(self._prepare(call), self._patience))
 
@@ -209,7 +209,7 @@ class FolderLease:
         self._request_idle_learning()
         return call._replace(actor=self._actor, program=self._program)
 
-    def _note_erasure(self, reply: Reply) -> Reply:
+    def _note_erasure(self, reply: HolderReply) -> HolderReply:
         if reply.erased:
             self.has_erased = True
         return reply
@@ -225,7 +225,7 @@ class FolderLease:
                 self._idle_learning.start()
 
 
-def _require_success(reply: Reply) -> bytes:
+def _require_success(reply: HolderReply) -> bytes:
     if reply.status != HTTPStatus.OK:
         raise Unavailable(reply.body.decode())
     return reply.body
@@ -310,14 +310,14 @@ class _SharedFolder:
                     holder.join()
             self._holder = self._helper = None
 
-    def submit_here(self, call: Call) -> Future[Reply] | None:
+    def submit_here(self, call: Call) -> Future[HolderReply] | None:
         """Start a call if this process is the holder, else return None. Raises HolderGone if it has just stopped."""
         holder = self._holder
         if holder is None or not holder.dispatcher.done() or not holder.is_alive():
             return None
         return holder.dispatcher.result().submit(call)
 
-    def call(self, call: Call, patience: float, *, create: bool = False) -> Reply:
+    def call(self, call: Call, patience: float, *, create: bool = False) -> HolderReply:
         """Send a call, and retry until a holder answers, taking the folder over if it has no holder.
 
         `patience` is the timeout for finding a holder. Raises FolderInUse, MemoryClosed, and the errors of opening.
@@ -345,7 +345,7 @@ class _SharedFolder:
                 message = f"this program cannot take the folder over ({error}); restart it if mnemolog was upgraded"
                 raise MemoryClosed(message) from error
 
-    async def acall(self, call: Call, patience: float) -> Reply:
+    async def acall(self, call: Call, patience: float) -> HolderReply:
         """Like `send`, without blocking the event loop."""
         with suppress(HolderGone):
             if pending := self.submit_here(call):

@@ -24,7 +24,7 @@ from mnemolog.folder.sharing.protocol import (
     Connection,
     Greeting,
     HolderGone,
-    Reply,
+    HolderReply,
     close_in_forks,
     locate_socket,
 )
@@ -37,7 +37,7 @@ _MOST_STRANGERS = 64
 class Listener:
     """Serves each connection on a thread of its own."""
 
-    def __init__(self, folder: Path, greeting: Greeting, submit: Callable[[Call], Future[Reply]]) -> None:
+    def __init__(self, folder: Path, greeting: Greeting, submit: Callable[[Call], Future[HolderReply]]) -> None:
         """Start listening. The caller must have the sequencing lock. Raises OSError."""
         self._channel = folder / CHANNEL
         self._greeting = greeting

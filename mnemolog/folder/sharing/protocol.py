@@ -70,7 +70,7 @@ class Call(NamedTuple):
     on_progress: Callable[[str, int, int], None] | None = None
 
 
-class Reply(NamedTuple):
+class HolderReply(NamedTuple):
     """What a server would respond over HTTP, and whether the call may have erased something."""
 
     status: int

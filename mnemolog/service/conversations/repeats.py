@@ -7,7 +7,7 @@ import asyncio
 from mnemolog.domain.ports.queries import MessageRow, get_version
 from mnemolog.domain.reversal import list_texts
 from mnemolog.domain.speech import strip_machinery
-from mnemolog.projections.words.repeats import Reply, Statement, list_statements
+from mnemolog.projections.words.repeats import ParsedAnswer, Statement, list_statements
 from mnemolog.projections.words.telling import spell_words
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import Repeat
@@ -26,7 +26,7 @@ async def find_repeats(ports: Ports, ctx: Context, answer: MessageRow) -> list[R
     question = await ports.provenance.find_question(ctx.tenant, answer)
     question_text = strip_machinery(question["content"][:_COMPARED_CHARACTERS]) if question else ""
     text = answer["content"][:_COMPARED_CHARACTERS]
-    reply = Reply(text, question_text, answer["invoker"])
+    reply = ParsedAnswer(text, question_text, answer["invoker"])
     habits = await read_habits(ports, ctx.tenant, (answer["agent"], answer["invoker"]), since, statements)
     scored: list[tuple[float, Repeat]] = []
     for identifier, source_statements in statements.items():

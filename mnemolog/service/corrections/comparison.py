@@ -15,7 +15,7 @@ from mnemolog.domain.ports.queries import Filter, PageEnd
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.stored_values import get_words, iterate_values
 from mnemolog.projections.words.rarity import Habits
-from mnemolog.projections.words.repeats import Match, Reply, Statement, iterate_statements
+from mnemolog.projections.words.repeats import Match, ParsedAnswer, Statement, iterate_statements
 from mnemolog.projections.words.telling import cut_text
 from mnemolog.service.ports import Ports
 
@@ -68,8 +68,8 @@ class MessageText:
     """The `words` of a message and its other `values`, each in pieces."""
 
     owner: tuple[str, str]
-    words: Sequence[Reply]
-    values: Sequence[Reply]
+    words: Sequence[ParsedAnswer]
+    values: Sequence[ParsedAnswer]
 
     @classmethod
     async def read(cls, row: Mapping[str, Any], question: str) -> Self:
@@ -135,10 +135,10 @@ async def read_habits(
     return habits
 
 
-async def _read_pieces(text: str, question: str, name: str) -> list[Reply]:
+async def _read_pieces(text: str, question: str, name: str) -> list[ParsedAnswer]:
     pieces = []
     for piece in cut_text(text, _PIECE_CHARACTERS):
-        pieces.append(Reply(piece, question, name))
+        pieces.append(ParsedAnswer(piece, question, name))
         if len(piece) + len(question) > _CHARACTERS_PER_STEP:
             await asyncio.sleep(0)
     return pieces

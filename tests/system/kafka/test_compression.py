@@ -122,7 +122,7 @@ async def test_guarantee_7_the_cleaner_takes_an_erased_fact_out_of_its_compresse
         async with asyncio.timeout(60):
             while holds("a secret") or not holds("the last stays"):
                 await asyncio.sleep(0.5)
-                await running.each[0].mark()
+                await running.each[0].write_control_record()
         facts = await running.facts()
     async with Sequencers(compacting, tmp_path) as again:
         outcome = await again.tell(sample_commands.add_message("one more"))

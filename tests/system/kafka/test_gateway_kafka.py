@@ -17,7 +17,7 @@ import httpx
 import pytest
 
 from mnemolog.cli.main import main
-from mnemolog.cluster.connection import Connections
+from mnemolog.cluster.connection import ClusterConnections
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.settings.loading import load
@@ -131,7 +131,7 @@ async def test_the_loss_of_a_partition_is_noticed_that_was_empty_and_never_asked
     surround(monkeypatch, cluster, redis.url)
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(redis.remove)
-        idle, writer = [await stack.enter_async_context(Connections(load({}))) for _ in range(2)]
+        idle, writer = [await stack.enter_async_context(ClusterConnections(load({}))) for _ in range(2)]
         await idle.commands._outcomes.wait_until_listening()
         with Workers(cluster, redis.url):
             await writer.commands.submit(envelope(sample_commands.add_memory()))

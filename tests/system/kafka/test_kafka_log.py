@@ -405,7 +405,7 @@ async def test_guarantee_7_what_was_erased_leaves_the_files_and_changes_no_decis
         while await asyncio.to_thread(held):
             assert time.monotonic() < deadline, "the cleaner has not run"
             await asyncio.sleep(0.5)
-            await running.each[0].mark()
+            await running.each[0].write_control_record()
         facts = await running.facts()
         before, after = ([fact.key for fact in read if fact.key != CONTROL_KEY] for read in (whole, facts))
         assert len(after) < len(before)

@@ -118,7 +118,7 @@ def test_every_checkpoint_of_a_log_matches_it_after_any_compaction(seed):
                 if dice.random() < 0.5:
                     pipeline.ask(delete_memory(gone))
             case 1:
-                asyncio.run(pipeline.sequencings[0].mark())
+                asyncio.run(pipeline.sequencings[0].write_control_record())
             case 2:
                 pipeline.say(add_messages("one", "two", "three"))
             case _:
@@ -135,14 +135,14 @@ def test_every_checkpoint_of_a_log_matches_it_after_any_compaction(seed):
 def test_a_record_that_is_replaced_during_the_check_is_no_mismatch(monkeypatch):
     """A folder's log removes its control record at once when it gets the next, while the index's thread checks."""
     pipeline = Pipeline()
-    asyncio.run(pipeline.sequencings[0].mark())
+    asyncio.run(pipeline.sequencings[0].write_control_record())
     fill(pipeline, 1)
     pipeline.ask(delete_memory(make_id(0, 0, b"unknown", 0)))
     checkpoint, read_facts = advance_checkpoint(Checkpoint(0), pipeline.facts()), pipeline.log.facts
 
     async def replace_then_read(*arguments):
         monkeypatch.undo()
-        await pipeline.sequencings[0].mark()
+        await pipeline.sequencings[0].write_control_record()
         pipeline.log.compact(0)
         return await read_facts(*arguments)
 

@@ -13,7 +13,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.domain.speech import NEEDS_REPLY
 from mnemolog.domain.transcript import ACCEPTS, PENDING
-from mnemolog.folder.sharing.protocol import Reply
+from mnemolog.folder.sharing.protocol import HolderReply
 from mnemolog.hooks.caller import Caller, Refused
 from mnemolog.hooks.events import Conversation
 from mnemolog.hooks.notes import Notes
@@ -62,7 +62,7 @@ def refuse_fields(monkeypatch, *fields):
     def refuse(caller, operation, arguments, key=None):
         for field in arguments.keys() & fields:
             problem = {"reason": "invalid", "detail": f"{field}: there is no such field"}
-            raise Refused(Reply(400, json.dumps(problem).encode()))
+            raise Refused(HolderReply(400, json.dumps(problem).encode()))
         return call(caller, operation, arguments, key)
 
     monkeypatch.setattr(Caller, "call", refuse)

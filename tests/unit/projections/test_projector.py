@@ -210,7 +210,7 @@ def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_filled_anew(new: i
     pipeline = Pipeline()
     sequencing = pipeline.sequencings[0]
     pipeline.say(*(add_memory(f"kept {n}") for n in range(2)))
-    asyncio.run(sequencing.mark())
+    asyncio.run(sequencing.write_control_record())
     pipeline.say(*(add_memory(f"decided again {n}") for n in range(3)))
     pipeline.project()
     pipeline.log.lose(0, 2)

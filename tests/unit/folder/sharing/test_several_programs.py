@@ -20,7 +20,7 @@ from mnemolog.client import AsyncMemory, FolderInUse, Invalid, Memory, Unavailab
 from mnemolog.folder.sharing import protocol
 from mnemolog.folder.sharing.guest import Guest
 from mnemolog.folder.sharing.listener import Listener
-from mnemolog.folder.sharing.protocol import Call, Connection, Greeting, HolderGone, Reply
+from mnemolog.folder.sharing.protocol import Call, Connection, Greeting, HolderGone, HolderReply
 
 pytestmark = pytest.mark.unit
 posix = pytest.mark.skipif(sys.platform == "win32", reason="needs forks, signals, or deleting open files")
@@ -243,7 +243,7 @@ def test_a_port_serves_only_those_who_can_read_the_secret(tmp_path, monkeypatch)
     def echo(call):
         calls.append(call.operation)
         pending = Future()
-        pending.set_result(Reply(200, call.arguments))
+        pending.set_result(HolderReply(200, call.arguments))
         return pending
 
     with closing(Listener(tmp_path, Greeting(protocol.get_version(), "hashing", None), echo)):

@@ -7,7 +7,7 @@ import pytest
 
 from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.rarity import Habits, detect_language
-from mnemolog.projections.words.repeats import Reply, list_statements
+from mnemolog.projections.words.repeats import ParsedAnswer, list_statements
 from mnemolog.projections.words.telling import find_telling_words, spell_words
 
 pytestmark = pytest.mark.unit
@@ -16,7 +16,7 @@ PEANUTS = "Am I allergic to peanuts?", "No, you are not allergic to peanuts."
 
 
 def find_shared_words(statement, answer, question="", habits=None, *, reversible=False):
-    matches = Reply(answer, question, "ann").find_matches(list_statements(statement), habits or Habits())
+    matches = ParsedAnswer(answer, question, "ann").find_matches(list_statements(statement), habits or Habits())
     return spell_words(
         {word for match in matches if match.is_echo(reversible=reversible) for word in match.words}, answer
     )
@@ -107,13 +107,13 @@ def test_only_what_can_be_reversed_takes_a_confirmation(statement, question, ans
 )
 def test_an_assistants_closing_formula_makes_only_a_possible_echo(closing, is_echo):
     statements = list_statements(f"Water the roses at dawn. {closing}", by_assistant=True)
-    matches = list(Reply(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, Habits()))
+    matches = list(ParsedAnswer(f"Bake the bread for an hour. {closing}", "", "ann").find_matches(statements, Habits()))
     assert matches
     assert any(match.is_echo(reversible=True) for match in matches) is is_echo
 
 
 def test_a_shared_digit_is_not_worth_a_look():
-    reply = Reply("1. Boil the water.", "", "ann")
+    reply = ParsedAnswer("1. Boil the water.", "", "ann")
     assert list(reply.find_matches(list_statements("I moved to flat 1."), Habits())) == []
 
 

@@ -177,7 +177,7 @@ def test_a_plan_reads_each_message_of_a_chat_full_of_echoes_once(ann, monkeypatc
     said = talk.add("user", ACCOUNT)
     pair = [{"role": "user", "text": "Again?"}, {"role": "assistant", "text": "It is 66661234."}]
     talk.add_many(pair * 50)
-    texts, read_reply = [], repeats.Reply.__init__
-    monkeypatch.setattr(repeats.Reply, "__init__", lambda *arguments: texts.append(read_reply(*arguments)))
+    texts, read_reply = [], repeats.ParsedAnswer.__init__
+    monkeypatch.setattr(repeats.ParsedAnswer, "__init__", lambda *arguments: texts.append(read_reply(*arguments)))
     assert len(ann.plan_erasure(about=said.id).items) == 51
     assert 50 <= len(texts) <= 100

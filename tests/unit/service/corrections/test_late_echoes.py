@@ -57,7 +57,7 @@ def test_a_late_tool_call_that_copies_an_erased_message_is_withdrawn(finish_late
 
 
 def test_nothing_is_compared_if_nothing_was_taken_back(finish_late, monkeypatch):
-    monkeypatch.delattr(repeats.Reply, "__init__")
+    monkeypatch.delattr(repeats.ParsedAnswer, "__init__")
     assert not finish_late(ACCOUNT, "Check 66661234.", None)
 
 
@@ -65,7 +65,7 @@ def test_other_tasks_run_while_large_texts_are_compared(parts, run, call, contex
     question_id = call("turns.begin", **CHAT, question="Hi")["question"]["id"]
     text = " ".join(f"Time w{number}x." for number in range(2_000))
     texts = {f"{question_id[:-6]}{number:06x}": text for number in range(2)}
-    comparisons, find_matches = [0], repeats.Reply.find_matches
+    comparisons, find_matches = [0], repeats.ParsedAnswer.find_matches
 
     def count_comparisons(reply, statements, *arguments):
         comparisons[-1] += len(statements)
@@ -79,6 +79,6 @@ def test_other_tasks_run_while_large_texts_are_compared(parts, run, call, contex
             await asyncio.sleep(0)
         await finishing
 
-    monkeypatch.setattr(repeats.Reply, "find_matches", count_comparisons)
+    monkeypatch.setattr(repeats.ParsedAnswer, "find_matches", count_comparisons)
     run(finish_beside_another_task())
     assert (sum(comparisons), max(comparisons)) == (4_000, 100)
