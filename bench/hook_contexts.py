@@ -31,7 +31,7 @@ from mnemolog.hooks.notes import Notes
 _USER, _AGENT = "local", "project:bench"
 _TOKEN_CHARACTERS = 4
 _SHORT_WORDS = 4
-_PATIENCE_SECONDS = 600
+_TIMEOUT_SECONDS = 600
 _FACTS = (  # Model-written: what was said, the word that shows it, and a question and an order that need it.
     ("the load balancer drops idle connections after 75 seconds", "75 seconds",
      "when does the load balancer drop a connection?", "keep the connection through the load balancer alive"),
@@ -70,7 +70,7 @@ class Developer:
     def send(self, session: str, name: str, **fields: str) -> str:
         """Send an event, and return the text that it adds."""
         event = {"hook_event_name": name, "session_id": session, **fields}
-        with closing(Caller(self._folder, None, time.monotonic() + _PATIENCE_SECONDS)) as caller:
+        with closing(Caller(self._folder, None, time.monotonic() + _TIMEOUT_SECONDS)) as caller:
             text = Conversation(event, caller, Notes(self._folder, session), _USER, _AGENT).handle_event()
         self.given[session] += text
         return text

@@ -53,7 +53,7 @@ _PEOPLE, _MANY_PEOPLE = 1_000, 20_000
 _FEW_MESSAGES = 100
 """A backlog whose cost is that of starting and stopping."""
 _PUBLISHED_AT_ONCE = 20_000
-_PATIENCE_SECONDS, _PAUSE_SECONDS = 900.0, 0.2
+_TIMEOUT_SECONDS, _PAUSE_SECONDS = 900.0, 0.2
 
 
 class System(NamedTuple):
@@ -180,7 +180,7 @@ class Deployment:
 
     def wait_for(self, worker: Worker, count_done: Callable[[], int], count: int) -> None:
         """Wait until a count of what a worker has done is reached. Raises RuntimeError."""
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
         while count_done() < count:
             if worker.process.poll() is not None or time.monotonic() > deadline:
                 message = f"a worker has not finished:\n{(self.folder / 'log').read_text()}"

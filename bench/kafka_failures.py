@@ -30,7 +30,7 @@ from mnemolog.process.server_process import run, run_json
 _PARTITIONS = 4
 _TENANT = "bench"
 _PAUSE_SECONDS = 0.25
-_PATIENCE_SECONDS = 600
+_TIMEOUT_SECONDS = 600
 _CALM_WRITES = 60
 _OUTAGE_SECONDS = 30
 _KAFKA_DEFAULTS = {
@@ -155,7 +155,7 @@ def _start_stack(folder: Path, exits: ExitStack) -> tuple[Sequence[Broker], Memo
     wait_until(lambda: all(map(has_share, workers)))
     gateway = exits.enter_context(stack.gateway("gateway"))
     token = run_json("tokens", "create", "--tenant", _TENANT)["token"]
-    return brokers, exits.enter_context(Memory(gateway.url, token=token, patience=_PATIENCE_SECONDS))
+    return brokers, exits.enter_context(Memory(gateway.url, token=token, patience=_TIMEOUT_SECONDS))
 
 
 def main() -> int:

@@ -27,7 +27,7 @@ MEMORIES, OF_ONE, PEOPLE = 1_000_000, 100_000, 10_000
 _AT_ONCE = 500
 _ROUNDS = 30
 _TOPICS = 10
-_PATIENCE = 900
+_TIMEOUT = 900
 
 
 def people(path: Path) -> dict[str, float]:
@@ -43,7 +43,7 @@ def people(path: Path) -> dict[str, float]:
     token = run_json("tokens", "create", "--tenant", TENANT, "--data", str(path))["token"]
     server = ServerProcess(path).wait_ready()
     try:
-        with Memory(server.url, token=token, patience=_PATIENCE) as memory:
+        with Memory(server.url, token=token, patience=_TIMEOUT) as memory:
             start = time.perf_counter()
             while memory.search("tea", user=f"person {PEOPLE - 1}").missing:  # who has the last memory
                 time.sleep(1)
@@ -54,7 +54,7 @@ def people(path: Path) -> dict[str, float]:
         figures["restart until writes and reads are taken, s"] = round(time.perf_counter() - start, 2)
         server.wait_ready()
         figures["restart until searches are answered, s"] = round(time.perf_counter() - start, 2)
-        with Memory(server.url, token=token, patience=_PATIENCE) as memory:
+        with Memory(server.url, token=token, patience=_TIMEOUT) as memory:
             figures |= _measure_requests(memory)
             figures["server's resident memory, MiB"] = resident(server.pid)
             start = time.perf_counter()

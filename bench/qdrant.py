@@ -35,7 +35,7 @@ from mnemolog.providers.embedding_model import locate_model_cache
 MEMORIES = 120_000
 _BATCH = 1_000
 _QUERIES = 100
-_PATIENCE = 3_600.0
+_TIMEOUT = 3_600.0
 _QUIET = 5
 _SCOPE = Scope("bench", "a", "i")
 
@@ -92,10 +92,10 @@ async def _measure_index(
 
 async def _wait_for_index(client: AsyncQdrantClient, where: Collection) -> None:
     """Wait until the server has been idle for some seconds, because indexing starts shortly after the last write."""
-    deadline, quiet = time.monotonic() + _PATIENCE, 0
+    deadline, quiet = time.monotonic() + _TIMEOUT, 0
     while quiet < _QUIET:
         if time.monotonic() > deadline:
-            sys.exit(f"the server has not built its index within {_PATIENCE:.0f} s")
+            sys.exit(f"the server has not built its index within {_TIMEOUT:.0f} s")
         await asyncio.sleep(1)
         status = (await client.get_collection(where.name)).status
         quiet = quiet + 1 if status == models.CollectionStatus.GREEN else 0

@@ -3,7 +3,7 @@
 1. A thread sends the queued commands, singly or as a batch. During a request, the next batch is collected. So a busy
    publisher sends few large requests, and an idle publisher lingers only 5 ms.
 2. If no server answers at the start, an error is raised at once. Later, a request without an answer, or with a 5xx, is
-   retried with exponential backoff until the timeout `_PATIENCE_SECONDS`. Retries use the same ids, so they are
+   retried with exponential backoff until the timeout `_RETRY_TIMEOUT_SECONDS`. Retries use the same ids, so they are
    idempotent (guarantee 3). After the timeout, all commands that have waited as long are given up.
 3. Each request asks for the outcomes (`Prefer: wait`). If an outcome does not come in time, the caller who waits for it
    asks again.
@@ -34,10 +34,10 @@ _log = logging.getLogger(__name__)
 _LINGER_SECONDS = 0.005
 _BATCH_BYTES = 1 << 20
 _MAX_QUEUED_BYTES = 64 << 20
-_PATIENCE_SECONDS = 120.0
-_FIRST_PAUSE_SECONDS = 0.1
-_MAX_PAUSE_SECONDS = 5.0
-_LOGGED_PAUSE_SECONDS = 1.0
+_RETRY_TIMEOUT_SECONDS = 120.0
+_FIRST_BACKOFF_SECONDS = 0.1
+_MAX_BACKOFF_SECONDS = 5.0
+_LOGGED_BACKOFF_SECONDS = 1.0
 """The backoff delay at which a warning is logged: once per request, because the delay doubles."""
 _WAIT_SECONDS = 10
 
@@ -150,12 +150,12 @@ class OverHttp:
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
         """Wait for the answers, and ask again for missing outcomes."""
         await_all(receipts, deadline)
-        pause = 0.0
+        delay = 0.0
         while unanswered := [receipt for receipt in receipts if receipt.outcome() is None]:
-            time.sleep(max(0.0, min(pause, deadline - time.monotonic())))
+            time.sleep(max(0.0, min(delay, deadline - time.monotonic())))
             if time.monotonic() >= deadline:
                 return
-            pause = min(2 * pause, _MAX_PAUSE_SECONDS) or _FIRST_PAUSE_SECONDS
+            delay = min(2 * delay, _MAX_BACKOFF_SECONDS) or _FIRST_BACKOFF_SECONDS
             # A request carries one credential, so commands that need the API token are sent apart from the others.
             for user in (True, False):
                 commands = [sent for sent in map(_get_sent_command, unanswered) if sent.user is user]
@@ -176,7 +176,7 @@ class OverHttp:
         """Send batches. While the server is unavailable, the timeout counts from when a command was queued."""
         is_unavailable = False
         while batch := self._take_batch():
-            deadline = (batch[0].queued if is_unavailable else time.monotonic()) + _PATIENCE_SECONDS
+            deadline = (batch[0].queued if is_unavailable else time.monotonic()) + _RETRY_TIMEOUT_SECONDS
             for user in (True, False):
                 if same_credential := [sent for sent in batch if sent.user is user]:
                     self._deliver(same_credential, deadline)
@@ -192,9 +192,9 @@ class OverHttp:
     def _give_up(self) -> None:
         """Give up the commands that have been queued for too long."""
         error = Away(
-            f"this command was not sent: none before it was answered for {_PATIENCE_SECONDS:g} s; publish it again"
+            f"this command was not sent: none before it was answered for {_RETRY_TIMEOUT_SECONDS:g} s; publish it again"
         )
-        while self._queue and self._queue[0].queued + _PATIENCE_SECONDS <= time.monotonic():
+        while self._queue and self._queue[0].queued + _RETRY_TIMEOUT_SECONDS <= time.monotonic():
             sent = self._queue.popleft()
             self._queued_bytes -= len(sent.raw)
             sent.failed(error)
@@ -249,21 +249,21 @@ class OverHttp:
         is_single = len(batch) == 1
         body = batch[0].raw if is_single else b"[" + b",".join(sent.raw for sent in batch) + b"]"
         content_type = cloud_event.STRUCTURED if is_single else cloud_event.BATCH
-        pause = _FIRST_PAUSE_SECONDS
+        delay = _FIRST_BACKOFF_SECONDS
         while True:
             try:
                 response = self._server.post(body, content_type, wait=_compute_wait_limit(deadline), user=batch[0].user)
             except Away as error:
-                if time.monotonic() + pause > deadline:
+                if time.monotonic() + delay > deadline:
                     message = (
                         f"{error}; {len(batch)} commands, the first of them {batch[0].identifier}, may have been"
                         " taken all the same, and publishing them again under the same keys is safe"
                     )
                     raise Away(message) from error
-                if _LOGGED_PAUSE_SECONDS <= pause < 2 * _LOGGED_PAUSE_SECONDS:
+                if _LOGGED_BACKOFF_SECONDS <= delay < 2 * _LOGGED_BACKOFF_SECONDS:
                     _log.warning("waiting for the server: %s", error)
-                time.sleep(pause)
-                pause = min(2 * pause, _MAX_PAUSE_SECONDS)
+                time.sleep(delay)
+                delay = min(2 * delay, _MAX_BACKOFF_SECONDS)
             else:
                 return [response] if is_single else response["items"]
 

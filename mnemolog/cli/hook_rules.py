@@ -18,7 +18,7 @@ from mnemolog.hooks.rules import Rules
 from mnemolog.settings.projects import name_project
 from mnemolog.settings.settings import Settings
 
-_PATIENCE_SECONDS = 6 * TIMEOUT_SECONDS
+_DEFAULT_TIMEOUT_SECONDS = 6 * TIMEOUT_SECONDS
 _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
 
 
@@ -38,7 +38,7 @@ def _run(_: Settings, options: argparse.Namespace) -> int:
         message = f"there is no memory in {memory}: no hook has run yet, or the hooks have another --data or --to"
         raise Unavailable(message)
     user = options.user or ("local" if isinstance(memory, Path) else None)
-    deadline = time.monotonic() + (options.timeout or _PATIENCE_SECONDS)
+    deadline = time.monotonic() + (options.timeout or _DEFAULT_TIMEOUT_SECONDS)
     with closing(Caller(memory, options.tenant, deadline, read_token(options.token_file, memory))) as caller:
         rules = Rules(caller, user, options.agent or name_project(Path.cwd()))
         if options.drop is None:

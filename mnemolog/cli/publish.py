@@ -40,7 +40,7 @@ from mnemolog.settings.tls import kafka_options
 
 _CHUNK_LINES = 500
 _CHUNKS_AHEAD = 4
-_PATIENCE_SECONDS = 120.0
+_OUTCOME_TIMEOUT_SECONDS = 120.0
 _MAX_COMPLAINTS = 20
 _ACTOR = "operator/publish"
 
@@ -205,7 +205,9 @@ def _await_outcomes(
 
 
 def _collect_outcomes(publisher: Publisher, chunk: list[_Line]) -> list[tuple[_Line, Outcome | None]]:
-    outcomes = iter(publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _PATIENCE_SECONDS))
+    outcomes = iter(
+        publisher.outcomes([line.receipt for line in chunk if line.receipt is not None], _OUTCOME_TIMEOUT_SECONDS)
+    )
     return [(line, next(outcomes) if line.receipt is not None else None) for line in chunk]
 
 

@@ -50,7 +50,7 @@ from mnemolog.workers.usage.kafka import KafkaUsage
 _TOPIC_EXISTS_CODE = 36
 _REFUSED_SETTING_CODES = frozenset({40, 44})
 """Kafka's error codes for an invalid setting, and for one that the service's policy forbids."""
-_WAIT_SECONDS, _PAUSE_SECONDS = 30.0, 0.1
+_WAIT_SECONDS, _POLL_SECONDS = 30.0, 0.1
 
 
 async def run(settings: Settings, options: argparse.Namespace, write: Callable[[str], object]) -> int:
@@ -125,7 +125,7 @@ async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicS
                 f"of {len(declared)} topics, the cluster shows {len(existing)} after {_WAIT_SECONDS:.0f} s; try again"
             )
             raise Unavailable(message)
-        await asyncio.sleep(_PAUSE_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
     return existing
 
 

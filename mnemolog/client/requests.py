@@ -43,7 +43,7 @@ _RETRY_STATUSES = frozenset({429, 502, 503, 504})
 _NO_ROUTE_STATUSES = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED})
 _ERRORS_BY_STATUS: Mapping[int, type[MnemologError]] = {401: NotAllowed, 403: NotAllowed, 404: NotFound, 409: Conflict}
 _SERVER_ERROR = 500
-_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 2.0
+_FIRST_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS = 0.05, 2.0
 _MAX_DOUBLINGS = 16
 MOST_AT_ONCE, PAGE = 200, 1_000
 """How many messages one request may add, and how many one may return."""
@@ -178,7 +178,7 @@ def pause(answer: HttpAnswer | None, tries: int, left: float) -> float | None:
     """
     if answer is not None and answer.status not in _RETRY_STATUSES:
         return None
-    seconds = min(_FIRST_PAUSE_SECONDS * 2 ** min(tries, _MAX_DOUBLINGS), _MAX_PAUSE_SECONDS)
+    seconds = min(_FIRST_BACKOFF_SECONDS * 2 ** min(tries, _MAX_DOUBLINGS), _MAX_BACKOFF_SECONDS)
     if answer is not None and answer.retry_after is not None:
         seconds = max(seconds, answer.retry_after)
     return seconds if seconds < left else None

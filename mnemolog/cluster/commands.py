@@ -28,11 +28,11 @@ from mnemolog.domain.values.records import CommandRecord, Position
 from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 
-_PAUSE_DIVISOR = 8
+_POLL_DIVISOR = 8
 """The poll interval grows with the wait: it is an eighth of the time so far, within the bounds below."""
-_MIN_PAUSE_SECONDS = 0.001
-_MAX_PAUSE_SECONDS = 0.01
-_AWAY_PAUSE_SECONDS = 0.1
+_MIN_POLL_SECONDS = 0.001
+_MAX_POLL_SECONDS = 0.01
+_RETRY_DELAY_SECONDS = 0.1
 
 
 class CheckpointPoller:
@@ -73,15 +73,15 @@ class CheckpointPoller:
         try:
             while any(not future.done() for _, future in self._waiters[partition]):
                 waited = loop.time() - self._last_request_at[partition]
-                pause = min(max(waited / _PAUSE_DIVISOR, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+                delay = min(max(waited / _POLL_DIVISOR, _MIN_POLL_SECONDS), _MAX_POLL_SECONDS)
                 try:
                     checkpoint = await self._store.read_checkpoint(partition)
                 except Unavailable:  # unavailable or being rebuilt; callers have their own timeouts
-                    pause = _AWAY_PAUSE_SECONDS
+                    delay = _RETRY_DELAY_SECONDS
                 else:
                     if checkpoint is not None:
                         self._settle(partition, checkpoint.position)
-                await asyncio.sleep(pause)
+                await asyncio.sleep(delay)
         except Exception as error:  # noqa: BLE001 -- the store contradicts itself: callers must know
             for _, future in self._waiters[partition]:
                 if not future.done():

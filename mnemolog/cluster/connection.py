@@ -68,7 +68,7 @@ class ClusterConnections:
         self.commands.start()
         self.connected = True
 
-    async def persist(self) -> None:
+    async def connect_with_retries(self) -> None:
         """Connect, retrying until Kafka is available."""
         while not self.connected:
             try:

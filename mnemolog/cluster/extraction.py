@@ -33,7 +33,7 @@ class ExtractionRole:
         """Connect as soon as Kafka is available, and work until stopped."""
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._connections.close)
-            await self._connections.persist()
+            await self._connections.connect_with_retries()
             loop = await self._open_loop(stack)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._assignment.run())

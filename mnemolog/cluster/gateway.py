@@ -132,7 +132,7 @@ async def _serve(settings: Settings, folder: FolderFiles, listening: socket.sock
             announce(settings, listening, f"Kafka at {settings.kafka}")
             with announce_search_ready(index.check_health):
                 async with asyncio.TaskGroup() as group:
-                    connecting = group.create_task(connections.persist())
+                    connecting = group.create_task(connections.connect_with_retries())
                     following = group.create_task(follow_backlogs(deployment.inbox, people))
                     if flusher is not None:
                         group.create_task(flusher.run())

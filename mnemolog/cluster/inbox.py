@@ -26,7 +26,7 @@ _log = logging.getLogger("mnemolog.runtime.distributed.inbox")
 _ROUTER_SECONDS = 1.0
 """How long an erasure waits for the routers. This is enough unless they are stalled."""
 _FRESH_SECONDS = 0.5
-_FOLLOW_SECONDS, _FOLLOW_PAUSE_SECONDS = 300.0, 1.0
+_FOLLOW_SECONDS, _FOLLOW_POLL_SECONDS = 300.0, 1.0
 _COMMANDS_AT_ONCE = 100
 
 
@@ -109,7 +109,7 @@ async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
         inbox.backlog_seen.clear()
         deadline = time.monotonic() + _FOLLOW_SECONDS
         while time.monotonic() < deadline:
-            await asyncio.sleep(_FOLLOW_PAUSE_SECONDS)
+            await asyncio.sleep(_FOLLOW_POLL_SECONDS)
             try:
                 await people.resume(before=0)
             except MnemologError as error:

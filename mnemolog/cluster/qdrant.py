@@ -47,8 +47,8 @@ _PAUSE_SECONDS = 5.0
 _POLL_SECONDS = 0.02
 _POLLS_PER_INDEX_CHECK = 50
 """The number of store polls between two checks of the index, which may have been deleted."""
-_FIRST_PAUSE_SECONDS = 0.005
-_MAX_PAUSE_SECONDS = 0.05
+_FIRST_BACKOFF_SECONDS = 0.005
+_MAX_BACKOFF_SECONDS = 0.05
 _WRITE_SECONDS = 30
 _LEAST_WAIT_SECONDS = 1.0
 
@@ -271,12 +271,12 @@ class RemoteSearch:
         """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        pause = _FIRST_PAUSE_SECONDS
+        pause = _FIRST_BACKOFF_SECONDS
         while (await self.loading.checkpoint(partition) or 0) < offset:
             if loop.time() + pause > deadline:
                 return False
             await asyncio.sleep(pause)
-            pause = min(2 * pause, _MAX_PAUSE_SECONDS)
+            pause = min(2 * pause, _MAX_BACKOFF_SECONDS)
         return True
 
 

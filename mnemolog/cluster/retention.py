@@ -141,7 +141,7 @@ class RetainingRole:
     async def run(self) -> None:
         """Connect as soon as Kafka is available, and work until stopped."""
         try:
-            await self._connections.persist()
+            await self._connections.connect_with_retries()
             async with asyncio.TaskGroup() as group:
                 following = group.create_task(self._usage_follower.run())
                 expiring = group.create_task(self._expire_commands())

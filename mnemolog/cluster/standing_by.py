@@ -15,7 +15,7 @@ from mnemolog.workers.sequencer.snapshot_file import SnapshotFolder
 from mnemolog.workers.sequencer.standby import Standby
 
 _log = logging.getLogger("mnemolog.runtime.distributed.sequencing")
-_PAUSE_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 """The poll interval for new facts. A take-over replays about this many seconds of facts."""
 _ROOM_SECONDS = 60.0
 """The interval between checks for disk space."""
@@ -35,7 +35,7 @@ async def stand_by(
             if not has_room and assignment.is_reserve(partition):
                 return False
             if not is_behind and assignment.is_standby(partition):
-                await assignment.wait_for_share(_PAUSE_SECONDS)
+                await assignment.wait_for_share(_POLL_SECONDS)
     finally:
         assignment.report_behind(partition)
     return True

@@ -24,7 +24,7 @@ from mnemolog.monitoring.worker_page import Health
 from mnemolog.server.command_signing import Signatory
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from mnemolog.settings.settings import BadConfiguration, Settings
-from mnemolog.workers.hosting.faust_host import PATIENCE_SECONDS, WorkerService, host
+from mnemolog.workers.hosting.faust_host import EXIT_TIMEOUT_SECONDS, WorkerService, host
 
 
 def run(settings: Settings, role: str) -> None:
@@ -58,10 +58,10 @@ def run(settings: Settings, role: str) -> None:
     if settings.health_port:
         hosted.append(Health(settings, active_roles, watch.metrics, retaining))
     sequences = role in {"sequencer", "all"}
-    patience = PATIENCE_SECONDS + (settings.handover_seconds if sequences else 0)
+    exit_timeout = EXIT_TIMEOUT_SECONDS + (settings.handover_seconds if sequences else 0)
     try:
         with _lock_snapshots(settings) if sequences else nullcontext():
-            host(f"mnemolog-{role}", hosted, _create_folder(settings.data / "faust"), patience)
+            host(f"mnemolog-{role}", hosted, _create_folder(settings.data / "faust"), exit_timeout)
     finally:
         watch.tracing.close()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 60.0, 3_600.0
+_FIRST_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS = 60.0, 3_600.0
 
 
 @dataclass(slots=True)
@@ -16,16 +16,16 @@ class Backoff:
     until: float = 0.0
 
     @property
-    def resting(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether the current delay is still running."""
         return time.monotonic() < self.until
 
     @property
     def stale(self) -> bool:
         """Whether the delay ended over an hour ago, so that the entry can be evicted."""
-        return time.monotonic() > self.until + _MAX_PAUSE_SECONDS
+        return time.monotonic() > self.until + _MAX_BACKOFF_SECONDS
 
-    def rest(self, at_least: float = 0.0) -> None:
+    def record_failure(self, at_least: float = 0.0) -> None:
         """Record a failure and double the delay, to no less than `at_least` seconds."""
-        self.seconds = max(min(2 * self.seconds, _MAX_PAUSE_SECONDS), _FIRST_PAUSE_SECONDS, at_least)
+        self.seconds = max(min(2 * self.seconds, _MAX_BACKOFF_SECONDS), _FIRST_BACKOFF_SECONDS, at_least)
         self.until = time.monotonic() + self.seconds

@@ -50,7 +50,7 @@ from mnemolog.workers.retention.eraser import FACTS_PER_ROUND
 _log = logging.getLogger("mnemolog.runtime.embedded.log_loop")
 _ERASING_WAIT_SECONDS = 0.001
 _WAIT_SECONDS = 0.05
-_RESTING_WAIT_SECONDS = 0.5
+_IDLE_WAIT_SECONDS = 0.5
 """The poll interval of an idle loop. The CLI of earlier releases appends to the file without waking this thread."""
 _DISK_RETRY_SECONDS = 1.0
 _CACHED_KINDS = ("token", "client")
@@ -194,21 +194,21 @@ class LogLoop:
         self._pipeline.checkpoints.start()
         await self._recover()
         self._started.set()
-        resting = False
+        is_idle = False
         while not self._stopping.is_set():
-            wait = _RESTING_WAIT_SECONDS if resting else _WAIT_SECONDS
+            wait = _IDLE_WAIT_SECONDS if is_idle else _WAIT_SECONDS
             arrived = self._inbox.take(_ERASING_WAIT_SECONDS if self._pipeline.is_erasing else wait)
             if damage := self._pipeline.checkpoints.damage or self.store.damage:
                 fail_callers(arrived, _STOPPED)
                 raise damage
             try:
-                resting = await self._work_or_rest(arrived)
+                is_idle = await self._work_unless_idle(arrived)
             except DISK_ERRORS as error:
                 await self._wait_for_disk(error, arrived)
         self._folder.require_in_place()
         await self._close()
 
-    async def _work_or_rest(self, arrived: Sequence[PendingCommand]) -> bool:
+    async def _work_unless_idle(self, arrived: Sequence[PendingCommand]) -> bool:
         """Run a round if there is work; return True if the loop was idle."""
         needed = bool(arrived) or self._pipeline.may_have_work() or self._housekeeping.has_work
         if not self._runs_eraser and (arrived or self._housekeeping.has_scrub_requests):

@@ -23,9 +23,9 @@ from mnemolog.workers.log.sqlite import SqliteLog
 
 LONG_WAIT_SECONDS = 2.0
 """A wait longer than this is announced on stderr."""
-_PATIENCE_SECONDS = 5.0
+_RELEASE_TIMEOUT_SECONDS = 5.0
 """The timeout for a reader to release the write-ahead log, or for another opener to close the index."""
-_PAUSE_SECONDS = 0.02
+_POLL_SECONDS = 0.02
 
 
 def announce_wait(folder: FolderFiles, activity: str) -> None:
@@ -67,12 +67,12 @@ async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
             f"overwriting erased data takes about {sqlite_scrub.estimate_rewrite_seconds(folder.database):.0f} s",
         )
     is_scrubbed = await log.rewrite()
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+    deadline = time.monotonic() + _RELEASE_TIMEOUT_SECONDS
     while not is_scrubbed:
         if time.monotonic() > deadline:
             message = "another connection is reading the database"
             raise Unavailable(message)
-        await asyncio.sleep(_PAUSE_SECONDS)
+        await asyncio.sleep(_POLL_SECONDS)
         is_scrubbed = await log.cut_off()
 
 
@@ -99,14 +99,14 @@ async def _purge_index(path: Path, erased_ids: Sequence[str], own_index: LazyInd
     from mnemolog.projections.qdrant_edge_index.folder import identity_in
     from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+    deadline = time.monotonic() + _RELEASE_TIMEOUT_SECONDS
     while (identity := identity_in(path)) and not (own_index and await own_index.purge(erased_ids)):
         try:
             index = EdgeVectors.open(path, model=identity.model, dimension=identity.dimension)
         except Unavailable:
             if time.monotonic() > deadline:
                 raise
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
             continue
         try:
             await index.purge(erased_ids)

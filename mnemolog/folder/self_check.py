@@ -36,8 +36,8 @@ SHARE = 0.005
 """Share of a core that the check may use."""
 _STEP_RECORDS = 50
 """Facts or rows in one step."""
-_MAX_PAUSE_SECONDS = 60.0
-_FIRST_PAUSE_SECONDS = 1.0
+_MAX_BACKOFF_SECONDS = 60.0
+_FIRST_BACKOFF_SECONDS = 1.0
 _RECHECK_SECONDS = 86_400.0
 """Seconds until an unchanged file is checked again, because disks can fail."""
 _POLL_SECONDS = 0.05
@@ -70,7 +70,7 @@ class SelfCheck:
         self._last_success = LastRunFile(kept)
         self._clock = clock
         self._share = share
-        self._pause_seconds = between
+        self._backoff_seconds = between
         self._stopping = asyncio.Event()
         self._views: dict[str, str] = {}
         self._facts: set[str] = set()
@@ -95,7 +95,7 @@ class SelfCheck:
             checked_at = 0.0
             while True:
                 # A server has other work right after its start.
-                await asyncio.sleep(min(_FIRST_PAUSE_SECONDS, self._pause_seconds))
+                await asyncio.sleep(min(_FIRST_BACKOFF_SECONDS, self._backoff_seconds))
                 try:
                     database = database or stack.enter_context(closing(self._connect()))
                     (version,) = database.execute("PRAGMA data_version").fetchone()  # changes with each write by others
@@ -111,7 +111,7 @@ class SelfCheck:
                         self._intact_at = self._clock()
                 except (OSError, sqlite3.OperationalError) as error:
                     _log.warning("the views could not be compared with the log: %s", error)
-                await asyncio.sleep(self._pause_seconds)
+                await asyncio.sleep(self._backoff_seconds)
 
     async def round(self) -> None:
         """Check everything once."""
@@ -126,7 +126,7 @@ class SelfCheck:
                 views |= view_differences
                 facts.update(fact_differences)
                 # The pause grows with the processor time of the step, which keeps the check within its share.
-                await asyncio.sleep(min(_MAX_PAUSE_SECONDS, (time.thread_time() - cpu_seconds) / self._share))
+                await asyncio.sleep(min(_MAX_BACKOFF_SECONDS, (time.thread_time() - cpu_seconds) / self._share))
                 cpu_seconds = time.thread_time()
         finally:
             database.close()

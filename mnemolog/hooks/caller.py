@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _OK, _FIRST_FAILING_STATUS = 200, 300
 _BUSY_STATUSES = frozenset({429, 502, 503})
-_PAUSE_SECONDS = 0.2
+_RETRY_DELAY_SECONDS = 0.2
 _PLAIN_TENANT = re.compile(r"[\w.-]{0,100}")
 """Any other name is left to the client, which checks it."""
 
@@ -64,14 +64,14 @@ class Caller:
             raise Refused(reply)
         return json.loads(reply.body)
 
-    def call_patiently(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
+    def call_with_retry(self, operation: str, arguments: dict[str, Any], key: str | None = None) -> Any:
         """Like `call`, but retry once after a short delay if the service is busy and the deadline allows it."""
         try:
             return self.call(operation, arguments, key)
         except Refused as error:
-            if not error.is_temporary or time.monotonic() + _PAUSE_SECONDS > self._deadline:
+            if not error.is_temporary or time.monotonic() + _RETRY_DELAY_SECONDS > self._deadline:
                 raise
-        time.sleep(_PAUSE_SECONDS)
+        time.sleep(_RETRY_DELAY_SECONDS)
         return self.call(operation, arguments, key)
 
     def explain_model_failure(self) -> str:
@@ -123,5 +123,5 @@ class Caller:
                 raise MnemologError(message)
             return open_transport(self._memory, self._token)
         settings = choose_default_settings()
-        patience = self._deadline - time.monotonic()
-        return FolderTransport(self._memory, FolderOptions(self._tenant, patience=patience, settings=settings))
+        timeout = self._deadline - time.monotonic()
+        return FolderTransport(self._memory, FolderOptions(self._tenant, patience=timeout, settings=settings))

@@ -86,7 +86,7 @@ class _Hook(threading.Thread):
         except MnemologError as error:
             # It is raised once the notes are known, so that a conversation is warned only once.
             self._option_error = error
-        self.patience_seconds = (self._options.timeout or TIMEOUT_SECONDS) * _USED_SHARE
+        self.timeout_seconds = (self._options.timeout or TIMEOUT_SECONDS) * _USED_SHARE
 
     def run(self) -> None:
         try:
@@ -118,7 +118,7 @@ class _Hook(threading.Thread):
             raise self._option_error
         user = options.user or ("local" if isinstance(memory, Path) else None)
         token = read_token(options.token_file, memory)
-        caller = Caller(memory, options.tenant, time.monotonic() + self.patience_seconds, token)
+        caller = Caller(memory, options.tenant, time.monotonic() + self.timeout_seconds, token)
         try:
             conversation = Conversation(event, caller, self._notes, user, options.agent, budget=options.budget)
             text = conversation.handle_event()
@@ -147,10 +147,10 @@ def run_hook(arguments: Sequence[str]) -> NoReturn:
         os.umask(0o077)
         hook = _Hook(arguments)
         hook.start()
-        hook.join(hook.patience_seconds)
+        hook.join(hook.timeout_seconds)
         output = hook.output
         if output is None:
-            output = hook.warn(f"there was no answer in {hook.patience_seconds:g} s; the next prompt tries again")
+            output = hook.warn(f"there was no answer in {hook.timeout_seconds:g} s; the next prompt tries again")
         sys.stdout.write(f"{json.dumps(output)}\n")
         sys.stdout.flush()
     finally:

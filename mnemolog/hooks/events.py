@@ -171,7 +171,7 @@ class Conversation:
         if stored and notes.turns and not notes.turns[-1]["is_inherited"]:
             notes.turns[-1]["answer"] = stored["id"]
         if stored and stored.get("withdrawn") and notes.list_known():
-            items = self._caller.call_patiently("answers.given", {"id": stored["id"]})["items"]
+            items = self._caller.call_with_retry("answers.given", {"id": stored["id"]})["items"]
             notes.erased = [item["id"] for item in items if item["status"] == "erased"]
         self._pin_rule()
         return ""
@@ -235,7 +235,7 @@ class Conversation:
         if turn["question"] is None:
             return None
         try:
-            prompt = self._caller.call_patiently("conversations.get_message", {"id": turn["question"]})
+            prompt = self._caller.call_with_retry("conversations.get_message", {"id": turn["question"]})
         except Refused as error:
             if error.reason != "not-found":
                 raise
@@ -254,7 +254,9 @@ class Conversation:
             return self._append({"role": "assistant", "text": answer, "given": given, **metadata}, key, texts=texts)
         request = {"name": self._name, "id": self._notes.question, "answer": answer, "given": given, "texts": texts}
         try:
-            return dict(self._caller.call_patiently("turns.finish", request | _make_metadata(marks) | self._owner, key))
+            return dict(
+                self._caller.call_with_retry("turns.finish", request | _make_metadata(marks) | self._owner, key)
+            )
         except Refused as error:
             if error.reason != "not-found":  # The answer to an erased prompt may repeat it.
                 raise
@@ -262,7 +264,7 @@ class Conversation:
 
     def _append(self, message: dict[str, Any], key: str, **options: Any) -> dict[str, Any] | None:
         request = {"name": self._name, "messages": [message], **self._owner, **options}
-        return next(iter(self._caller.call_patiently("conversations.append", request, key)["items"]), None)
+        return next(iter(self._caller.call_with_retry("conversations.append", request, key)["items"]), None)
 
     def _recall_pinned(self, known: list[dict[str, Any]]) -> Any:
         """Return a context of the pinned memories, without the `known` ones."""
@@ -282,7 +284,7 @@ class Conversation:
             "now": time.strftime("%Y-%m-%dT%H:%M:%S%z"),
             "sparing": "first" if is_first else "later",
         }
-        call = self._caller.call if key else self._caller.call_patiently
+        call = self._caller.call if key else self._caller.call_with_retry
         while True:
             try:
                 return call(operation, request, key)

@@ -73,7 +73,7 @@ class History:
 
     def _read_last_prompt(self, *marks: str) -> dict[str, Any] | None:
         """Return the conversation's last message, if it is not withdrawn and has one of these marks."""
-        messages = self._caller.call_patiently("conversations.messages", self._conversation | {"last": 1})["items"]
+        messages = self._caller.call_with_retry("conversations.messages", self._conversation | {"last": 1})["items"]
         return next((row for row in messages if row["metadata"].keys() & marks and not row["withdrawn"]), None)
 
     def _follow_branch(self, turn: TurnNote, step: PromptStep) -> None:
@@ -111,7 +111,7 @@ class History:
         name, user, agent = (self._conversation[field] for field in ("name", "user", "agent"))
         # The answer to a reworded prompt resembles the rewound one, and is no echo of it.
         request = {"conversation": name, "since": since, "until": until, "keep_answers": True}
-        self._caller.call_patiently("undo.apply", request | {"user": user, "agent": agent})
+        self._caller.call_with_retry("undo.apply", request | {"user": user, "agent": agent})
 
     def _inherit(self, end: int) -> None:
         """Take over the parent's notes. `claude --fork-session` writes its transcript only with the first prompt."""

@@ -51,9 +51,9 @@ class Rules:
             if (rule := rules.get(_fold(text))) is None:
                 rule = {"text": text, "pinned": True, "metadata": self._add_seal({}, text)}
                 rule |= {"user": self._user, "agent": self._agent, "conversation": conversation}
-                rule = self._caller.call_patiently("memories.add", rule, f"{key}-{number}")
+                rule = self._caller.call_with_retry("memories.add", rule, f"{key}-{number}")
             elif (metadata := self._add_seal(rule["metadata"], rule["text"])) != rule["metadata"]:
-                rule = self._caller.call_patiently("memories.update", {"id": rule["id"], "metadata": metadata})
+                rule = self._caller.call_with_retry("memories.update", {"id": rule["id"], "metadata": metadata})
             rules[_fold(text)] = rule
         return [rules[text] for text in dict.fromkeys(map(_fold, texts))]
 
@@ -61,7 +61,7 @@ class Rules:
         """Retire the project's rule that matches these words, if exactly one does. Otherwise, explain why not."""
         matches = _find_matches(self._read(self._agent), words)
         if len(matches) == 1:
-            self._caller.call_patiently("memories.retire", {"id": matches[0]["id"]})
+            self._caller.call_with_retry("memories.retire", {"id": matches[0]["id"]})
             return DropResult(f"dropped the rule: {shorten(matches[0]['text'])}", 1, is_dropped=True)
         if matches:
             reason = "several have these words:"
@@ -119,7 +119,7 @@ class Rules:
         request = {"user": self._user, "agent": agent, "pinned": True, "retired": retired, "limit": _PAGE_RULES}
         rules: list[Rule] = []
         while True:
-            page = self._caller.call_patiently("memories.page", request)
+            page = self._caller.call_with_retry("memories.page", request)
             rules += page["items"]
             if page["next"] is None:
                 return rules

@@ -25,14 +25,14 @@ from mnemolog.extraction.model import (
     TextRefused,
     WindowExceeded,
 )
-from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, EndpointReply, ModelEndpoint, NoReply
+from mnemolog.providers.model_endpoint import RETRY_BUDGET_SECONDS, EndpointReply, ModelEndpoint, NoReply
 from mnemolog.settings.settings import Settings
 
 _ANSWER_BYTES = 1 << 20
 _ANSWER_TOKENS = 1_000
 _THINKING_TOKENS = 8_000
 _SOME_THINKING_TOKENS = 4_000
-_MOST_PAUSES = 3
+_MAX_RETRIES = 3
 _REMEMBERED_MODELS = 1_000
 _MAYBE_AN_OPTION = frozenset({400, 413, 422, 500, 501})
 _MAYBE_THE_TEXT = frozenset({400, 403, 406, 422, 451})
@@ -134,7 +134,7 @@ class ChatEndpoint:
             tried.add(dialect)
             request = _build_request(model, prompt, dialect, vary=vary)
             try:
-                reply = await self._post_when_free(request, prompt)
+                reply = await self._post_with_retries(request, prompt)
             except NoReply as error:
                 if not error.reached:
                     raise ModelUnavailable(str(error)) from None
@@ -159,21 +159,21 @@ class ChatEndpoint:
                 self._remember(model, dialect)
             return completion
 
-    async def _post_when_free(self, request: Json, prompt: Prompt) -> EndpointReply:
+    async def _post_with_retries(self, request: Json, prompt: Prompt) -> EndpointReply:
         """Post a request, retrying while a rate limit asks for short delays. Raises NoReply, ModelUnavailable."""
-        patience = PATIENCE_SECONDS
-        pauses = 0
+        retry_budget = RETRY_BUDGET_SECONDS
+        retries = 0
         while True:
             reply = await self._endpoint.post_async(request)
-            pause = reply.choose_pause(pauses)
-            if pause is None:
+            delay = reply.choose_retry_delay(retries)
+            if delay is None:
                 return reply
-            if pause > patience or pauses == _MOST_PAUSES:
+            if delay > retry_budget or retries == _MAX_RETRIES:
                 reason = self._endpoint.explain(reply, [prompt.question])
                 raise ModelUnavailable(reason, retry_after=reply.retry_after or 0.0)
-            await asyncio.sleep(pause)
-            patience -= pause
-            pauses += 1
+            await asyncio.sleep(delay)
+            retry_budget -= delay
+            retries += 1
 
     def _describe_refusal(self, reply: EndpointReply, prompt: Prompt) -> _Failure:
         """Return the failure. Raises WindowExceeded if a shorter prompt may help."""

@@ -29,7 +29,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.projections.embedding.batching import normalise_vector
 from mnemolog.projections.embedding.encoding import Encoding, Steps, TextRefused, encode, run_steps
 from mnemolog.projections.embedding.model_files import API_PREFIX
-from mnemolog.providers.model_endpoint import PATIENCE_SECONDS, EndpointReply, ModelEndpoint, NoReply
+from mnemolog.providers.model_endpoint import RETRY_BUDGET_SECONDS, EndpointReply, ModelEndpoint, NoReply
 from mnemolog.settings.settings import BadConfiguration, Settings
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ _REMEMBERED_WINDOWS = 2_048
 _REFUSALS_TO_HALVE = 2
 _REFUSALS_TO_BLAME = 6
 _STEP_SECONDS = 0.1
-_LONGEST_REST_SECONDS = 8.0
+_MAX_BACKOFF_SECONDS = 8.0
 _SMALL_BATCH_SECONDS = 600.0
 _MAYBE_TOO_LONG = frozenset({400, 413, 422, 429, 500})
 _MAYBE_MISNAMED = frozenset({400, 401, 403, 404})
@@ -103,7 +103,7 @@ class _Call:
 
     outcomes: _OutcomeCache
     is_query: bool = False
-    patience_seconds: float = PATIENCE_SECONDS
+    retry_budget_seconds: float = RETRY_BUDGET_SECONDS
     vectors: dict[_Window, Matrix] = field(default_factory=dict)
 
 
@@ -130,8 +130,8 @@ class EndpointEmbedder:
         self._limited_until = 0.0
         self._limits_in_a_row = 0
         self._outage = ""
-        self._rest_seconds = 0.0
-        self._resting_until = 0.0
+        self._backoff_seconds = 0.0
+        self._circuit_open_until = 0.0
         # Another prefix gives other vectors, which an index must not mix with its own.
         prefix = settings.embed_text_prefix
         self.model = f"{settings.model}#{_digest(prefix).hex()[:8]}" if prefix else settings.model
@@ -223,7 +223,7 @@ class EndpointEmbedder:
 
     def _send(self, batch: Sequence[_Window], call: _Call) -> _Paused[EndpointReply | None]:
         """Send a batch once any rate limit has passed. Return None if it hit a rate limit. Raises Unready."""
-        if not call.is_query and time.monotonic() < self._resting_until:
+        if not call.is_query and time.monotonic() < self._circuit_open_until:
             raise Unready(self._outage)
         yield from self._wait_out_limit(call)
         request: Json = {"model": self._settings.model.removeprefix(API_PREFIX), "input": list(map("".join, batch))}
@@ -238,32 +238,32 @@ class EndpointEmbedder:
                 self._batch_windows = len(batch) // 2
                 self._small_batches_until = time.monotonic() + _SMALL_BATCH_SECONDS
             raise self._report_outage(str(error)) from None
-        pause = reply.choose_pause(self._limits_in_a_row)
-        if pause is None:
+        delay = reply.choose_retry_delay(self._limits_in_a_row)
+        if delay is None:
             self._limits_in_a_row = 0
             return reply
         if self._limits_in_a_row:  # Waiting has not helped, so the batch may be larger than the whole quota.
             self._batch_windows = max(len(batch) // 2, 1)
         reason = self._explain(reply, [window.text for window in batch])
-        _log.log(logging.WARNING if self._limits_in_a_row else logging.INFO, "embedding waits %g s: %s", pause, reason)
+        _log.log(logging.WARNING if self._limits_in_a_row else logging.INFO, "embedding waits %g s: %s", delay, reason)
         self._limits_in_a_row += 1
-        self._limited_until = time.monotonic() + pause
+        self._limited_until = time.monotonic() + delay
         return None
 
     def _wait_out_limit(self, call: _Call) -> _Paused[None]:
         while (seconds := self._limited_until - time.monotonic()) > 0:
-            if seconds > call.patience_seconds:
+            if seconds > call.retry_budget_seconds:
                 message = "the embeddings endpoint limits its requests; try again later"
                 raise Unready(message)
             time.sleep(min(seconds, _STEP_SECONDS))
-            call.patience_seconds -= min(seconds, _STEP_SECONDS)
+            call.retry_budget_seconds -= min(seconds, _STEP_SECONDS)
             yield
 
     def _report_outage(self, reason: str) -> Unready:
         """Open the circuit breaker, with exponential backoff, and return the error to raise."""
         self._outage = f"the embeddings endpoint does not work: {reason}"
-        self._rest_seconds = min(2 * self._rest_seconds or 0.25, _LONGEST_REST_SECONDS)
-        self._resting_until = time.monotonic() + self._rest_seconds
+        self._backoff_seconds = min(2 * self._backoff_seconds or 0.25, _MAX_BACKOFF_SECONDS)
+        self._circuit_open_until = time.monotonic() + self._backoff_seconds
         return Unready(self._outage)
 
     def _read_vectors(self, reply: EndpointReply, count: int) -> list[Matrix] | None:
@@ -284,7 +284,7 @@ class EndpointEmbedder:
             return None
         if not dimension or self.dimension not in {0, dimension}:
             return None
-        self._rest_seconds = self._resting_until = 0.0
+        self._backoff_seconds = self._circuit_open_until = 0.0
         return [normalise_vector(row) for row in rows]
 
     def _explain(self, reply: EndpointReply, texts: Sequence[str]) -> str:

@@ -27,8 +27,8 @@ from mnemolog.settings.settings import Settings
 
 _log = logging.getLogger("mnemolog.runtime.search.model")
 _POLL_SECONDS = 0.01
-_FIRST_PAUSE_SECONDS = 0.5
-_LONGEST_PAUSE_SECONDS = 8.0
+_FIRST_BACKOFF_SECONDS = 0.5
+_MAX_BACKOFF_SECONDS = 8.0
 _PUBLIC_FAILURE = f"{NOT_LOADED}; the server's log says why"
 """The message for clients. The reason is only logged, because it may name files of the server."""
 
@@ -223,7 +223,7 @@ class LazyIndex:
 
     def _load_model(self, is_needed: Callable[[], bool]) -> None:
         """Load the model, retrying with exponential backoff: its endpoint may start later than this process."""
-        pause = _FIRST_PAUSE_SECONDS
+        delay = _FIRST_BACKOFF_SECONDS
         while self._embedder is None and is_needed():
             try:
                 self._embedder = self._load()
@@ -232,8 +232,8 @@ class LazyIndex:
                 if self.trouble != str(error):
                     _log.warning("search waits: %s", error)
                 self.trouble = str(error)
-                time.sleep(pause)
-                pause = min(2 * pause, _LONGEST_PAUSE_SECONDS)
+                time.sleep(delay)
+                delay = min(2 * delay, _MAX_BACKOFF_SECONDS)
 
     def open(self) -> None:
         """Open the index. Raises Unavailable if another process has it open."""

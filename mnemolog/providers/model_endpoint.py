@@ -3,7 +3,7 @@
 1. Texts go only to the configured URL, which may have a query. Proxies and certificates follow `http_client`.
 2. A whole response has a timeout and a size limit.
 3. A failure has a reason that is safe to log: the endpoint's own, without the parts that quote a text or the key.
-4. A rate-limited request is retried for up to `PATIENCE_SECONDS` in one call. Beyond that, the caller retries later.
+4. A rate-limited request is retried for up to `RETRY_BUDGET_SECONDS` per call. Beyond that, the caller retries later.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from mnemolog import http_client
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.schema import Json
 
-PATIENCE_SECONDS = 30.0
+RETRY_BUDGET_SECONDS = 30.0
 _CONNECT_SECONDS = 15.0
-_SHORTEST_PAUSE_SECONDS = 0.25
-_LONGEST_BACKOFF_SECONDS = 60.0
+_MIN_BACKOFF_SECONDS = 0.25
+_MAX_BACKOFF_SECONDS = 60.0
 _LONGEST_RETRY_AFTER_SECONDS = 86_400.0
 _REASON_CHARACTERS = 300
 _QUOTE_CHARACTERS = 12
@@ -59,7 +59,7 @@ class EndpointReply(NamedTuple):
         """Whether the request is larger than a whole minute's quota, so that no waiting helps."""
         return self.status == HTTPStatus.TOO_MANY_REQUESTS and "request too large" in self.text.lower()
 
-    def choose_pause(self, earlier_pauses: int) -> float | None:
+    def choose_retry_delay(self, earlier_retries: int) -> float | None:
         """Return the delay before a retry, or None unless the reply is a rate limit or an overload with Retry-After.
 
         The delay is Retry-After if given, else an exponential backoff. An exceeded quota also gives None.
@@ -68,8 +68,8 @@ class EndpointReply(NamedTuple):
             return None
         limited = self.status == HTTPStatus.TOO_MANY_REQUESTS
         if self.retry_after is not None and (limited or self.status in _OVERLOADED):
-            return max(self.retry_after, _SHORTEST_PAUSE_SECONDS)
-        return min(2.0 ** min(earlier_pauses, 10), _LONGEST_BACKOFF_SECONDS) if limited else None
+            return max(self.retry_after, _MIN_BACKOFF_SECONDS)
+        return min(2.0 ** min(earlier_retries, 10), _MAX_BACKOFF_SECONDS) if limited else None
 
 
 class ModelEndpoint:

@@ -39,7 +39,7 @@ _GATHER_SECONDS = 0.05
 _RETRY_SECONDS = 1.0
 _LATE_SECONDS = 5.0
 """The lag after which an index is reported as behind. The warning is repeated at six times this interval."""
-_PATIENCE_SECONDS = 2.0
+_SHUTDOWN_TIMEOUT_SECONDS = 2.0
 """The timeout for the current batch at shutdown. An unfinished batch is indexed again at the next start."""
 
 Followed = Callable[[], AbstractAsyncContextManager[tuple[Log, Store]]]
@@ -224,7 +224,7 @@ class IndexThread:
             await self._ended.wait_for(0, math.inf)
             for waiting in self._idle_waits:
                 waiting.cancel()
-            _, unfinished = await asyncio.wait(tasks, timeout=_PATIENCE_SECONDS)
+            _, unfinished = await asyncio.wait(tasks, timeout=_SHUTDOWN_TIMEOUT_SECONDS)
             for task in unfinished:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

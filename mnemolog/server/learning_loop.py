@@ -25,7 +25,7 @@ from mnemolog.settings.settings import Settings
 from mnemolog.timezones import parse_timezone
 
 _log = logging.getLogger("mnemolog.runtime.extraction.loop")
-_PAUSE_SECONDS = 5.0
+_POLL_SECONDS = 5.0
 
 
 def build_learner(
@@ -87,17 +87,17 @@ class ExtractionLoop:
 
     async def _work(self) -> None:
         async with asyncio.TaskGroup() as group:
-            group.create_task(_repeat(self._sessions.learn_due, self._share, _PAUSE_SECONDS))
+            group.create_task(_repeat(self._sessions.learn_due, self._share, _POLL_SECONDS))
             if self._idle_seconds:
                 group.create_task(
-                    _repeat(self._conversations.learn_due, self._share, min(_PAUSE_SECONDS, self._idle_seconds))
+                    _repeat(self._conversations.learn_due, self._share, min(_POLL_SECONDS, self._idle_seconds))
                 )
 
 
 async def learn_idle_conversations(settings: Settings, store: Store, learner: Learner) -> None:
     """Learn for one program on a folder, from the messages for its endpoint, until this is cancelled."""
     conversations = IdleLearning(learner, Provenance(store, 1), now, settings.learn_after, {settings.tag_extract_url()})
-    await _repeat(conversations.learn_due, lambda: [0], min(_PAUSE_SECONDS, settings.learn_after))
+    await _repeat(conversations.learn_due, lambda: [0], min(_POLL_SECONDS, settings.learn_after))
 
 
 async def _repeat(

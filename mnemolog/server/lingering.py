@@ -19,7 +19,7 @@ LINGERING = "a lingering holder"
 """A lingering holder's name in the note of the sequencing lock."""
 _LOOK_SECONDS = 0.2
 _POLL_SECONDS = 0.05
-_PATIENCE_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 
 
 def wait_while_wanted(folder: Path, is_unused: Callable[[], bool]) -> None:
@@ -41,7 +41,7 @@ def dismiss_lingering(sequencing: FileLock, acquire: Callable[[], bool] | None =
     `acquire` takes that lock before a guest can start the next holder. The timeout is one minute.
     """
     handover = FileLock(sequencing.path.with_name(HANDOVER_LOCK))
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
     try:
         while sequencing.read_note().endswith(f"({LINGERING})") and time.monotonic() < deadline:
             handover.acquire()

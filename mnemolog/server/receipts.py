@@ -24,7 +24,7 @@ _log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
 _CATCH_UP_SECONDS = 5.0
 """The timeout for views and vectors to catch up with the log, since a receipt is often requested right away."""
-_PAUSE_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 
 
 class ErasureReceipts:
@@ -96,7 +96,7 @@ class ErasureReceipts:
             )
             if is_overdue or not (behind or inspection.unseen):
                 return key.sign_document(inspection.make_receipt(start_time))
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 async def prove_erasure(

@@ -24,7 +24,7 @@ REVISIONS = ("1110a243fdf4706b3f48f1d95db1a4f5529b4d41", "main")
 """The pinned commit, then the branch as a fallback, since a company's mirror may have nothing else."""
 _FILES = ["*.json", "vocab.txt", "model.safetensors"]
 _TIMEOUT_SECONDS = 30
-_RETRY_PAUSES_SECONDS = (2, 5)
+_RETRY_DELAYS_SECONDS = (2, 5)
 """The backoff delays between retries of a failed download."""
 
 
@@ -74,7 +74,7 @@ def download(model: BuiltinModel, *, force: bool) -> None:
     """
     from huggingface_hub import model_info
 
-    for pause in (*_RETRY_PAUSES_SECONDS, None):
+    for pause in (*_RETRY_DELAYS_SECONDS, None):
         reasons = []
         for revision in model.revisions:
             try:

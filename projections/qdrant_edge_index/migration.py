@@ -26,7 +26,7 @@ from mnemolog.projections.qdrant_edge_index.folder import Identity, identity_in,
 
 _log = logging.getLogger("mnemolog.projections.edge_index.migration")  # operators may filter by the released name
 _READY = "ready"
-_PATIENCE_SECONDS = 3 * 86_400
+_PENDING_TTL_SECONDS = 3 * 86_400
 """Seconds until a pending index is deleted: there may be a weekend between the migration and the restart."""
 
 
@@ -115,7 +115,7 @@ def drop_forgotten(folder: Path) -> None:
     for pending in list_pending_indexes(folder):
         ready = pending / _READY
         try:
-            if time.time() - (ready if ready.exists() else pending).stat().st_mtime > _PATIENCE_SECONDS:
+            if time.time() - (ready if ready.exists() else pending).stat().st_mtime > _PENDING_TTL_SECONDS:
                 drop(pending)
                 _log.info("deleted the vector index in %s, which no server has taken over", pending)
         except (OSError, Unavailable) as error:

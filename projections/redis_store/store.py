@@ -59,7 +59,7 @@ _MAX_RANK = 2**31 - 1
 """Kvrocks refuses higher ranks."""
 _ATTEMPTS = 10
 _LOG_SECONDS = 5.0
-_CATCH_UP_SECONDS, _CATCH_UP_PAUSE_SECONDS = 1.0, 0.02
+_CATCH_UP_SECONDS, _CATCH_UP_POLL_SECONDS = 1.0, 0.02
 """The timeout and poll interval for views to reach the log's reported end. Under load they always lag a little."""
 
 
@@ -370,7 +370,7 @@ class RedisStore:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_CATCH_UP_SECONDS):
                         while end and (await self.checkpoint(partition) or redis_discard.DISCARDED).offset < end:  # noqa: ASYNC110 -- Redis tells nobody
-                            await asyncio.sleep(_CATCH_UP_PAUSE_SECONDS)
+                            await asyncio.sleep(_CATCH_UP_POLL_SECONDS)
                 self._origins[partition] = origin
         except TimeoutError:
             message = f"Redis may have older views of partition {partition}, and the log does not tell its end"

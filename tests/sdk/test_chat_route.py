@@ -17,7 +17,7 @@ from tests.support.turns import call_tool, list_standing
 
 pytestmark = pytest.mark.sdk
 PATH = "/openai/v1/chat/completions"
-PATIENCE = 120
+TIMEOUT = 120
 streamed_or_not = pytest.mark.parametrize("stream", [False, True])
 
 
@@ -58,7 +58,7 @@ def ann(memory):
 @pytest.fixture
 def http(chat_server, token, model):
     headers = {"authorization": f"Bearer {token}", "mnemolog-user": "ann", "connection": "close"}
-    with httpx.Client(base_url=chat_server.url, headers=headers, timeout=PATIENCE, trust_env=False) as client:
+    with httpx.Client(base_url=chat_server.url, headers=headers, timeout=TIMEOUT, trust_env=False) as client:
         yield client
 
 
@@ -129,7 +129,7 @@ def test_a_question_that_is_asked_again_after_its_answer_is_a_new_one(ask, ann):
 
 
 def test_two_models_at_once_share_one_question(ask, model, ann):
-    both = threading.Barrier(2, timeout=PATIENCE)
+    both = threading.Barrier(2, timeout=TIMEOUT)
     model.script += [lambda request: (both.wait(), f"From {request.body['model']}.")[1]] * 2
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda name: ask("Tea?", model=name, stream=True), "ab"))
@@ -192,7 +192,7 @@ def test_events_arrive_at_once_and_the_answer_is_stored_before_its_end(http, mod
     def write_slowly(request):
         start_stream(request)
         request.wfile.write(format_event({"content": "Gr\ud83c"}))
-        has_arrived.wait(PATIENCE)
+        has_arrived.wait(TIMEOUT)
         request.wfile.write(b": comment\r\n\r\n" + format_event({"content": "\udf75n"}, "stop") + b"data: [DONE]\n\n")
 
     model.script.append(write_slowly)
@@ -233,9 +233,9 @@ def test_a_caller_who_leaves_closes_the_models_connection(chat_server, http, mod
     model.script.append(wait_for_close)
     connection = HTTPConnection("127.0.0.1", chat_server.port)
     connection.request("POST", PATH, json.dumps(make_body("Tea?")), {**http.headers, "mnemolog-conversation": "chat"})
-    assert is_asked.wait(PATIENCE)
+    assert is_asked.wait(TIMEOUT)
     connection.close()
-    assert is_closed.wait(PATIENCE)
+    assert is_closed.wait(TIMEOUT)
     assert list_stored(ann) == ["Tea?"]
 
 

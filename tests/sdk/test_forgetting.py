@@ -15,12 +15,12 @@ from tests.support.sdk.wire import Http, known
 
 pytestmark = pytest.mark.sdk
 EVENT: NewEvent = {"body": {"content": "hello"}, "emitter": {"type": "user", "id": "ann"}}
-_PATIENCE = 300.0
+_TIMEOUT = 300.0
 
 
 def eventually(holds: Callable[[], bool]) -> bool:
     """Wait until something holds; only what never happens takes long."""
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _TIMEOUT
     while not holds():
         if time.monotonic() > deadline:
             return False

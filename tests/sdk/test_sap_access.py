@@ -93,9 +93,9 @@ def test_tokens_that_end_at_once_are_fetched_for_each_call(
     assert len(fetched) >= 2
     old = token_of(small_server, small_server.client(tenant))
     with Http(small_server.url, bearer(old)) as http:
-        patience = time.monotonic() + 10
+        deadline = time.monotonic() + 10
         while http.get("/v1/memories").status_code != 401:
-            assert time.monotonic() < patience, "a token of one second goes on opening"
+            assert time.monotonic() < deadline, "a token of one second goes on opening"
 
 
 def test_a_401_makes_the_sdk_fetch_a_new_token_and_repeat_once(

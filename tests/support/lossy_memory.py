@@ -21,7 +21,7 @@ def losing_answers(folder):
     try:
         with (
             patch.object(memory._transport, "asend", send_and_lose),
-            patch("mnemolog.client.requests._FIRST_PAUSE_SECONDS", 0),
+            patch("mnemolog.client.requests._FIRST_BACKOFF_SECONDS", 0),
         ):
             yield memory
     finally:

@@ -23,7 +23,7 @@ from mnemolog.files import FileLock
 from tests.support.waiting import until
 
 MNEMOLOG = str(Path(sys.executable).with_name("mnemolog"))
-PATIENCE = "240"
+TIMEOUT = "240"
 """The timeout of hooks in tests, which a busy machine does not reach."""
 _UNSHARE = ["/usr/bin/unshare", "--map-root-user", "--net", "--mount"]
 
@@ -80,7 +80,7 @@ class Sandbox:
     def hook(self, event: dict[str, Any], *arguments: object, **variables: str) -> Any:
         """Send an event, and return the reply."""
         stdin = json.dumps({"cwd": str(self.project), "transcript_path": None, **event})
-        done = self.run(MNEMOLOG, "hook", "--timeout", PATIENCE, *arguments, stdin=stdin, **variables)
+        done = self.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, *arguments, stdin=stdin, **variables)
         assert (done.returncode, done.stderr) == (0, "")
         return json.loads(done.stdout)
 

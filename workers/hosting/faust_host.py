@@ -27,7 +27,7 @@ from mode import Service
 _log = logging.getLogger(__name__)
 _muted_log = logging.getLogger(f"{__name__}.services")
 _muted_log.disabled = True
-PATIENCE_SECONDS = 45.0
+EXIT_TIMEOUT_SECONDS = 45.0
 """The shutdown timeout. The supervisors in `deploy` wait longer before they kill the process."""
 
 
@@ -120,13 +120,13 @@ class _HostedService(Service):
         await self._hosted.stop()
 
 
-def host(name: str, hosted: Sequence[WorkerService], data: Path, patience: float = PATIENCE_SECONDS) -> None:
+def host(name: str, hosted: Sequence[WorkerService], data: Path, exit_timeout: float = EXIT_TIMEOUT_SECONDS) -> None:
     """Run all services in this process until a signal or a failure ends it. Never returns: raises SystemExit.
 
-    After the signal or failure, the process ends within `patience` seconds.
+    After the signal or failure, the process ends within `exit_timeout` seconds.
     """
     app = _App(name, broker="kafka://none", datadir=str(data), web_enabled=False, store="memory://", loghandlers=[])
-    watchdog = _ExitWatchdog(app.loop, patience)
+    watchdog = _ExitWatchdog(app.loop, exit_timeout)
     worker = _Worker(
         app, *(_HostedService(service, watchdog) for service in hosted), redirect_stdouts=False, quiet=True
     )

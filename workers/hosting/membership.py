@@ -32,7 +32,7 @@ _JOIN_MARGIN_SECONDS = 4.0
 """Extra time beyond the session timeout for a join: the coordinator answers once all others joined or timed out."""
 _POLL_SECONDS = 5.0
 _HANGING_SECONDS = 120.0
-_PATIENCE_SECONDS = 40.0
+_COORDINATOR_TIMEOUT_SECONDS = 40.0
 _WAITING = "waits for its share of the partitions"
 _COMMIT_SECONDS = 2.0
 
@@ -202,10 +202,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         if getattr(self._consumer._coordinator, "coordinator_id", None) is not None:  # noqa: SLF001 -- nothing else tells
             self._coordinator_seen_at = now
             self.waiting = _WAITING
-        elif now - self._coordinator_seen_at > _PATIENCE_SECONDS and self.waiting == _WAITING:
+        elif now - self._coordinator_seen_at > _COORDINATOR_TIMEOUT_SECONDS and self.waiting == _WAITING:
             self.waiting = (
                 f"{_WAITING}: Kafka has named no coordinator of the group {self._group} for"
-                f" {_PATIENCE_SECONDS:.0f} s. Does"
+                f" {_COORDINATOR_TIMEOUT_SECONDS:.0f} s. Does"
                 " the topic __consumer_offsets exist, with a leader for each partition? On fewer than three brokers it"
                 " needs offsets.topic.replication.factor to be lowered"
             )

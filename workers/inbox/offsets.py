@@ -28,7 +28,7 @@ from mnemolog.workers.log.kafka_expiry import fetch_ranges
 _log = logging.getLogger(__name__)
 GROUP = "inbox"
 """This group has no members, so a commit never fails because the routers' own group is rebalancing."""
-_PAUSE_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _COORDINATOR_SECONDS = 5.0
 """How long to retry while the coordinator has just moved or is loading its groups."""
 
@@ -80,7 +80,7 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
             waiting = {number: offsets for number, offsets in waiting.items() if offsets}
             if not waiting or asyncio.get_running_loop().time() > deadline:
                 break
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
     return waiting
 
 
@@ -102,7 +102,7 @@ async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[i
         except (GroupCoordinatorNotAvailableError, GroupLoadInProgressError, NotCoordinatorForGroupError):
             if asyncio.get_running_loop().time() > deadline:
                 raise
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         else:
             return {
                 tp.partition: commit

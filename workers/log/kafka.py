@@ -41,7 +41,7 @@ from mnemolog.workers.log.kafka_transaction import Writer
 USED = frozenset({COMMANDS, FACTS, OUTCOMES})
 """The topics needed to write commands and read their outcomes."""
 _MARKER_WAIT_SECONDS = 30.0
-_MARKER_PAUSE_SECONDS = 0.001
+_MARKER_POLL_SECONDS = 0.001
 """The timeout for the markers of this process's own transaction, and the delay between checks."""
 _NOTED_STRAYS = 1_000
 _LETTERS_AT_ONCE = 2_000
@@ -170,7 +170,7 @@ class KafkaLog:
             if time.monotonic() > deadline:
                 message = f"{tp.topic} partition {partition} ends at offset {end}, but had reached {known_end}"
                 raise Unavailable(message)
-            await asyncio.sleep(_MARKER_PAUSE_SECONDS)
+            await asyncio.sleep(_MARKER_POLL_SECONDS)
 
     async def check_beginning(self, partition: int) -> None:
         """Raise Corrupt if a partition's first facts are deleted, which compaction never does. Raises Unavailable."""

@@ -16,7 +16,7 @@ from aiokafka.errors import KafkaError
 from mnemolog.domain.values.topics import FACTS, LARGEST_REQUEST
 from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
-_PATIENCE_SECONDS = 5.0
+_CLOSE_TIMEOUT_SECONDS = 5.0
 """The timeout for closing a client. Without it, closing would wait for an unreachable broker."""
 _CUT_OFF_SECONDS = 0.25
 """How long a caller waits while its client is force-closed. After that, closing continues in the background."""
@@ -181,7 +181,7 @@ async def let_go(act: Callable[[], Awaitable[object]]) -> None:
     """
     closing = asyncio.create_task(_attempt(act))
     try:
-        await asyncio.wait([closing], timeout=_PATIENCE_SECONDS)
+        await asyncio.wait([closing], timeout=_CLOSE_TIMEOUT_SECONDS)
     finally:
         if not closing.done() or closing.cancelled() or not closing.result():
             closing.cancel()
@@ -211,7 +211,7 @@ async def _cut_off(client: _KafkaClient) -> None:
         parts.append(fetcher)
     for part in (*parts, _get_inner_client(client)):
         with contextlib.suppress(Exception, asyncio.CancelledError):
-            async with asyncio.timeout(_PATIENCE_SECONDS):
+            async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
                 await part.close()
 
 

@@ -37,7 +37,7 @@ _WRITE = "INSERT OR REPLACE INTO usage VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _READ = "SELECT key, value FROM usage WHERE key = ?"
 _ROWS_AT_ONCE = 50
 """Rows in one transaction: some milliseconds."""
-_PAUSE_SECONDS = 0.002
+_POLL_SECONDS = 0.002
 """Seconds between two transactions, in which the sequencer can write."""
 
 
@@ -62,7 +62,7 @@ class SqliteUsage:
             with self._translate_errors(), self._database as database:
                 database.execute("BEGIN IMMEDIATE")
                 database.executemany(_WRITE, map(_make_row, records[start : start + _ROWS_AT_ONCE]))
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def records(self, usage_filter: UsageFilter, limit: int | None = None) -> Sequence[UsageRecord]:
         """Return the newest matching records, oldest first."""
@@ -97,7 +97,7 @@ class SqliteUsage:
             total += deleted_count
             if deleted_count < _ROWS_AT_ONCE:
                 return total
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def redact(self, change: Callable[[UsageRecord], UsageRecord], *selections: UsageFilter) -> int:
         """Replace the matching records in small batches; return how many have changed."""
@@ -109,7 +109,7 @@ class SqliteUsage:
                 keys = [key for (key,) in self._database.execute(f"SELECT key FROM {clause}", values)]  # noqa: S608
             for start in range(0, len(keys), _ROWS_AT_ONCE):
                 if start:
-                    await asyncio.sleep(_PAUSE_SECONDS)
+                    await asyncio.sleep(_POLL_SECONDS)
                 total += self._redact_rows(change, keys[start : start + _ROWS_AT_ONCE])
         return total
 

@@ -27,7 +27,7 @@ from mnemolog.server.tenants import list_tenants
 from mnemolog.service.context import OPERATOR
 from mnemolog.settings.settings import Settings
 
-_PATIENCE_SECONDS = 5.0
+_HOLDER_TIMEOUT_SECONDS = 5.0
 
 
 async def record_reads(settings: Settings, counts: Mapping[str, int] | None, scope: UsageScope | None = None) -> None:
@@ -83,9 +83,9 @@ async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -
         while not lock.acquire():
             # The holder may exit at any time. Then the next iteration retries the lock.
             with suppress(HolderGone):
-                require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _PATIENCE_SECONDS))
+                require_result(guest.call(Call(RECORD_READS, arguments=dump_reads(records)), _HOLDER_TIMEOUT_SECONDS))
                 return
-            guest.pause(start_time, _PATIENCE_SECONDS)
+            guest.wait_before_retry(start_time, _HOLDER_TIMEOUT_SECONDS)
         await _write(settings, records)
     finally:
         lock.release()

@@ -23,7 +23,7 @@ from mnemolog.server.command_signing import Signatory
 from mnemolog.service.context import OPERATOR
 from mnemolog.settings.settings import BadConfiguration, Settings
 
-_PATIENCE_SECONDS = 60.0
+_HOLDER_TIMEOUT_SECONDS = 60.0
 
 
 class CommandGuest:
@@ -34,7 +34,7 @@ class CommandGuest:
         self._path = settings.data
         self._encode = Signatory(settings).encode
         as_holder = replace(settings, data=settings.data.resolve(), model="", extract_url="", linger=0)
-        self._lease = FolderLease(as_holder, Caller({"usage": settings.usage}, actor=OPERATOR), _PATIENCE_SECONDS)
+        self._lease = FolderLease(as_holder, Caller({"usage": settings.usage}, actor=OPERATOR), _HOLDER_TIMEOUT_SECONDS)
 
     def __enter__(self) -> Self:
         return self

@@ -30,7 +30,7 @@ from mnemolog.server.lingering import dismiss_lingering
 
 MAX_SILENCE_SECONDS = 15.0
 """The heartbeat timeout, after which a holder counts as suspended."""
-MIN_PATIENCE_SECONDS = 3.0
+MIN_TIMEOUT_SECONDS = 3.0
 ANY_MODEL = "*"
 """The `model` of a guest that accepts any embedding model of its holder."""
 _POLL_SECONDS = 0.05
@@ -92,16 +92,16 @@ class Guest:
         while connection := self._take_idle():
             connection.close()
 
-    def pause(self, since: float, patience: float) -> None:
+    def wait_before_retry(self, since: float, timeout_seconds: float) -> None:
         """Sleep before the next attempt to reach a holder that is starting or stopping.
 
-        Raises FolderInUse `patience` seconds after `since`, or sooner if the holder's release cannot share a folder.
+        Raises FolderInUse `timeout_seconds` after `since`, or sooner if the holder's release cannot share a folder.
         """
         waited = time.monotonic() - since
-        if waited > MIN_PATIENCE_SECONDS and self._is_held_by_first_version():
+        if waited > MIN_TIMEOUT_SECONDS and self._is_held_by_first_version():
             reason = "runs an earlier mnemolog that cannot share a folder: restart it with this version"
-        elif waited > patience:
-            reason = f"has served no other program for {patience:g} s: wait until it is done, or end it"
+        elif waited > timeout_seconds:
+            reason = f"has served no other program for {timeout_seconds:g} s: wait until it is done, or end it"
         else:
             time.sleep(_POLL_SECONDS)
             return

@@ -311,7 +311,7 @@ def claim_for_server(settings: Settings, folder: FolderFiles) -> Iterator[None]:
             with suppress(HolderGone):
                 if guest.call(Call(HAND_OVER)).status != HTTPStatus.OK:
                     raise lock.explain()
-            guest.pause(since, _HANDOVER_SECONDS)
+            guest.wait_before_retry(since, _HANDOVER_SECONDS)
     finally:
         precedence.release()
         guest.disconnect()

@@ -45,16 +45,16 @@ class IdleLearningRequest(threading.Thread):
                 except MemoryClosed:
                     raise
                 except MnemologError as error:
-                    self._rest(error)
+                    self._wait_before_retry(error)
         self._guest.disconnect()
 
     def _request_learning(self) -> None:
         try:
-            self._rest(self._guest.call(self._call).body.decode())
+            self._wait_before_retry(self._guest.call(self._call).body.decode())
         except HolderGone:
             if not self._stopping.wait(_RECONNECT_SECONDS):
                 self._find_holder()
 
-    def _rest(self, reason: object) -> None:
+    def _wait_before_retry(self, reason: object) -> None:
         _log.warning("learning from idle conversations waits: %s", reason)
         self._stopping.wait(_RETRY_SECONDS)

@@ -40,7 +40,7 @@ from mnemolog.files import (
     make_private_folder,
     raise_open_files_limit,
 )
-from mnemolog.folder.sharing.guest import MAX_SILENCE_SECONDS, MIN_PATIENCE_SECONDS, Guest
+from mnemolog.folder.sharing.guest import MAX_SILENCE_SECONDS, MIN_TIMEOUT_SECONDS, Guest
 from mnemolog.folder.sharing.helper import HelperProcess
 from mnemolog.folder.sharing.idle import IdleLearningRequest
 from mnemolog.folder.sharing.protocol import (
@@ -78,20 +78,26 @@ class Caller:
     actor: str = PROGRAM_ACTOR
 
 
-def open_for_program(path: Path | None, caller: Caller, patience: float, *, exclusive: bool) -> FolderLease:
+def open_for_program(path: Path | None, caller: Caller, timeout_seconds: float, *, exclusive: bool) -> FolderLease:
     """Open a folder for a program. Without a `path`, the folder is temporary and is deleted with the lease."""
     data = (path.expanduser() if path else Path(tempfile.mkdtemp(prefix="mnemolog-"))).resolve()
     embedding = {name: value for name, value in caller.named.items() if name in OF_EMBEDDING}
     linger = caller.named.get("linger", 0) if path and not exclusive else 0
     settings = Settings(data=data, no_auth=True, tenant_rate=0, usage="off", linger=linger, **embedding)
-    return FolderLease(settings, caller, patience, exclusive=exclusive, temporary=path is None)
+    return FolderLease(settings, caller, timeout_seconds, exclusive=exclusive, temporary=path is None)
 
 
 class FolderLease:
     """One caller's access to a folder. Thread-safe, and usable after a fork."""
 
     def __init__(
-        self, settings: Settings, caller: Caller, patience: float, *, exclusive: bool = False, temporary: bool = False
+        self,
+        settings: Settings,
+        caller: Caller,
+        timeout_seconds: float,
+        *,
+        exclusive: bool = False,
+        temporary: bool = False,
     ) -> None:
         """Open the folder, and create it if necessary. This process uses `settings` if it becomes the holder.
 
@@ -106,13 +112,15 @@ class FolderLease:
         self._records_reads = False
         self._learns_when_idle = bool(program_settings.get("learn_after"))
         self._idle_learning: IdleLearningRequest | None = None
-        self._patience = max(patience, MIN_PATIENCE_SECONDS)
+        self._timeout_seconds = max(timeout_seconds, MIN_TIMEOUT_SECONDS)
         with _process.lock:
             self._folder = _folders.setdefault((settings, exclusive), _SharedFolder(settings, exclusive=exclusive))
         try:
             self._folder.add(self)
             keep_settings(self._path, caller.named)  # first, or a holder could erase data under the old settings
-            reply = self._folder.call(Call(OPEN, caller.tenant or "", actor=self._actor), self._patience, create=True)
+            reply = self._folder.call(
+                Call(OPEN, caller.tenant or "", actor=self._actor), self._timeout_seconds, create=True
+            )
             self._tenant = _require_success(reply).decode()
             self._records_reads = program_settings.get("usage", "off") != "off"
             self._request_idle_learning()
@@ -130,11 +138,11 @@ class FolderLease:
 
     def send(self, call: Call) -> HolderReply:
         """Make any call as this lease's caller."""
-        return self._note_erasure(self._folder.call(self._prepare(call), self._patience))
+        return self._note_erasure(self._folder.call(self._prepare(call), self._timeout_seconds))
 
     async def asend(self, call: Call) -> HolderReply:
         """Like `call`, without blocking the event loop."""
-        return self._note_erasure(await self._folder.acall(self._prepare(call), self._patience))
+        return self._note_erasure(await self._folder.acall(self._prepare(call), self._timeout_seconds))
 
     def interrupt(self) -> None:
         """Abort the calls in flight if no other lease shares the folder, and skip the cleanup in `release`."""
@@ -152,7 +160,7 @@ class FolderLease:
         erased = self.has_erased
         self.has_erased = False
         if erased and not self._folder.is_closed_with(self):  # closing does the same, and reports a failure
-            _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._patience))
+            _require_success(self._folder.call(Call(FINISH_ERASURES, actor=self._actor), self._timeout_seconds))
 
     def finish(self, *, closing: bool = False) -> None:
         """Stop idle learning, flush this lease's usage records, and finish its erasures or log why that failed.
@@ -220,7 +228,7 @@ class FolderLease:
             return
         with _process.lock, suppress(RuntimeError):  # interpreter shutdown
             if self._idle_learning is None or not self._idle_learning.is_alive():
-                find_holder = partial(self._folder.call, Call(OPEN, self._tenant), self._patience)
+                find_holder = partial(self._folder.call, Call(OPEN, self._tenant), self._timeout_seconds)
                 self._idle_learning = IdleLearningRequest(self._folder.make_guest(), self._program, find_holder)
                 self._idle_learning.start()
 
@@ -296,7 +304,7 @@ class _SharedFolder:
         """Make a best-effort call: short timeout, no retry and no takeover. An error reply is logged."""
         with suppress(HolderGone, MnemologError):
             pending = self.submit_here(call)
-            reply = pending.result() if pending else self._guest.call(call, MIN_PATIENCE_SECONDS)
+            reply = pending.result() if pending else self._guest.call(call, MIN_TIMEOUT_SECONDS)
             if reply.status != HTTPStatus.OK:
                 _log.warning("%s", reply.body.decode())
 
@@ -317,21 +325,23 @@ class _SharedFolder:
             return None
         return holder.dispatcher.result().submit(call)
 
-    def call(self, call: Call, patience: float, *, create: bool = False) -> HolderReply:
+    def call(self, call: Call, timeout_seconds: float, *, create: bool = False) -> HolderReply:
         """Send a call, and retry until a holder answers, taking the folder over if it has no holder.
 
-        `patience` is the timeout for finding a holder. Raises FolderInUse, MemoryClosed, and the errors of opening.
+        `timeout_seconds` limits the search for a holder. Raises FolderInUse, MemoryClosed, and the errors of opening.
         """
         since = None
         while True:
             with suppress(HolderGone):
                 pending = self.submit_here(call)
-                return pending.result() if pending else self._guest.call(call, min(patience, MAX_SILENCE_SECONDS))
+                return (
+                    pending.result() if pending else self._guest.call(call, min(timeout_seconds, MAX_SILENCE_SECONDS))
+                )
             # The first takeover attempt is immediate. Only retries are delayed, and count against the timeout.
             if since is None:
                 since = time.monotonic()
             else:
-                self._guest.pause(since, patience)
+                self._guest.wait_before_retry(since, timeout_seconds)
             try:
                 with self._lock:
                     self._take_over(create=create)
@@ -345,15 +355,15 @@ class _SharedFolder:
                 message = f"this program cannot take the folder over ({error}); restart it if mnemolog was upgraded"
                 raise MemoryClosed(message) from error
 
-    async def acall(self, call: Call, patience: float) -> HolderReply:
+    async def acall(self, call: Call, timeout_seconds: float) -> HolderReply:
         """Like `send`, without blocking the event loop."""
         with suppress(HolderGone):
             if pending := self.submit_here(call):
                 return await asyncio.wrap_future(pending)
         try:
-            pending = self._threads.submit(self.call, call, patience)
+            pending = self._threads.submit(self.call, call, timeout_seconds)
         except RuntimeError:  # the main thread has ended, and executors with it
-            return self.call(call, patience)
+            return self.call(call, timeout_seconds)
         return await asyncio.wrap_future(pending)
 
     def _take_over(self, *, create: bool) -> None:

@@ -35,8 +35,8 @@ from mnemolog.service.bus import CommandBus, Propose
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.erasure.holds import Holds
 
-_PATIENCE_SECONDS = 300.0
-_PAUSE_SECONDS = 0.2
+_TIMEOUT_SECONDS = 300.0
+_POLL_SECONDS = 0.2
 _HELD_AGAIN = "placed again by a restore, in place of the hold "
 
 
@@ -132,7 +132,7 @@ class _Application:
         held = set[ErasureRecord]()
         # the background eraser takes any that no command does
         erased = {record for record in records if record.how == "erased"}
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
         while remaining:
             commands = [
                 (record, command) for record in sorted(remaining, key=_rank) for command in _make_commands(record)
@@ -150,9 +150,9 @@ class _Application:
             previous = remaining
             remaining = {record for record in returned.things - held if record.how == "erased"}
             if remaining != previous or any(isinstance(result, Accepted) for result in results):
-                deadline = time.monotonic() + _PATIENCE_SECONDS
+                deadline = time.monotonic() + _TIMEOUT_SECONDS
             elif time.monotonic() < deadline:
-                await asyncio.sleep(_PAUSE_SECONDS)  # the eraser is at work
+                await asyncio.sleep(_POLL_SECONDS)  # the eraser is at work
             else:
                 first = min(remaining)
                 message = (

@@ -20,7 +20,7 @@ from mnemolog.service.errors import ServiceError
 
 CommandEnds = Callable[[], Awaitable[Sequence[int]]]
 """Returns, for each partition, the offset after all commands that have been acknowledged. Raises Unavailable."""
-PAUSES: Sequence[float] = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
+BACKOFF_SECONDS: Sequence[float] = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
 """The backoff, in seconds, between polls of lagging views. Under load, views always lag a little."""
 
 
@@ -46,7 +46,7 @@ class Edges:
 
     async def wait_briefly(self, edge: Sequence[int]) -> list[int]:
         """Poll for about a second until the views pass an edge. Return the partitions that still lag."""
-        for pause in PAUSES:
+        for pause in BACKOFF_SECONDS:
             if not await self.find_lagging(edge):
                 return []
             await asyncio.sleep(pause)

@@ -64,16 +64,16 @@ class IdleLearning:
     async def _try_learning(self, conversation: WaitingConversation, before: int) -> bool:
         """Learn unless the conversation is in backoff. Return False if other conversations would fail too."""
         backoff = self._backoffs.setdefault(hash(conversation), Backoff())
-        if backoff.resting:
+        if backoff.is_waiting:
             return True
         try:
             await self._learn(conversation, before)
         except ServiceError as error:
-            backoff.rest(error.retry_after or 0)
+            backoff.record_failure(error.retry_after or 0)
             _log.warning("a conversation of %s waits for %d s: %s", conversation.tenant, backoff.seconds, error)
             return error.reason is not Failure.AWAY
         except Unavailable:
-            backoff.rest()
+            backoff.record_failure()
             raise
         del self._backoffs[hash(conversation)]
         return True
@@ -86,7 +86,7 @@ class IdleLearning:
             return
         # A pending question waits until a reply accepts it, so its conversation backs off until it grows.
         unchanged = hash((conversation, newest[0]["id"]))
-        if unchanged in self._backoffs and self._backoffs[unchanged].resting:
+        if unchanged in self._backoffs and self._backoffs[unchanged].is_waiting:
             return
         ctx = Context(Principal(conversation.tenant, ACTOR))
         after = None
@@ -96,7 +96,7 @@ class IdleLearning:
                 ctx, target, lambda row: _is_waiting(row) and row.get("learner") in self._tags, after, Task()
             )
             if not learned.messages and after is None:
-                self._backoffs.setdefault(unchanged, Backoff()).rest()
+                self._backoffs.setdefault(unchanged, Backoff()).record_failure()
             if (after := parse_cursor(learned.next)) is None:
                 return
 

@@ -47,7 +47,7 @@ from mnemolog.service.memories.models import Entry
 from mnemolog.service.paging import format_cursor
 
 _log = logging.getLogger("mnemolog.service.learner")
-_REST_SECONDS = 60
+_RETRY_AFTER_SECONDS = 60
 """The Retry-After for clients: long enough that they do not retry, and pay again, automatically."""
 _UNFINISHED_PIECES = 1_000
 _BREAKS_OF_LAST_TRY = 16
@@ -135,7 +135,7 @@ class Learner:
                 "learning waits for the end of an upgrade, and nothing is lost; once the earlier release has stopped,"
                 " an operator runs `mnemolog projections drop-old`"
             )
-            raise ServiceError(Failure.AWAY, detail, retry_after=_REST_SECONDS)
+            raise ServiceError(Failure.AWAY, detail, retry_after=_RETRY_AFTER_SECONDS)
 
     async def read(
         self, tenant: str, lines: Sequence[TranscriptLine], task: Task, progress: Progress, meter: Meter
@@ -229,7 +229,9 @@ class Learner:
                 raise
             _log.warning("the model has not read the piece %s: %s", first_id, error)
             detail = f"the language model has not read this piece, and nothing is lost: {error}"
-            raise ServiceError(Failure.AWAY, detail, retry_after=max(_REST_SECONDS, int(error.retry_after))) from None
+            raise ServiceError(
+                Failure.AWAY, detail, retry_after=max(_RETRY_AFTER_SECONDS, int(error.retry_after))
+            ) from None
         facts = await self._store(ctx, conversation, piece, findings, meter)
         return await self._report(ctx.tenant, piece, findings, facts, meter)
 

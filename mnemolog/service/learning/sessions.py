@@ -103,14 +103,16 @@ class SessionLearning:
         self._tries = {due: self._tries.get(due) or _Tries() for due in waiting}
         completed_count = 0
         for due, tries in self._tries.items():
-            if tries.backoff.resting or (session := await self._load(due)) is None:
+            if tries.backoff.is_waiting or (session := await self._load(due)) is None:
                 continue
             try:
                 completed_count += await self._learn(due, session, tries)
             except (MnemologError, OSError, ValueError) as error:
                 if isinstance(error, _Refused) and error.reason is Reason.STALE_EVENT:
                     continue
-                tries.backoff.rest(error.retry_after or 0 if isinstance(error, ModelUnavailable | ServiceError) else 0)
+                tries.backoff.record_failure(
+                    error.retry_after or 0 if isinstance(error, ModelUnavailable | ServiceError) else 0
+                )
                 reason = str(error) or type(error).__name__
                 _log.warning(
                     "no memories of session %s yet, again in %d s: %s", due.session, tries.backoff.seconds, reason
@@ -156,7 +158,7 @@ class SessionLearning:
             _log.error("the model fails on some events of session %s, which stays due", due.session)
             await self._store(session, sentences, earlier_versions, None)
             tries.stored = sentences
-        tries.backoff.rest()
+        tries.backoff.record_failure()
         return False
 
     async def _read(self, session: _Session, events: Sequence[EventRow], tries: _Tries) -> list[ExtractedSentence]:

@@ -25,7 +25,7 @@ _QUIET += ("--disable-background-networking", "--disable-component-update", "--d
 _QUIET += ("--disable-dev-shm-usage", "--mute-audio", "--hide-scrollbars", "--force-color-profile=srgb")
 _ALONE = ("--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.0.0.1 , EXCLUDE localhost",)
 """It reaches nobody but this machine, whatever a page says."""
-_PATIENCE = 15.0
+_TIMEOUT = 15.0
 _ASKED = "Network.requestWillBeSent"
 _PAUSE = 0.03
 
@@ -89,7 +89,7 @@ class Chromium:
         said = {"id": number, "method": method, "params": parameters, **({"sessionId": session} if session else {})}
         self._out.write(json.dumps(said).encode() + b"\0")
         with self._heard:
-            assert self._heard.wait_for(lambda: number in self._answers, _PATIENCE), f"{method} is not answered"
+            assert self._heard.wait_for(lambda: number in self._answers, _TIMEOUT), f"{method} is not answered"
             answer = self._answers.pop(number)
         assert "error" not in answer, f"{method}: {answer['error']['message']}"
         result: dict[str, Any] = answer["result"]
@@ -166,7 +166,7 @@ class Tab:
         assert "exceptionDetails" not in found, found["exceptionDetails"]
         return found["result"].get("value")
 
-    def until(self, script: str, seconds: float = _PATIENCE) -> Any:
+    def until(self, script: str, seconds: float = _TIMEOUT) -> Any:
         """Wait until an expression gives something true, and return it; a page that is being left counts as not yet."""
         deadline = time.monotonic() + seconds
         plain = f"Promise.resolve({script}).then((found) => (found instanceof Node ? true : found))"
@@ -184,7 +184,7 @@ class Tab:
         """Return what can be read in the page."""
         return str(self.eval("document.body?.innerText ?? ''"))
 
-    def see(self, text: str, seconds: float = _PATIENCE) -> None:
+    def see(self, text: str, seconds: float = _TIMEOUT) -> None:
         """Wait until a text can be read."""
         self.until(f"document.body?.innerText.includes({json.dumps(text)})", seconds)
 
@@ -229,7 +229,7 @@ class Tab:
 
     def until_answered(self, beginning: str, count: int) -> list[int]:
         """Wait for so many answers from addresses that begin like this; return the statuses, hidden ones too."""
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while True:
             events = list(self.events)
             asked = {said["requestId"]: said["request"]["url"] for name, said in events if name == _ASKED}

@@ -34,7 +34,7 @@ from tests.support.waiting import until
 
 TENANT = "agents"
 GATEWAY_TENANT = "local"
-_PATIENCE = 120.0
+_TIMEOUT = 120.0
 _CLIENTS = 3
 _TICK = 0.05
 
@@ -68,7 +68,7 @@ class Load:
         self.began = time.monotonic()
         for thread in self._threads:
             thread.start()
-        self._ready.wait(_PATIENCE)
+        self._ready.wait(_TIMEOUT)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -81,7 +81,7 @@ class Load:
     def _add_and_erase_person(self) -> None:
         with contextlib.closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
             event = inbox_event(self.erased, user=self.erased, tenant=GATEWAY_TENANT)
-            producer.send(self._cluster.topic(INBOX), event, self.erased.encode()).get(_PATIENCE)
+            producer.send(self._cluster.topic(INBOX), event, self.erased.encode()).get(_TIMEOUT)
         turns = itertools.count()
         with httpx.Client(trust_env=False, timeout=20) as http:
             until(lambda: self._insist(http, turns, "GET", f"/memories?user={self.erased}")["items"], 0.2)
@@ -151,7 +151,7 @@ class Load:
         return own_id(self.acknowledged[identifier][0][0])
 
     async def _until(self, there: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while not there():
             assert time.monotonic() < deadline, f"{what}: {len(self.acknowledged)} of {len(self.said)}"
             await asyncio.sleep(0.02)
@@ -223,7 +223,7 @@ class Load:
         self, http: httpx.Client, turns: itertools.count[int], method: str, path: str, **more: object
     ) -> dict[str, str]:
         """Ask one gateway after the other until one answers; what is refused is never a silent hole."""
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while time.monotonic() < deadline:
             with contextlib.suppress(httpx.TransportError):
                 urls = self._gateways()
@@ -233,5 +233,5 @@ class Load:
                     return found
                 assert answer.status_code in {503, 504}, f"{answer.status_code} {answer.text[:300]}"
             time.sleep(0.1)
-        message = f"{method} {path} was not answered in {_PATIENCE:.0f} s"
+        message = f"{method} {path} was not answered in {_TIMEOUT:.0f} s"
         raise AssertionError(message)

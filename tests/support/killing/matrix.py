@@ -22,7 +22,7 @@ from mnemolog.workers.inbox.offsets import GROUP, wait_forwarded
 from mnemolog.workers.log.kafka_expiry import delete_old
 from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.pausing import Chat, pause_server
-from tests.support.killing.processes import PATIENCE, Deployment, Node
+from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.killing.verdict import verdict
 
 _BEFORE, _AFTER = 1.5, 2.0
@@ -52,7 +52,7 @@ def offsets(deployment: Deployment, load: Load) -> float:
     erased_by = now()
     with Publisher(cluster.servers, tenant="other", actor="agent/other", topic_prefix=cluster.prefix) as publisher:
         receipts = [publisher.add_message(**message) for _ in range(Rules().window_size + 1)]
-        decided = publisher.outcome(receipts[-1], 3 * PATIENCE).position.offset
+        decided = publisher.outcome(receipts[-1], 3 * TIMEOUT).position.offset
     asyncio.run(delete_old(cluster, COMMANDS, erased_by, {partition_of(slot, cluster.partitions): decided}))
     routers, began = [node for node in deployment.nodes if node.role == "router"], time.monotonic()
     for node in routers:
@@ -61,7 +61,7 @@ def offsets(deployment: Deployment, load: Load) -> float:
         admin.delete_groups([cluster.group(GROUP)])
     for node in routers:
         node.start()
-    asyncio.run(wait_forwarded(cluster, 2 * PATIENCE))
+    asyncio.run(wait_forwarded(cluster, 2 * TIMEOUT))
     return time.monotonic() - began
 
 
@@ -191,7 +191,7 @@ def rolling(deployment: Deployment, load: Load) -> float:
             before = deployment.heads()
             node.start()
             # An auditor checks the whole log at each start, and the load has been writing all the while.
-            seconds = PATIENCE + (len(load.said) + len(load.memories)) / _AUDITED_PER_SECOND
+            seconds = TIMEOUT + (len(load.said) + len(load.memories)) / _AUDITED_PER_SECOND
             _until(partial(_works, deployment, node, before), load, f"the worker {role} does not work", seconds)
             longest = max(longest, _ended(node))
     for number in range(len(deployment.gateways)):
@@ -269,7 +269,7 @@ def _decided(load: Load, partitions: Iterable[int]) -> None:
     _until(lambda: all(load.lately[partition] > now for partition in partitions), load, "a partition decides nothing")
 
 
-def _until(there: Callable[[], bool], load: Load, otherwise: str, seconds: float = PATIENCE) -> None:
+def _until(there: Callable[[], bool], load: Load, otherwise: str, seconds: float = TIMEOUT) -> None:
     deadline = time.monotonic() + seconds
     while not there():
         assert not load.failures, load.failures

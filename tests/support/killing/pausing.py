@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import httpx
 
-from tests.support.killing.processes import PATIENCE, Deployment
+from tests.support.killing.processes import TIMEOUT, Deployment
 
 _WORK_SECONDS = 4.0
 """What a request may take besides its timeout, under load. It is less than any timeout, so a second one shows."""
@@ -25,7 +25,7 @@ class Chat:
 
     def post(self, path: str, **body: object) -> httpx.Response:
         """Send a request about the person."""
-        return httpx.post(self._url + path, json={"user": "chatter", **body}, timeout=PATIENCE, trust_env=False)
+        return httpx.post(self._url + path, json={"user": "chatter", **body}, timeout=TIMEOUT, trust_env=False)
 
     def ask(self, kind: str) -> httpx.Response:
         """Begin a turn, or ask for a context or a search."""

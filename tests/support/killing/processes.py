@@ -20,7 +20,7 @@ from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer
 from tests.support.redis_servers import RedisServer
 
-PATIENCE = 90.0
+TIMEOUT = 90.0
 METRICS_TOKEN = "figures"
 _LOOK = 0.05
 _HTTP = httpx.Client(trust_env=False, verify=False)  # noqa: S501 -- pages of our own, over plain HTTP
@@ -167,7 +167,7 @@ class Deployment:
             self.gateways.append(self._gateway(number))
         self.settle()
         for gateway in self.gateways:
-            gateway.wait_ready(PATIENCE)
+            gateway.wait_ready(TIMEOUT)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -184,7 +184,7 @@ class Deployment:
         """Kill a gateway with -9 and start another in its place."""
         self.gateways[number].kill()
         self.gateways[number] = self._gateway(number)
-        self.gateways[number].wait_ready(PATIENCE)
+        self.gateways[number].wait_ready(TIMEOUT)
 
     def renew_gateway(self, number: int) -> tuple[int, float]:
         """Ask a gateway to end, start another in its place; return the exit code and how long the end took."""
@@ -192,7 +192,7 @@ class Deployment:
         code = self.gateways[number].stop()
         seconds = time.monotonic() - began
         self.gateways[number] = self._gateway(number)
-        self.gateways[number].wait_ready(PATIENCE)
+        self.gateways[number].wait_ready(TIMEOUT)
         return code, seconds
 
     def another(self, role: str) -> Node:
@@ -215,7 +215,7 @@ class Deployment:
     def settle(self) -> None:
         """Wait until each role works on every partition, each in one process, and both processes have their share."""
         roles = {node.role for node in self.nodes}
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while not all(self._settled(role) for role in roles):
             assert time.monotonic() < deadline, [(n.role, n.partitions()) for n in self.nodes]
             time.sleep(_LOOK)

@@ -23,7 +23,7 @@ from tests.support.killing.processes import Deployment
 from tests.support.qdrants import versions
 from tests.support.system.sequencers import everything
 
-_PATIENCE = 60.0
+_TIMEOUT = 60.0
 
 
 async def verdict(deployment: Deployment, load: Load) -> int:
@@ -118,7 +118,7 @@ async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[
     while await projector.step():
         pass
     store.expect(partition, await log.end(partition))
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _TIMEOUT
     while (at := await store.checkpoint(partition)) is None or at.offset < await log.end(partition):
         assert time.monotonic() < deadline, f"the views of partition {partition} stay at {at}"
         await asyncio.sleep(0.05)
@@ -135,7 +135,7 @@ async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[
 async def _same_vectors(url: str, app: str, texts: dict[str, int]) -> None:
     """Qdrant, once it has come to the end, holds a vector of each text, and no other."""
     client, where = connect_qdrant(url), Collection(app, HashingEmbedder.model, HashingEmbedder.dimension)
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _TIMEOUT
     while (found := await versions(client, where)) != texts:
         assert time.monotonic() < deadline, f"Qdrant has {len(found)} points of {len(texts)}"
         await asyncio.sleep(0.1)

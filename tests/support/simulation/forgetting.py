@@ -35,7 +35,7 @@ class ForgettingWorld(World):
         self.faulty = True
 
     async def live(self, moments):
-        with self.small(), patch.object(erasure_edge, "PAUSES", ()):
+        with self.small(), patch.object(erasure_edge, "BACKOFF_SECONDS", ()):
             for _ in range(moments):
                 with suppress(Crash, ServiceError):
                     await self.dice.choices([self.stir, self.forget, self.services.ports.people.resume], [8, 2, 1])[0]()

@@ -40,7 +40,7 @@ class RestoringWorld(World):
 
     async def live(self, moments):
         actions = [self.stir, self.write, self.undo, self.retire, self.hold, self.release, self.forget, self.back_up]
-        with self.small(), patch.object(erasure_edge, "PAUSES", ()):
+        with self.small(), patch.object(erasure_edge, "BACKOFF_SECONDS", ()):
             for _ in range(moments):
                 self.now += self.dice.choice([0, 1, 1_000, 1_000, 3 * DAY, -3 * DAY])
                 with suppress(ServiceError):

@@ -25,7 +25,7 @@ from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
 
 KEY = "5e" * 32
-_PATIENCE = 30.0
+_TIMEOUT = 30.0
 
 
 class Workers:
@@ -51,7 +51,7 @@ class Workers:
     def pause(self) -> None:
         """Stop projecting, and wait until no batch is under way any more."""
         self._projecting.clear()
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while len(self._resting) < self._cluster.partitions:
             assert time.monotonic() < deadline, "the projectors do not pause"
             time.sleep(0.01)

@@ -14,7 +14,7 @@ from mnemolog.process.server_process import ServerProcess
 from mnemolog.producers import Publisher
 from mnemolog.workers.log.kafka import KafkaLog
 from tests.support.brokers import Kafka
-from tests.support.killing.processes import PATIENCE, Deployment, Node
+from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.signing import AUTHORITY
 from tests.support.system.sequencers import everything
@@ -35,7 +35,7 @@ class SigningSite:
         until(self.worker.has_share)
         (folder / "gateway").mkdir()
         self.gateway = ServerProcess(folder / "gateway" / "data", environment=self.environment)
-        self.url = self.gateway.wait_ready(PATIENCE).url
+        self.url = self.gateway.wait_ready(TIMEOUT).url
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run `mnemolog …` and return what it left behind."""

@@ -26,7 +26,7 @@ class Process:
         return {}
 
     def wait_ready(self):
-        until(lambda: self.read_health().get("status") == "ready", pause=0.3, patience=240)
+        until(lambda: self.read_health().get("status") == "ready", pause=0.3, timeout=240)
         return self
 
     def stop(self):

@@ -19,7 +19,7 @@ from tests.support.system.audited_history import lived
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
-PATIENCE = 120.0
+TIMEOUT = 120.0
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 
 def wait(process: subprocess.Popen[bytes], held: Callable[[], bool], said: Path) -> None:
     """Wait until something holds, while the process runs."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while not held():
         assert process.poll() is None, said.read_text()
         assert time.monotonic() < deadline, said.read_text()
@@ -66,7 +66,7 @@ def test_the_audit_worker_signs_what_is_written(
     assert main(["clients", "create", "--tenant", "bolt", "--data", str(data)]) == 0
     wait(first, lambda: slots() == 2, said)
     first.send_signal(signal.SIGTERM)
-    assert first.wait(PATIENCE) == 0
+    assert first.wait(TIMEOUT) == 0
     assert main(["clients", "create", "--tenant", "cat", "--data", str(data)]) == 0
     second = start()
     wait(second, lambda: slots() == 3, said)
@@ -90,5 +90,5 @@ def test_on_kafka_it_closes_its_clients_before_it_ends(start, kafka, tmp_path):
     )
     wait(worker, lambda: "head 1 signed" in said.read_text(), said)
     worker.terminate()
-    assert worker.wait(PATIENCE) == 0
+    assert worker.wait(TIMEOUT) == 0
     assert "ERROR" not in said.read_text()

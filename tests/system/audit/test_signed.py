@@ -13,7 +13,7 @@ from mnemolog.domain.values.outcomes import Accepted, Outcome, Reason, Rejected
 from mnemolog.producers import NotAllowed, Publisher
 from mnemolog.producers.signing import KeyFile, renewed
 from tests.support.brokers import Kafka
-from tests.support.killing.processes import PATIENCE
+from tests.support.killing.processes import TIMEOUT
 from tests.support.publishing import ByOwner
 from tests.support.redis_servers import RedisServer
 from tests.support.system.signing_site import SigningSite
@@ -34,7 +34,7 @@ def whole(kafka: Kafka, redis: RedisServer, tmp_path: Path) -> Iterator[SigningS
 
 def remembered(agent: Publisher) -> Outcome:
     """Publish a memory, and return its outcome."""
-    return agent.outcome(agent.add_memory(content="likes tea", **MEMORY), PATIENCE)
+    return agent.outcome(agent.add_memory(content="likes tea", **MEMORY), TIMEOUT)
 
 
 def test_guarantee_8_where_a_tenant_must_sign_nobody_else_writes_its_memory(whole: SigningSite, tmp_path: Path) -> None:

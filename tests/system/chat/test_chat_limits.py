@@ -13,7 +13,7 @@ from tests.support.chat_model import KEY, format_event, serve_chat_model, start_
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
-PATIENCE = 120
+TIMEOUT = 120
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def serve(model, tmp_path, monkeypatch):
         try:
             limits = httpx.Limits(max_connections=None)
             with httpx.Client(
-                base_url=process.wait_ready().url, timeout=PATIENCE, limits=limits, trust_env=False
+                base_url=process.wait_ready().url, timeout=TIMEOUT, limits=limits, trust_env=False
             ) as http:
                 yield http, process
         finally:
@@ -73,7 +73,7 @@ def test_a_model_that_never_ends_is_cut_off_and_counted_as_the_models_failure(se
 
 def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model):
     may_answer = threading.Event()
-    model.script += [lambda _: (may_answer.wait(PATIENCE), "Green.")[1]] * 60
+    model.script += [lambda _: (may_answer.wait(TIMEOUT), "Green.")[1]] * 60
     with serve() as (http, process), ThreadPoolExecutor(61) as pool:
         waiting = [pool.submit(ask, http, f"person-{number}") for number in range(60)]
         until(lambda: len(model.requests) == 60)

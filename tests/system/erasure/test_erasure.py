@@ -20,7 +20,7 @@ from tests.support.files import find_files
 
 pytestmark = pytest.mark.system
 TEXT = "the launch code of the red button is seventeen"
-_PATIENCE = 300.0
+_TIMEOUT = 300.0
 
 
 class Asked:
@@ -96,7 +96,7 @@ def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
     ask("POST", "/v1/admin/erasures", {"kind": "owner", **owner})
     ask("DELETE", f"{sessions}{session}/events/0/")
     ask("DELETE", f"/api/v2/memory/{space}/")
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _TIMEOUT
     while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
         time.sleep(0.2)
     assert not left
@@ -119,7 +119,7 @@ def test_guarantee_7_a_server_that_is_never_idle_forgets_as_well(ask: Asked) -> 
         writer.start()
     try:
         ask("DELETE", f"/v1/memories({memory})")
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
             time.sleep(0.2)
     finally:
@@ -141,7 +141,7 @@ def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
     ask("POST", "/v1/memories", {**owner, "content": TEXT})
     for _ in range(2):
         ask("POST", "/v1/memories/search", {**owner, "query": TEXT, "threshold": 0.0})
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _TIMEOUT
     while told() != [("search", 2, 2)]:
         assert time.monotonic() < deadline, told()
         time.sleep(0.2)

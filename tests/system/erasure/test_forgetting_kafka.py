@@ -15,7 +15,7 @@ import pytest
 from mnemolog.process.server_process import ServerProcess
 from tests.support.brokers import Kafka
 from tests.support.files import find_files
-from tests.support.killing.processes import PATIENCE, Deployment, Node
+from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
@@ -37,7 +37,7 @@ class Whole:
         until(self.worker.has_share)
         (folder / "gateway").mkdir()
         self.gateway = ServerProcess(folder / "gateway" / "data", "--no-auth", environment=self.environment)
-        self._client = httpx.Client(base_url=self.gateway.wait_ready(PATIENCE).url, trust_env=False, timeout=30)
+        self._client = httpx.Client(base_url=self.gateway.wait_ready(TIMEOUT).url, trust_env=False, timeout=30)
 
     def __call__(self, method: str, path: str, body: Any = None) -> Any:
         """Send a request, which must be answered with success."""

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sandbox import PATIENCE, Sandbox, prompt
+from tests.support.sandbox import TIMEOUT, Sandbox, prompt
 from tests.support.waiting import until
 
 PROGRAMS = {"claude-code": os.environ.get("TEST_CLAUDE_CODE"), "codex": os.environ.get("TEST_CODEX")}
@@ -31,7 +31,7 @@ def sandbox(tmp_path):
     with closing(Sandbox(tmp_path)) as sandbox:
         sandbox.run("git", "init")
         for kind in PROGRAMS:
-            sandbox.mnemolog("hooks", "install", kind, "--timeout", PATIENCE)
+            sandbox.mnemolog("hooks", "install", kind, "--timeout", TIMEOUT)
         yield sandbox
 
 

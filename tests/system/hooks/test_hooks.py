@@ -15,7 +15,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.examples import read_programs
-from tests.support.sandbox import MNEMOLOG, PATIENCE, Sandbox, answer, prompt, read_context, start
+from tests.support.sandbox import MNEMOLOG, TIMEOUT, Sandbox, answer, prompt, read_context, start
 from tests.support.taking_back import take_back
 from tests.support.waiting import until
 
@@ -198,7 +198,7 @@ def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):
     with ThreadPoolExecutor(8) as pool:
         agents = [pool.submit(converse, session) for session in expected]
         for count in (10, 40):
-            until(lambda count=count: len(sent) >= count, 0.005, patience=300)
+            until(lambda count=count: len(sent) >= count, 0.005, timeout=300)
             os.kill(until(sandbox.find_holder), signal.SIGKILL)
             assert len(sent) < 80
         for agent in agents:
@@ -234,7 +234,7 @@ def test_a_server_takes_over_and_can_be_named(sandbox):
         mnemolog serve --data {sandbox.folder} --port 8798 >/dev/null 2>&1 &
         trap 'kill $!; wait' EXIT
         until mnemolog search x --to http://127.0.0.1:8798 >/dev/null 2>&1; do kill -0 $!; sleep 0.5; done
-        echo '{json.dumps(prompt("second", QUESTION))}' | mnemolog hook --timeout {PATIENCE} --to http://127.0.0.1:8798
+        echo '{json.dumps(prompt("second", QUESTION))}' | mnemolog hook --timeout {TIMEOUT} --to http://127.0.0.1:8798
     """
     done = sandbox.run("sh", "-c", script, PYTHONPATH=str(Path(__file__).parents[2] / "support" / "system"))
     assert RULE in read_context(json.loads(done.stdout or "{}")), done.stderr
@@ -252,7 +252,7 @@ def test_only_hooks_linger_unasked(sandbox):
 def test_beside_a_holder_a_hook_loads_nothing_large(sandbox):
     sandbox.hook(prompt("first", RULE))
     event = json.dumps(prompt("second", QUESTION))
-    done = sandbox.run(MNEMOLOG, "hook", "--timeout", PATIENCE, stdin=event, PYTHONPROFILEIMPORTTIME="1")
+    done = sandbox.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, stdin=event, PYTHONPROFILEIMPORTTIME="1")
     assert RULE in done.stdout
     loaded = set(re.findall(r"\| +([\w.]+)$", done.stderr, re.MULTILINE))
     assert "json" in loaded
@@ -278,7 +278,7 @@ def test_without_a_model_the_person_is_told_once_and_nothing_is_lost(sandbox):
 @pytest.mark.parametrize("holder", ["running", "ended", "never started"])
 def test_on_a_full_disk_the_person_is_told_once(sandbox, holder):
     def send(session, text):
-        return f"echo '{json.dumps(prompt(session, text))}' | mnemolog hook --timeout {PATIENCE}"
+        return f"echo '{json.dumps(prompt(session, text))}' | mnemolog hook --timeout {TIMEOUT}"
 
     before = {"running": send("a", RULE), "ended": f"(export MNEMOLOG_LINGER=0; {send('a', RULE)})"}
     script = f"""
@@ -323,7 +323,7 @@ def test_a_hook_gives_up_on_a_suspended_holder(sandbox):
     ids=["input", "option", "folder", "server"],
 )
 def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
-    done = sandbox.run(MNEMOLOG, "hook", "--timeout", PATIENCE, *arguments, stdin=stdin)
+    done = sandbox.run(MNEMOLOG, "hook", "--timeout", TIMEOUT, *arguments, stdin=stdin)
     assert (done.returncode, done.stderr) == (0, "")
     assert reason in json.loads(done.stdout)["systemMessage"]
 
@@ -334,7 +334,7 @@ def test_the_guide_runs(sandbox):
     steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert len(steps) > 5
     for command, shown in steps:
-        patient = re.sub(r"mnemolog hook$", f"mnemolog hook --timeout {PATIENCE}", command)
+        patient = re.sub(r"mnemolog hook$", f"mnemolog hook --timeout {TIMEOUT}", command)
         done = sandbox.run("sh", "-c", patient)
         assert done.returncode == 0, done.stderr
         pattern = ".*".join(map(re.escape, shown.replace("/home/ann", str(sandbox.home)).split("…")))

@@ -12,7 +12,7 @@ import pytest
 
 from mnemolog import Memory
 from tests.support.examples import read_programs
-from tests.support.sandbox import PATIENCE, Sandbox, answer, prompt, read_context
+from tests.support.sandbox import TIMEOUT, Sandbox, answer, prompt, read_context
 from tests.support.waiting import until
 
 SUPPORT = Path(__file__).parents[2] / "support" / "system"
@@ -64,7 +64,7 @@ def run_with_loopback(sandbox, script):
         {sys.executable} -c 'from scripted_agents import start_loopback; start_loopback()'
         trap 'kill $jobs; wait' EXIT
         wait_for() {{ for n in $(seq 600); do "$@" >/dev/null 2>&1 && return; sleep 0.2; done; false; }}
-        send() {{ event=$1; shift; echo "$event" | mnemolog hook --timeout {PATIENCE} "$@"; }}
+        send() {{ event=$1; shift; echo "$event" | mnemolog hook --timeout {TIMEOUT} "$@"; }}
         serve() {{
             env "$@" mnemolog serve --data {sandbox.folder} --port 8798 >/dev/null 2>&1 & jobs="$jobs $!"
             wait_for {sys.executable} -c 'import socket; socket.create_connection(("127.0.0.1", 8798))'

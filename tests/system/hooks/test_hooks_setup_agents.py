@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from tests.support.sandbox import PATIENCE, Sandbox
+from tests.support.sandbox import TIMEOUT, Sandbox
 
 PROGRAMS = {"claude-code": os.environ.get("TEST_CLAUDE_CODE"), "codex": os.environ.get("TEST_CODEX")}
 POWERSHELL = os.environ.get("TEST_POWERSHELL") or shutil.which("pwsh")
@@ -58,7 +58,7 @@ def test_a_projects_hooks_run_in_its_packages_and_work_trees(sandbox):
     folders = [sandbox.project / "packages" / "cart", sandbox.root / "tree" / "src"]
     for folder in folders:
         folder.mkdir(parents=True)
-    sandbox.mnemolog("hooks", "install", "claude-code", "--project", "--timeout", PATIENCE, cwd=folders[1])
+    sandbox.mnemolog("hooks", "install", "claude-code", "--project", "--timeout", TIMEOUT, cwd=folders[1])
     for folder in folders:
         talk(sandbox, "claude-code", "-p", f"Tidy {folder.name}.", cwd=folder)
     agent = sandbox.mnemolog("hooks", "agent").strip()
@@ -73,7 +73,7 @@ def test_a_projects_hooks_run_in_its_packages_and_work_trees(sandbox):
     ("kind", "command", "unkept"), [("claude-code", "-p", "--no-session-persistence"), ("codex", "exec", "--ephemeral")]
 )
 def test_a_run_that_is_switched_off_or_not_kept_is_not_stored(sandbox, kind, command, unkept):
-    sandbox.mnemolog("hooks", "install", kind, "--timeout", PATIENCE)
+    sandbox.mnemolog("hooks", "install", kind, "--timeout", TIMEOUT)
     sandbox.mnemolog("add", "Answer in Welsh.", "--pinned", "--data", sandbox.folder)
     assert "Welsh" in talk(sandbox, kind, command, unkept, "This run is not kept.")
     assert "Welsh" not in talk(sandbox, kind, command, "This run is off.", MNEMOLOG_HOOKS="off")
@@ -84,7 +84,7 @@ def test_a_run_that_is_switched_off_or_not_kept_is_not_stored(sandbox, kind, com
 @pytest.mark.skipif(not POWERSHELL, reason="PowerShell was not tried: there is no pwsh, and TEST_POWERSHELL names none")
 def test_claude_code_runs_the_hooks_in_powershell(sandbox):
     sandbox.environment["PATH"] += f":{Path(POWERSHELL).parent}"
-    install = ["hooks", "install", "claude-code", "--shell", "powershell", "--timeout", PATIENCE]
+    install = ["hooks", "install", "claude-code", "--shell", "powershell", "--timeout", TIMEOUT]
     assert "  & '" in sandbox.run(sandbox.root / "bin/mnemolog", *install).stdout
     talk(sandbox, "claude-code", "-p", "Grüße aus 東京.")
     assert list(list_prompts(sandbox)) == ["Grüße aus 東京."]

@@ -25,7 +25,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
 from tests.support.examples import fill_in, read_programs
-from tests.support.killing.processes import PATIENCE, Deployment, Node
+from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.system.sequencers import Sequencers, story
 from tests.support.waiting import until
 
@@ -79,10 +79,10 @@ def test_workers_gateway_audit_and_the_manuals_consumer_read_them(kafka, redis, 
         worker = Node("all", tmp_path / "worker", environment)
         worker.start()
         running.callback(worker.stop)
-        until(worker.has_share, patience=PATIENCE)
+        until(worker.has_share, timeout=TIMEOUT)
         gateway = ServerProcess(tmp_path / "gateway", "--no-auth", environment=environment)
         running.callback(gateway.stop)
-        memory = running.enter_context(Memory(gateway.wait_ready(PATIENCE).url))
+        memory = running.enter_context(Memory(gateway.wait_ready(TIMEOUT).url))
         consumer = running.enter_context(
             subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, text=True)
         )

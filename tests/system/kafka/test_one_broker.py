@@ -21,7 +21,7 @@ from tests.support.containers import skip_or_fail
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 
-_PATIENCE = 3.0
+_TIMEOUT = 3.0
 _COPIES = {"offsets.topic.replication.factor": "3", "transaction.state.log.replication.factor": "3"}
 
 
@@ -39,14 +39,14 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def test_who_cannot_take_a_partition_names_the_setting(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client would look for a transaction coordinator for ever, without a word."""
-    monkeypatch.setattr(kafka_transaction, "_OPENING_SECONDS", _PATIENCE)
+    monkeypatch.setattr(kafka_transaction, "_OPENING_SECONDS", _TIMEOUT)
     with pytest.raises(Unavailable, match=r"__transaction_state.*transaction\.state\.log\.replication\.factor"):
         asyncio.run(Writer(alone, 0).open())
 
 
 def test_who_gets_no_share_names_the_setting(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """So it would for the group's."""
-    monkeypatch.setattr(membership, "_PATIENCE_SECONDS", _PATIENCE)
+    monkeypatch.setattr(membership, "_COORDINATOR_TIMEOUT_SECONDS", _TIMEOUT)
 
     async def work(partition: int) -> None:
         pytest.fail(f"partition {partition} was shared out")

@@ -63,7 +63,7 @@ def test_the_agent_commits_all_that_it_has_applied(kafka, tmp_path, monkeypatch)
     asyncio.run(write_facts())
     with subprocess.Popen([sys.executable, AGENT, "worker"], cwd=tmp_path) as agent:
         try:
-            until(lambda: len(read_copy(tmp_path / "memories.db") or ()) == 199, pause=0.2, patience=180)
+            until(lambda: len(read_copy(tmp_path / "memories.db") or ()) == 199, pause=0.2, timeout=180)
             until(lambda: count_uncommitted(cluster) == 0, pause=1)
         finally:
             agent.terminate()

@@ -171,7 +171,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         def let_client_work():
             count = len(acknowledged.read_text().split())
-            until(lambda: client.poll() is not None or len(acknowledged.read_text().split()) > count + 1, patience=180)
+            until(lambda: client.poll() is not None or len(acknowledged.read_text().split()) > count + 1, timeout=180)
             assert client.poll() is None, "a call has failed"
 
         let_client_work()
@@ -185,7 +185,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
                 before[role].stop()
             let_client_work()
         if commit in WITH_QDRANT:  # The old projector and gateway meet the inbox's positions in the log.
-            until(lambda: asyncio.run(has_positions(cluster)), pause=1, patience=180)
+            until(lambda: asyncio.run(has_positions(cluster)), pause=1, timeout=180)
             let_client_work()
             assert "passed over" not in before["projector"].log.read_text()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port

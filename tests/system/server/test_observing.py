@@ -24,7 +24,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 CALLER = f"00-{TRACE}-b7ad6b7169203331-01"
-_PATIENCE = 30.0
+_TIMEOUT = 30.0
 
 
 class Collector:
@@ -133,14 +133,14 @@ def test_the_trace_goes_through_the_topics(
         gateway.wait_ready()
         until(lambda: all("works" in (node.partitions() or {}).values() for node in (sequencer, projector)))
         headers = {"traceparent": CALLER}
-        added = httpx.post(f"{gateway.url}/v1/memories", json=memory("tea"), headers=headers, timeout=_PATIENCE)
+        added = httpx.post(f"{gateway.url}/v1/memories", json=memory("tea"), headers=headers, timeout=_TIMEOUT)
         assert added.status_code == 201
         until(lambda: collector.spans(TRACE).keys() >= set(EXPECTED))
         figures = sequencer.metrics()
         assert 'mnemolog_commands_total{kind="memory.add-memory.v1",result="accepted"} 1.0' in figures
         assert 'mnemolog_batch_seconds_count{role="projector"}' in projector.metrics()
         lags = [f'mnemolog_lag_seconds{{partition="{number}",role="vectors"}}' for number in range(4)]
-        until(lambda: all(lag in httpx.get(f"{gateway.url}/metrics", timeout=_PATIENCE).text for lag in lags))
+        until(lambda: all(lag in httpx.get(f"{gateway.url}/metrics", timeout=_TIMEOUT).text for lag in lags))
     finally:
         gateway.stop()
         codes = [node.stop() for node in (sequencer, projector)]

@@ -33,7 +33,7 @@ from tests.support.system.sequencers import story
 
 pytestmark = pytest.mark.system
 N = 4
-PATIENCE = 120.0
+TIMEOUT = 120.0
 EMBEDDER = HashingEmbedder()
 
 
@@ -83,7 +83,7 @@ class Plant:
         """Wait until Qdrant holds, point by point, what one indexer makes of the whole log in memory."""
         wanted = await self._wanted()
         assert wanted
-        deadline = asyncio.get_running_loop().time() + PATIENCE
+        deadline = asyncio.get_running_loop().time() + TIMEOUT
         while True:
             found = await qdrants.versions(self.client, self.where)
             if found == wanted:
@@ -94,7 +94,7 @@ class Plant:
 
     async def troubled(self) -> None:
         """Wait until a worker says that it cannot go on."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT):
             while not any(condition.trouble for condition in self.conditions):  # noqa: ASYNC110 -- a plain value
                 await asyncio.sleep(0.01)
 

@@ -32,7 +32,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.system.gateways import Workers, gateway, surround
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1_200)]
-PATIENCE = 120.0
+TIMEOUT = 120.0
 
 
 @dataclass
@@ -81,7 +81,7 @@ class Deployment:
 
     def spread(self, *workers: VectorsWorker) -> None:
         """Wait until these workers have all the partitions between them, and work on each."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while True:
             shares = [worker.shares() for worker in workers]
             said = [partition for share in shares for partition in share or ()]
@@ -104,7 +104,7 @@ class Deployment:
 
     def found(self, agent: str, text: str) -> set[str]:
         """Search until it is not refused; return the ids found."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while (answer := self.search(agent, text)).status_code != 200:
             assert answer.status_code == 503, answer.text
             assert time.monotonic() < deadline, answer.text
@@ -219,7 +219,7 @@ def test_a_dropped_collection_is_refused_until_it_is_filled_again(deployment: De
         await client.close()
 
     asyncio.run(drop())
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while True:
         answer = deployment.search("dropped", "what is kept", threshold=0.0)
         if answer.status_code == 200:
@@ -234,7 +234,7 @@ def test_a_worker_told_to_stop_hands_over(deployment: Deployment, pair: tuple[Ve
     """SIGTERM ends it with 0, and the other has all partitions."""
     leaving, staying = pair
     leaving.process.send_signal(signal.SIGTERM)
-    assert leaving.process.wait(PATIENCE) == 0
+    assert leaving.process.wait(TIMEOUT) == 0
     deployment.spread(staying)
     assert deployment.add("left", "behind") in deployment.found("left", "behind")
 
@@ -244,7 +244,7 @@ def test_a_vectors_worker_without_a_server_is_told_so(tmp_path: Path) -> None:
     environment = {n: v for n, v in os.environ.items() if not n.startswith("MNEMOLOG_")}
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "vectors", "--data", str(tmp_path)]
     environment["MNEMOLOG_KAFKA"] = "127.0.0.1:1"
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert done.returncode == 2
     assert "MNEMOLOG_QDRANT" in done.stderr
 
@@ -275,7 +275,7 @@ def test_a_migration_leaves_searches_right_on_gateways_of_either_model(deploymen
     deployment.spread(deployment.start_worker(model=model))
     more = {"qdrant": deployment.qdrant.url, "model": model, "search_wait": "60"}
     with gateway(deployment.base / "new", deployment.cluster, deployment.redis.url, "--no-auth", **more) as newcomer:
-        newcomer.wait_ready(PATIENCE)
+        newcomer.wait_ready(TIMEOUT)
         added = deployment.add("migrated", "The cat sleeps on the sofa.")
         answer = searched(newcomer, "migrated", "Where does my pet rest?", 0.0)
         assert answer.json()["value"][0]["id"] == added, answer.text

@@ -115,7 +115,7 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
             producer.flush()
 
         publish(*(make_addition("bob") for _ in range(BACKLOG)), make_addition("last"))
-        until(lambda: "is full" in str(site.worker.read_health()), pause=0.5, patience=240)
+        until(lambda: "is full" in str(site.worker.read_health()), pause=0.5, timeout=240)
         assert not site.has_messages("last")
         site.fill_to(0.93)
         producer.send(cluster.topic(INBOX), make_event("message.delete-conversation.v1", "ann"), partition=1).get(60)
@@ -123,7 +123,7 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
     assert not site.has_refused_a_write()
 
     site.redis.config_set("maxmemory", 200 << 20)
-    until(lambda: site.has_messages("last") and site.count_messages("bob") == 10 * BACKLOG, pause=0.5, patience=240)
+    until(lambda: site.has_messages("last") and site.count_messages("bob") == 10 * BACKLOG, pause=0.5, timeout=240)
 
 
 def test_a_rebuild_that_does_not_fit_gives_its_room_back(site):

@@ -18,7 +18,7 @@ from mnemolog.process import pool
 from mnemolog.projections.redis_store.client import RedisTransport, connect
 from mnemolog.server.data_folder import FolderFiles, SequencingLock
 from tests.support.brokers import Kafka
-from tests.support.killing.processes import PATIENCE, Deployment
+from tests.support.killing.processes import TIMEOUT, Deployment
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.waiting import until
@@ -69,7 +69,7 @@ def test_views_in_redis_are_rebuilt_beside_the_live_ones(
     status = told("projections", "status")
     assert status["live"] == "1"
     assert [one["partition"] for one in status["partitions"]] == [0, 1, 2, 3]
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     while any(one["behind"] for one in told("projections", "status")["partitions"]):
         assert time.monotonic() < deadline
     code, printed = run("projections", "rebuild")

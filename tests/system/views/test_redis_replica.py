@@ -15,7 +15,7 @@ from tests.support.redis_servers import RedisServer
 from tests.support.system.redis_deployment import Deployment, counted, story
 
 pytestmark = pytest.mark.system
-_PATIENCE = 60.0
+_TIMEOUT = 60.0
 
 
 @dataclass
@@ -38,7 +38,7 @@ class Pair:
 
     def copied(self) -> None:
         """Wait until the replica has what the master has."""
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT
         while self.master.ask("DBSIZE") != self.replica.ask("DBSIZE"):
             assert time.monotonic() < deadline, "the replica does not follow"
             time.sleep(0.02)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(90)]
-_PATIENCE = 60
+_TIMEOUT = 60
 
 HOSTED = """
 import asyncio, sys
@@ -52,7 +52,7 @@ class Deaf(Working):
                 continue
 
 
-host("test", [globals()[name]() for name in sys.argv[2:]], Path(sys.argv[1]), patience=2)
+host("test", [globals()[name]() for name in sys.argv[2:]], Path(sys.argv[1]), exit_timeout=2)
 """
 
 
@@ -70,7 +70,7 @@ def begun(process: subprocess.Popen[str]) -> None:
 
 def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
     """Wait for its end; return its code, what it printed and what it logged."""
-    said, logged = process.communicate(timeout=_PATIENCE)
+    said, logged = process.communicate(timeout=_TIMEOUT)
     return process.returncode, said, logged
 
 

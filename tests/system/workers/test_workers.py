@@ -14,7 +14,7 @@ from tests.support.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
 WORKER = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "all"]
-PATIENCE = 150.0
+TIMEOUT = 150.0
 """Seconds: the client alone asks 40 for a topic that is not there."""
 
 
@@ -27,6 +27,6 @@ def test_a_worker_without_its_topics_ends_with_an_error(redis: RedisServer, kafk
     }
     environment = {n: v for n, v in os.environ.items() if not n.startswith("MNEMOLOG_")} | settings
     command = [*WORKER, "--data", str(tmp_path / "worker")]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert done.returncode != 0
     assert "mnemolog topics" in done.stderr

@@ -99,7 +99,7 @@ def test_no_message_shows_what_a_file_of_secrets_holds(raw: bytes, run: Run, tmp
 def test_outcomes_are_heard_however_long_the_decision_takes(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("mnemolog.cli.publish._PATIENCE_SECONDS", 1e-9)
+    monkeypatch.setattr("mnemolog.cli.publish._OUTCOME_TIMEOUT_SECONDS", 1e-9)
     monkeypatch.setenv("MNEMOLOG_WRITE_WAIT", "1e-9")
     report, said = published(run, lines(tmp_path / "in.jsonl", memory("one"), memory("two"), memory("three")))
     assert (report["accepted"], said.code) == (3, 0)

@@ -16,7 +16,7 @@ from tests.support.doubles.store import MemoryStore
 
 pytestmark = pytest.mark.unit
 
-_PATIENCE = 10.0
+_TIMEOUT = 10.0
 
 
 class Watched(MemoryStore):
@@ -47,7 +47,7 @@ def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None
     async def play() -> Watched:
         store = Watched()
         visible = CheckpointPoller(store)
-        async with asyncio.timeout(_PATIENCE):
+        async with asyncio.timeout(_TIMEOUT):
             await story(store, visible)
         await visible.stop()
         return store

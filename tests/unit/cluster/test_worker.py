@@ -217,7 +217,7 @@ def test_the_check_of_a_snapshot_leaves_the_loop_free_and_ends_when_it_is_cancel
 
     def check_for_ever(_file, _rules, is_cancelled):
         checking.set()
-        waiting.until(is_cancelled, patience=20)
+        waiting.until(is_cancelled, timeout=20)
         ended.set()
         return ""
 
@@ -252,7 +252,7 @@ def test_an_interrupted_check_deletes_nothing_and_an_outdated_snapshot_is_delete
 
 @pytest.fixture
 def _quick_standby(monkeypatch):
-    for name in ("_PAUSE_SECONDS", "_ROOM_SECONDS"):
+    for name in ("_POLL_SECONDS", "_ROOM_SECONDS"):
         monkeypatch.setattr(standing_by, name, 0.01)
     for name in ("_SAVE_SECONDS", "_SAVE_ERASURE_SECONDS"):
         monkeypatch.setattr(loop, name, 0.01)

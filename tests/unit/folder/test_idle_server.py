@@ -21,7 +21,7 @@ pytestmark = pytest.mark.unit
 
 def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By itself it would look an hour later here."""
-    monkeypatch.setattr(log_loop, "_RESTING_WAIT_SECONDS", 3_600.0)
+    monkeypatch.setattr(log_loop, "_IDLE_WAIT_SECONDS", 3_600.0)
     folder, rounds = FolderFiles(tmp_path), 0
     with SequencingLock(folder):
         core = LogLoop(folder, Rules())

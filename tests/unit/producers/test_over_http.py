@@ -138,7 +138,7 @@ def test_one_goes_structured_and_several_as_a_batch(fake: Fake) -> None:
 
 def test_what_was_not_answered_is_sent_again_with_the_same_ids(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A closed connection, 500, 503 and 504, 429: a repeat is safe, so it is repeated."""
-    monkeypatch.setattr(over_http, "_FIRST_PAUSE_SECONDS", 0.001)
+    monkeypatch.setattr(over_http, "_FIRST_BACKOFF_SECONDS", 0.001)
     fake.script = [hang_up, refuse(500), refuse(503), refuse(504), refuse(429)]
     with Publisher(fake.url) as agent:
         assert agent.outcome(add(agent)).command.startswith("c-")
@@ -157,8 +157,8 @@ def test_who_waits_for_a_server_says_so(
     fake: Fake, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Once for each request, and not for a moment's absence."""
-    monkeypatch.setattr(over_http, "_FIRST_PAUSE_SECONDS", 0.001)
-    monkeypatch.setattr(over_http, "_LOGGED_PAUSE_SECONDS", 0.003)
+    monkeypatch.setattr(over_http, "_FIRST_BACKOFF_SECONDS", 0.001)
+    monkeypatch.setattr(over_http, "_LOGGED_BACKOFF_SECONDS", 0.003)
     with Publisher(fake.url) as agent:
         for refusals, said in ((2, 0), (6, 1)):
             caplog.clear()
@@ -170,7 +170,7 @@ def test_who_waits_for_a_server_says_so(
 
 def test_who_gives_up_says_what_is_safe(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
     """After its patience, the receipt raises, and so does the next flush."""
-    monkeypatch.setattr(over_http, "_PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503, "away")] * 4
     with Publisher(fake.url) as agent:
         lost = add(agent, "k")
@@ -185,7 +185,7 @@ def test_what_waits_behind_a_command_that_was_given_up_is_given_up_with_it(
     fake: Fake, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Patience is counted once for all that is queued, not for each batch; what comes later has its own."""
-    monkeypatch.setattr(over_http, "_PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503)]
     with Publisher(fake.url) as agent:
         fake.gate.clear()

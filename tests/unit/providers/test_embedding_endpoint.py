@@ -142,7 +142,7 @@ def test_a_request_beyond_the_whole_quota_is_divided_instead_of_repeated(endpoin
 
 
 def test_batches_stay_small_for_a_server_that_cannot_finish_large_ones(endpoint, monkeypatch):
-    monkeypatch.setattr("mnemolog.providers.embedding_endpoint._LONGEST_REST_SECONDS", 0)
+    monkeypatch.setattr("mnemolog.providers.embedding_endpoint._MAX_BACKOFF_SECONDS", 0)
     embedder = connect(endpoint)
 
     def break_off(texts):
@@ -159,7 +159,7 @@ def test_batches_stay_small_for_a_server_that_cannot_finish_large_ones(endpoint,
 
 
 def test_a_text_on_which_the_connection_breaks_is_blamed_while_others_pass(endpoint, monkeypatch):
-    monkeypatch.setattr("mnemolog.providers.embedding_endpoint._LONGEST_REST_SECONDS", 0)
+    monkeypatch.setattr("mnemolog.providers.embedding_endpoint._MAX_BACKOFF_SECONDS", 0)
     embedder = connect(endpoint)
 
     def break_off(texts):

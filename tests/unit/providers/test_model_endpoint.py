@@ -129,8 +129,8 @@ def search_all(memory, user):
 def test_in_the_end_each_text_is_indexed_and_learned_or_named_and_few_are_paid_twice(
     seed, tmp_path, monkeypatch, caplog
 ):
-    monkeypatch.setattr(model_endpoint, "_SHORTEST_PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(embeddings, "_LONGEST_REST_SECONDS", 0.01)
+    monkeypatch.setattr(model_endpoint, "_MIN_BACKOFF_SECONDS", 0.01)
+    monkeypatch.setattr(embeddings, "_MAX_BACKOFF_SECONDS", 0.01)
     monkeypatch.setattr(index_thread, "_RETRY_SECONDS", 0.01)
     moody = MoodyEndpoint(seed)
     with served(lambda request: moody.answer(request)) as url:  # noqa: PLW0108 -- it becomes a method

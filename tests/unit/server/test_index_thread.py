@@ -150,7 +150,7 @@ def test_an_index_whose_engine_has_failed_is_opened_again(
 ) -> None:
     """It is told; what was written and what came since is found, and what was erased is pushed out after all."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
-    monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0.0)  # commands would wait for the index to be closed
+    monkeypatch.setattr(scrubbing, "_RELEASE_TIMEOUT_SECONDS", 0.0)  # commands would wait for the index to be closed
     soiled = data / "vectors" / "soiled"
     one, two = kept(run, data), kept(run, data)
     some = begin()

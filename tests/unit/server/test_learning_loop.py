@@ -242,7 +242,7 @@ def test_no_event_is_hidden_that_the_model_has_not_seen(story, when, what):
 
 @pytest.mark.parametrize(("how", "attempts"), [("chats", 3), ("hangs up", 5)])
 def test_attempts_end_and_no_piece_is_paid_twice(story, monkeypatch, how, attempts):
-    monkeypatch.setattr(backoff, "_FIRST_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(backoff, "_FIRST_BACKOFF_SECONDS", 0)
 
     async def run():
         space, session = await story.session(softDelete=True)

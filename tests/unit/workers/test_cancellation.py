@@ -59,7 +59,7 @@ def test_whatever_closing_raises_is_left_with_the_client() -> None:
 
 def test_closing_that_does_not_end_is_waited_for_so_long_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """With its broker away, a client would wait for it."""
-    monkeypatch.setattr(kafka_cluster, "_PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.01)
     asyncio.run(let_go(asyncio.Event().wait))
 
 
@@ -67,7 +67,7 @@ def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its broker hangs: it would deliver later what its caller has given up, from one more task each time."""
-    monkeypatch.setattr(kafka_cluster, "_PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.05)
 
     async def story() -> None:
         producer = Cluster("nowhere:1").producer()

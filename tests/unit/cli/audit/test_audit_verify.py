@@ -245,7 +245,7 @@ def test_an_index_that_a_server_has_open_is_left_alone(
 ) -> None:
     """It is said, and is no difference; the server goes on to write, erase, flush and search as if nobody had asked."""
     monkeypatch.setattr(vectors_edge, "_SCRUB_SECONDS", 0.0)
-    monkeypatch.setattr(scrubbing, "_PATIENCE_SECONDS", 0.0)  # commands would wait for the index to be closed
+    monkeypatch.setattr(scrubbing, "_RELEASE_TIMEOUT_SECONDS", 0.0)  # commands would wait for the index to be closed
     vectors = open_folder_index(FolderFiles(data), HashingEmbedder())
     assert isinstance(vectors, EdgeVectors)
     left = set(memories)

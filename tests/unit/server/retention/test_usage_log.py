@@ -308,7 +308,7 @@ class Hanging(MemoryUsage):
 
 def test_a_usage_log_that_hangs_does_not_hold_up_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """What it has not taken by then is given up."""
-    monkeypatch.setattr(module, "_PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(module, "_SHUTDOWN_TIMEOUT_SECONDS", 0.01)
     recorder = Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))
 
     @asynccontextmanager
