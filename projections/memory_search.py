@@ -79,7 +79,7 @@ class HybridSearch:
             if (
                 encoding is None
                 or unindexed_count
-                or await self._freshness.holds(partition, scope, offset, encoding.vector)
+                or await self._freshness.wait_until_fresh(partition, scope, offset, encoding.vector)
             ):
                 return SearchAnswer(hits, unindexed_count)
             if not question.strict:
@@ -115,7 +115,9 @@ class HybridSearch:
         with suppress(Unavailable):
             if past.time is not None and (
                 encoding is None
-                or await self._freshness.holds(partition, scope, offset, encoding.vector, _INDEXING_WAIT_SECONDS)
+                or await self._freshness.wait_until_fresh(
+                    partition, scope, offset, encoding.vector, _INDEXING_WAIT_SECONDS
+                )
             ):
                 unchanged = await self._words.find_unchanged(partition, scope, question.text, question.where, past.time)
         search = PastSearch(question, past, partial(self._vectors.search, scope))
@@ -146,7 +148,7 @@ class HybridSearch:
         try:
             encoding = await query.get()
             wait = deadline - clock() if question.strict else min(self._wait, _INDEXING_WAIT_SECONDS)
-            if await self._freshness.holds(partition, scope, offset, encoding.vector, wait):
+            if await self._freshness.wait_until_fresh(partition, scope, offset, encoding.vector, wait):
                 return encoding, 0
             if not question.strict:
                 return encoding, await self._freshness.count_missing(partition, scope, encoding.vector)

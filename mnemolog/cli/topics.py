@@ -41,7 +41,7 @@ from mnemolog.process.progress_bar import ProgressBar
 from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.inbox.offsets import wait_forwarded
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_records import decode_dead_letter
 from mnemolog.workers.log.kafka_tail import tail_topic
 from mnemolog.workers.log.kafka_topics import ExistingTopic, describe_topics, inspect
@@ -144,7 +144,7 @@ async def _explain_lost_facts(kafka: Cluster, facts: ExistingTopic | None) -> li
     try:
         first_offsets = await consumer.beginning_offsets(partitions)
     finally:
-        await let_go(consumer.stop)
+        await close_quietly(consumer.stop)
     return [loss for tp in partitions if (loss := kafka.explain_lost_facts(tp.partition, first_offsets[tp]))]
 
 

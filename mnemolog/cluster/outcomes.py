@@ -22,7 +22,7 @@ from aiokafka.errors import OffsetOutOfRangeError
 from mnemolog.domain.codec import decode_outcome
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.topics import OUTCOMES
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_records import FetchedRecord, outcome_of
 
 _log = logging.getLogger("mnemolog.runtime.distributed.outcomes")
@@ -134,7 +134,7 @@ class Outcomes:
                 await asyncio.sleep(_RETRY_SECONDS)
             finally:
                 self._consumer = None
-                await let_go(consumer.stop)
+                await close_quietly(consumer.stop)
 
     async def _open(self, consumer: AIOKafkaConsumer) -> None:
         """Connect. Start at the end of the topic, or, after an error, where reading stopped."""

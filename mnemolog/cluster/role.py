@@ -17,7 +17,7 @@ from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.hosting.assignment import Assignment, Handover
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import let_go
+from mnemolog.workers.log.kafka_cluster import close_quietly
 
 _log = logging.getLogger("mnemolog.runtime.distributed.role")
 _STOPPED_SECONDS = 30.0
@@ -86,7 +86,7 @@ class WorkerRole:
         """Release the partitions. A host cancels `run` next, so give it time to leave the group."""
         await self._assignment.stop()
         if self._partition_work is not None:
-            await let_go(self._closed.wait)
+            await close_quietly(self._closed.wait)
 
     @property
     def joined(self) -> bool:

@@ -126,10 +126,10 @@ class TopicWatch:
         """Check the topics every `pause` seconds, until cancelled."""
         while True:
             with suppress(Unavailable):  # The partitions report an unavailable Kafka.
-                await self.look()
+                await self.check()
             await asyncio.sleep(pause)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Compare the topics with the declared ones, and log new differences. Raises Unavailable."""
         existing = await fetch_topics(self._kafka, self._topics)
         mismatches = {

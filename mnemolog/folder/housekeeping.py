@@ -79,7 +79,7 @@ class Housekeeping:
     async def _flush(self) -> None:
         self._flushed_at = time.monotonic()
         self._pipeline.sequencer.save()
-        if self.unscrubbed_since is not None and await self._log.cut_off():
+        if self.unscrubbed_since is not None and await self._log.restart_wal():
             self.unscrubbed_since = None
 
     def _is_tidying_due(self) -> bool:

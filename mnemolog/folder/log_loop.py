@@ -290,7 +290,7 @@ class LogLoop:
         await self._pipeline.close()
         await self.store.close()
         with skip_if_disk_full():
-            await self._log.cut_off()
+            await self._log.restart_wal()
         await self._log.close()
 
     async def _abandon(self) -> None:

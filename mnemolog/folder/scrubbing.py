@@ -73,7 +73,7 @@ async def scrub_database(folder: FolderFiles, log: SqliteLog) -> None:
             message = "another connection is reading the database"
             raise Unavailable(message)
         await asyncio.sleep(_POLL_SECONDS)
-        is_scrubbed = await log.cut_off()
+        is_scrubbed = await log.restart_wal()
 
 
 async def scrub_vectors(folder: FolderFiles, end: int, own_index: LazyIndex | None = None) -> None:

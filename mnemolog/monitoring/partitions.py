@@ -179,7 +179,7 @@ class PartitionMetrics:
         """Set the gauge of a role's changed topic settings."""
         self._changed_settings.labels(watcher.name).set(watcher.changed_settings)
 
-    async def look(self, roles: Sequence[MonitoredRole]) -> None:
+    async def update(self, roles: Sequence[MonitoredRole]) -> None:
         """Set the gauges from the state of all roles. If a topic's end is unknown, its gap is left out.
 
         A transaction marker of a publisher at the end of the command topic counts as one offset.
@@ -207,7 +207,7 @@ async def page(metrics: Metrics, roles: Sequence[MonitoredRole], watchers: Seque
     partition_metrics = PartitionMetrics()
     for watcher in watchers:
         partition_metrics.show_changed_settings(watcher)
-    await partition_metrics.look(roles)
+    await partition_metrics.update(roles)
     erasing = sum(condition.erasing for role in roles for condition in role.conditions())
     metrics.not_gone.labels("erasing").set(erasing)
     return generate_latest(partition_metrics.registry) + generate_latest(metrics.registry)

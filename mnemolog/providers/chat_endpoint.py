@@ -248,8 +248,10 @@ def _find_answer(message: Json) -> str:
     match message:
         case {"tool_calls": [{"function": {"arguments": str(arguments)}}]}:
             return arguments
-        case {"reasoning_content": str(thoughts)} | {"reasoning": str(thoughts)} if thoughts.lstrip().startswith("{"):
-            return thoughts
+        case {"reasoning_content": str(reasoning)} | {"reasoning": str(reasoning)} if reasoning.lstrip().startswith(
+            "{"
+        ):
+            return reasoning
         case _:
             return ""
 

@@ -21,7 +21,7 @@ from mnemolog.monitoring.instrumentation import Instrumentation
 from mnemolog.monitoring.partitions import PartitionHealth
 from mnemolog.process.threads import DetachedThread, join_thread, run_blocking
 from mnemolog.process.watermark import Watermark
-from mnemolog.projections.embedding.batching import LOT, cores
+from mnemolog.projections.embedding.batching import BATCH_TEXTS, cores
 from mnemolog.projections.vectors.indexer import EmbeddingBudget, Indexer
 from mnemolog.providers.embedding_model import LazyIndex, load_indexed
 from mnemolog.server.data_folder import FolderFiles
@@ -293,7 +293,7 @@ class IndexThread:
         if self._stopping.is_set():
             return 0
         previous_offset, self._last_projected = self._last_projected, self._projected.at if self._projected else -1
-        return LOT * (max(cores() - 1, 1) if self._last_projected != previous_offset else 2 * cores())
+        return BATCH_TEXTS * (max(cores() - 1, 1) if self._last_projected != previous_offset else 2 * cores())
 
     async def _wait_for_more(self, partition: int, offset: int, *, has_indexed: bool) -> None:
         """Wait for the next fact, then briefly for more to batch with it. A search up to `offset` ends both waits."""

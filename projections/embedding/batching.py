@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 Item = TypeVar("Item")
 
-LOT = 16
+BATCH_TEXTS = 16
 """The batch size of short texts for one core. Larger batches are no cheaper per text."""
 TURN_TOKENS = 2_048
 """The most tokens in one batch: a fraction of a second's work."""

@@ -11,7 +11,7 @@ that is read here.
    vector is their normalised mean.
 4. Equal texts are embedded once. In floats, windows of similar length share a run. In integers, each window runs alone,
    so that no vector depends on another text.
-5. Each core takes a small batch of windows (a "lot") at a time, which is cheaper than splitting every matrix product
+5. Each core takes a small batch of windows at a time, which is cheaper than splitting every matrix product
    among the cores; a small call leaves the other cores free. Only a single window in floats uses all cores.
 6. The embedder is thread-safe. Calls run in parallel and share the cores, so a query does not wait for a long import.
 """
@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 import numpy as np
 
-from mnemolog.projections.embedding.batching import LONGEST_WINDOW, LOT, cores, normalise_vector, pack_batches
+from mnemolog.projections.embedding.batching import BATCH_TEXTS, LONGEST_WINDOW, cores, normalise_vector, pack_batches
 from mnemolog.projections.embedding.encoding import Encoding, Steps, Tokens, run_steps
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ CLOSE = 1e-5
 _CLOSE_IN_INTEGERS = 0.2
 """The tolerance between integers and floats: a cosine of 0.98. For the check's texts, the distance is about 0.08."""
 _MOST_THREADS = 8
-_LOT_TOKENS = 512
+_BATCH_TOKENS = 512
 
 
 class UnusableModelError(Exception):
@@ -142,7 +142,7 @@ class OnnxEmbedder:
         texts = list(self._export.proof)
         proof = np.asarray(list(self._export.proof.values()))
         try:
-            batched = run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False, session=self._by_all))
+            batched = run_steps(self._embed_in_steps(texts, _BATCH_TOKENS, with_tokens=False, session=self._by_all))
             vectors = [[encoding.vector for encoding in batched]]
             if not self.integers:  # with integers, each text has already run alone
                 vectors.append([vector for text in texts for vector in self.embed([text])])
@@ -167,14 +167,18 @@ class OnnxEmbedder:
 
     def embed(self, texts: Sequence[str]) -> Sequence[Sequence[float]]:
         """Return a normalised float32 vector (a numpy row) for each text, in order."""
-        return [encoding.vector for encoding in run_steps(self._embed_in_steps(texts, _LOT_TOKENS, with_tokens=False))]
+        return [
+            encoding.vector for encoding in run_steps(self._embed_in_steps(texts, _BATCH_TOKENS, with_tokens=False))
+        ]
 
     def encode_in_steps(self, texts: Sequence[str]) -> Steps:
         """Encode texts, yielding after each batch of the calling thread. The helper threads keep working meanwhile."""
-        return self._embed_in_steps(texts, _LOT_TOKENS // 2, with_tokens=self._has_tokens)
+        return self._embed_in_steps(texts, _BATCH_TOKENS // 2, with_tokens=self._has_tokens)
 
-    def _embed_in_steps(self, texts: Sequence[str], lot: int, *, with_tokens: bool, session: Any = None) -> Steps:
-        """Embed texts in batches of about `lot` tokens.
+    def _embed_in_steps(
+        self, texts: Sequence[str], batch_tokens: int, *, with_tokens: bool, session: Any = None
+    ) -> Steps:
+        """Embed texts in batches of about `batch_tokens` tokens.
 
         1. Split each distinct text into the model's windows, usually one.
         2. Embed the windows, those of similar length together.
@@ -186,7 +190,7 @@ class OnnxEmbedder:
         tokens = self._tokenizer.encode_batch([self._export.prompt + text for text in distinct])
         windows = [window for encoding in tokens for window in (encoding, *encoding.overflowing)]
         session = session or (self._by_all if len(windows) == 1 else self._by_one)
-        rows, states = yield from self._forward(windows, lot, with_tokens=with_tokens, session=session)
+        rows, states = yield from self._forward(windows, batch_tokens, with_tokens=with_tokens, session=session)
         encodings: dict[str, Encoding] = {}
         end = 0
         for text, encoding in zip(distinct, tokens, strict=True):
@@ -222,7 +226,7 @@ class OnnxEmbedder:
         return Tokens(ids, words, np.concatenate(vectors))
 
     def _forward(
-        self, windows: Sequence[Any], lot: int, *, with_tokens: bool, session: Any
+        self, windows: Sequence[Any], batch_tokens: int, *, with_tokens: bool, session: Any
     ) -> Generator[None, None, tuple[Matrix, list[Matrix]]]:
         """Return each window's normalised vector and token vectors. Yield after each batch of the calling thread.
 
@@ -235,13 +239,13 @@ class OnnxEmbedder:
         order = sorted(range(len(windows)), key=lengths.__getitem__)
         rows = np.empty((len(windows), self._export.dimension), dtype=np.float32)
         states: dict[int, Matrix] = {}
-        most_windows, most_tokens = self._balance_lots(len(windows), sum(lengths), lot)
-        lots = deque(pack_batches(order, [lengths[index] for index in order], most_windows, most_tokens))
+        most_windows, most_tokens = self._balance_batches(len(windows), sum(lengths), batch_tokens)
+        batches = deque(pack_batches(order, [lengths[index] for index in order], most_windows, most_tokens))
 
         def work() -> bool:
             """Process a batch, or return False if none is left. The longest go first, so the threads end together."""
             try:
-                indexes = lots.pop()
+                indexes = batches.pop()
             except IndexError:
                 return False
             for batch in [[index] for index in indexes] if self.integers else [indexes]:
@@ -254,25 +258,25 @@ class OnnxEmbedder:
             while work():
                 pass
 
-        helpers = [self._pool.submit(help_out) for _ in range(min(self._threads, len(lots)) - 1)]
+        helpers = [self._pool.submit(help_out) for _ in range(min(self._threads, len(batches)) - 1)]
         try:
             while work():
-                if lots:
+                if batches:
                     yield
         finally:
-            lots.clear()  # stops the helpers after an error, or if the caller closes the generator
+            batches.clear()  # stops the helpers after an error, or if the caller closes the generator
             wait([helper for helper in helpers if not helper.cancel()])
         for helper in helpers:
             if not helper.cancelled():
                 helper.result()
         return rows, [states[index] for index in sorted(states)]
 
-    def _balance_lots(self, windows: int, tokens: int, lot: int) -> tuple[int, int]:
+    def _balance_batches(self, windows: int, tokens: int, batch_tokens: int) -> tuple[int, int]:
         """Return the most windows and tokens per batch, so that all threads get equally many batches of equal size."""
-        lots = max(-(-windows // LOT), -(-tokens // lot))
-        if lots > 1:
-            lots = -(-lots // self._threads) * self._threads
-        return -(-windows // lots), lot * 5 // 4  # some windows are longer than the mean
+        batches = max(-(-windows // BATCH_TEXTS), -(-tokens // batch_tokens))
+        if batches > 1:
+            batches = -(-batches // self._threads) * self._threads
+        return -(-windows // batches), batch_tokens * 5 // 4  # some windows are longer than the mean
 
     def _pad_inputs(self, windows: Sequence[Any]) -> Mapping[str, NDArray[np.int64]]:
         """Return the model's inputs: one row for each window, padded to the longest."""

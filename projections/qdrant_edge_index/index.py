@@ -49,7 +49,7 @@ from mnemolog.projections.qdrant_edge_index.folder import (
     load,
     lock_folder,
     points_in,
-    push_out,
+    purge_wal,
     require_disk_space,
 )
 from mnemolog.projections.vectors.in_memory import check_vector, is_in_partition, similarity_of
@@ -297,7 +297,7 @@ class EdgeVectors:
         mark = {PARTITION: PARTITIONS, OFFSET: 0, POINTS: 0, BATCH: 0, DOOMED: []}
         with self._writing:
             self._require_open()
-            push_out(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
+            purge_wal(self._shard, folder, self._dimension, make_checkpoint_id(PARTITIONS), mark, self._state)
             dirty_mark.clear()
         return True
 

@@ -178,7 +178,7 @@ async def models_in(client: AsyncQdrantClient, app: str) -> Sequence[str]:
     return (str(metadata.get("model")),)
 
 
-async def count_from_now(client: AsyncQdrantClient, collection: Collection) -> None:
+async def switch_alias(client: AsyncQdrantClient, collection: Collection) -> None:
     """Point the alias to this collection, atomically."""
     delete = models.DeleteAlias(alias_name=collection.alias)
     with translate_errors():

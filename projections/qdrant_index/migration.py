@@ -17,7 +17,7 @@ from qdrant_client import AsyncQdrantClient
 
 from mnemolog.domain.ports.audit import OnProgress, ignore_progress
 from mnemolog.domain.ports.storage import Embedder, Log, Store
-from mnemolog.projections.qdrant_index.client import Collection, count_from_now, prepare, resolve_alias
+from mnemolog.projections.qdrant_index.client import Collection, prepare, resolve_alias, switch_alias
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.projections.vectors.reindexing import Index, IndexComparison, Reindexer
 
@@ -73,5 +73,5 @@ class Migration:
         await self._reindexing.fill(new)
         former = await resolve_alias(self._client, self._new.collection)
         if former not in {None, self._new.collection.name}:
-            await count_from_now(self._client, self._new.collection)
+            await switch_alias(self._client, self._new.collection)
         return MigrationResult(comparison, moved=True)

@@ -31,7 +31,7 @@ class Freshness:
         self._vectors = vectors
         self._indexed = indexed
 
-    async def holds(
+    async def wait_until_fresh(
         self, partition: int, scope: Scope, offset: int, vector: Sequence[float], seconds: float = 0.0
     ) -> bool:
         """Wait until the index has a scope's texts up to an offset. Return True, or False after a timeout of `seconds`.

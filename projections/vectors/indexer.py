@@ -54,7 +54,7 @@ _BATCH_CHARACTERS = EMBEDDED
 """Characters of all texts in a batch, unless a single text is longer. Embedding them takes less than a second."""
 _FRAME_BYTES = 300
 """Bytes of a fact's value besides its text."""
-_LOT_CHARACTERS = EMBEDDED
+_SUB_BATCH_CHARACTERS = EMBEDDED
 """The most characters embedded in one call. The work can be stopped between calls."""
 _LOOKAHEAD_FACTS = 1_000
 """Facts read at once when looking ahead."""
@@ -315,43 +315,44 @@ class Indexer:
             allowance = self._budget.texts()
             if allowance < 1:
                 return None
-            lot = take_within(rest[:allowance], _LOT_CHARACTERS, lambda text: len(text.text))
-            rest = rest[len(lot) :]
-            lot_points = await self._embed_lot(lot, between)
-            if lot_points is None:
+            sub_batch = take_within(rest[:allowance], _SUB_BATCH_CHARACTERS, lambda text: len(text.text))
+            rest = rest[len(sub_batch) :]
+            new_points = await self._embed_sub_batch(sub_batch, between)
+            if new_points is None:
                 return None
-            points += lot_points
+            points += new_points
             if rest and between is not None:
                 await between()
         return points
 
-    async def _embed_lot(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
-        """Embed a batch; if that fails, retry its texts one by one.
+    async def _embed_sub_batch(self, sub_batch: Sequence[_Text], between: Between | None) -> list[Point] | None:
+        """Embed a part of a batch; if that fails, retry its texts one by one.
 
         Stop if all their memories are removed meanwhile.
         """
-        steps = encode_in_steps(self._embedder, [text.text for text in lot])
+        steps = encode_in_steps(self._embedder, [text.text for text in sub_batch])
         while (encodings := await self._run_step(steps)) is None:
             if self._budget.texts() < 1:
                 return None
             if between is not None:
                 await between()
-            if self._removed_ids.issuperset(text.id for text in lot):
+            if self._removed_ids.issuperset(text.id for text in sub_batch):
                 return []
         if isinstance(encodings, Exception):
-            if len(lot) > 1:
-                return await self._embed_singly(lot, between)
+            if len(sub_batch) > 1:
+                return await self._embed_singly(sub_batch, between)
             self.failed += 1
-            report_unembedded("memory", lot[0].id, encodings)
+            report_unembedded("memory", sub_batch[0].id, encodings)
             return []
         return [
-            Point(text.id, text.version, text.scope, vector) for text, (vector, *_) in zip(lot, encodings, strict=True)
+            Point(text.id, text.version, text.scope, vector)
+            for text, (vector, *_) in zip(sub_batch, encodings, strict=True)
         ]
 
-    async def _embed_singly(self, lot: Sequence[_Text], between: Between | None) -> list[Point] | None:
+    async def _embed_singly(self, sub_batch: Sequence[_Text], between: Between | None) -> list[Point] | None:
         points: list[Point] = []
-        for text in lot:
-            text_points = await self._embed_lot([text], between)
+        for text in sub_batch:
+            text_points = await self._embed_sub_batch([text], between)
             if text_points is None:
                 return None
             points += text_points

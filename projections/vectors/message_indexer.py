@@ -33,8 +33,8 @@ from mnemolog.projections.views import keys
 _log = logging.getLogger(__name__)
 AWAITED_MESSAGES = 64
 """The most messages for whose vectors a search waits."""
-_LOT_MESSAGES = 32
-_LOT_CHARACTERS = 16_000
+_BATCH_MESSAGES = 32
+_BATCH_CHARACTERS = 16_000
 _FOLLOWED_OWNERS = 100_000
 _LAST_SECONDS = 1.0
 """How long an exiting process keeps embedding after its first batch."""
@@ -183,9 +183,9 @@ class MessageIndexer:
         """
         if self._task is None or self._task.done():
             return
-        first_lot = asyncio.create_task(self._has_stored.wait())
-        await asyncio.wait([first_lot, self._task], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        first_lot.cancel()
+        first_batch = asyncio.create_task(self._has_stored.wait())
+        await asyncio.wait([first_batch, self._task], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        first_batch.cancel()
         await asyncio.wait([self._task], timeout=min(seconds, _LAST_SECONDS))
         if self._has_stored.is_set():
             self._is_ending = True
@@ -223,7 +223,7 @@ class MessageIndexer:
         self._backlogs.move_to_end(scope)
         backlog.is_running = True
         try:
-            await self._embed_lot(scope, backlog)
+            await self._embed_batch(scope, backlog)
         finally:
             backlog.is_running = False
         if not backlog.sweeps:
@@ -241,12 +241,12 @@ class MessageIndexer:
             if backlog.sweeps and not backlog.is_running and not self._is_ending:
                 await self._take_turn(scope, backlog)
 
-    async def _embed_lot(self, scope: Scope, backlog: _Backlog) -> None:
+    async def _embed_batch(self, scope: Scope, backlog: _Backlog) -> None:
         """Embed the next batch of an owner's last sweep, and remove the sweep once it has ended."""
         partition = backlog.partition
         sweep = backlog.sweeps[-1]
         # After a turn of a chat, two messages are new. One more row shows that the sweep has ended.
-        limit = _LOT_MESSAGES if sweep.has_begun else min(backlog.missing + 1, _LOT_MESSAGES)
+        limit = _BATCH_MESSAGES if sweep.has_begun else min(backlog.missing + 1, _BATCH_MESSAGES)
         sweep.has_begun = True
         index = keys.by_owner("messages", *scope)
         page = await self._store.page(partition, index, after=sweep.last_entry, newest_first=True, limit=limit)
@@ -260,8 +260,8 @@ class MessageIndexer:
             (identifier, "" if identifier in stored else cut_for_model(row))
             for identifier, (_, _, row) in entries.items()
         ]
-        lot = take_within(texts, _LOT_CHARACTERS, lambda pair: len(pair[1]))
-        if unembedded := {identifier: text for identifier, text in lot if text}:
+        batch = take_within(texts, _BATCH_CHARACTERS, lambda pair: len(pair[1]))
+        if unembedded := {identifier: text for identifier, text in batch if text}:
             encodings = await self._encode(unembedded, backlog)
             points = [
                 Point(identifier, 0, scope, encodings[text].vector, "message", pack_tokens(encodings[text].tokens))
@@ -270,8 +270,8 @@ class MessageIndexer:
             await self._vectors.add(partition, points)
             self._has_stored.set()
             backlog.missing = max(backlog.missing - len(points), 0)
-        sweep.last_entry = entries[lot[-1][0]][:2]
-        if len(lot) < len(page) and page[len(lot)][0] < sweep.until:
+        sweep.last_entry = entries[batch[-1][0]][:2]
+        if len(batch) < len(page) and page[len(batch)][0] < sweep.until:
             backlog.sweeps.remove(sweep)
 
     async def _encode(self, texts: Mapping[str, str], backlog: _Backlog) -> dict[str, Encoding]:

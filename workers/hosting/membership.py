@@ -24,7 +24,7 @@ from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment, Cons
 from aiokafka.errors import KafkaError
 
 from mnemolog.workers.hosting.balancing import Member, Share, plan_shares
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go, with_timeout
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly, with_timeout
 
 _log = logging.getLogger(__name__)
 HEARTBEAT_SECONDS = 1.5
@@ -170,7 +170,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc] # aiokafka sh
         finally:
             committing.cancel()
             polling.cancel()
-            await let_go(self._consumer.stop)
+            await close_quietly(self._consumer.stop)
 
     async def _poll(self) -> None:
         await self._consumer.start()

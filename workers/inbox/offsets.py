@@ -22,7 +22,7 @@ from aiokafka.structs import OffsetAndMetadata
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
 
 _log = logging.getLogger(__name__)
@@ -121,4 +121,4 @@ async def _open_admin(cluster: Cluster) -> AsyncIterator[AIOKafkaAdminClient]:
         message = f"Kafka cannot be asked how far {cluster.topic(INBOX)} is forwarded: {error!r}"
         raise Unavailable(message) from error
     finally:
-        await let_go(admin.close)
+        await close_quietly(admin.close)

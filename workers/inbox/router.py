@@ -37,7 +37,7 @@ from mnemolog.domain.values.rules import COMMAND_LIMIT, Rules
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, INBOX
 from mnemolog.workers.inbox.arrivals import Arrivals
 from mnemolog.workers.inbox.offsets import GROUP, fetch_commits, identify_inbox
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import ProducedRecord, command_of, encode_dead_letter, headers_of
 
@@ -61,9 +61,9 @@ async def open_router(
     try:
         async with AsyncExitStack() as stack:
             offsets = await cluster.start_client(cluster.consumer(group=GROUP))
-            stack.push_async_callback(let_go, offsets.stop)
+            stack.push_async_callback(close_quietly, offsets.stop)
             producer = await cluster.start_client(cluster.producer())
-            stack.push_async_callback(let_go, producer.stop)
+            stack.push_async_callback(close_quietly, producer.stop)
             router = Router(cluster, partition, rules, encode, arrivals, offsets, producer)
             stack.push_async_callback(router.close)
             await router.start(opened_at)

@@ -25,7 +25,7 @@ from aiokafka.errors import KafkaError, MessageSizeTooLargeError, TopicAuthoriza
 from mnemolog.domain.values.errors import Corrupt, Fenced, Malformed, Unavailable
 from mnemolog.domain.values.records import CommandRecord, FactRecord, OutcomeRecord, Transaction, is_stray
 from mnemolog.domain.values.topics import COMMANDS, DEAD_LETTERS, FACTS, OUTCOMES
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_reader import PartitionReader
 from mnemolog.workers.log.kafka_records import (
     FetchedRecord,
@@ -79,7 +79,7 @@ class KafkaLog:
             await self._readers.popitem()[1].close()
         for client in (self._offset_consumer, self._appending):
             if client is not None:
-                await let_go(client.stop)
+                await close_quietly(client.stop)
         self._offset_consumer = self._appending = None
 
     async def release(self, partition: int) -> None:
@@ -272,7 +272,7 @@ class KafkaLog:
         """
         if producer == self._appending:
             self._appending = None
-            await let_go(producer.stop)
+            await close_quietly(producer.stop)
 
 
 def _make_no_answer_error(tp: TopicPartition, error: KafkaError) -> Unavailable:

@@ -18,7 +18,7 @@ from mnemolog.workers.log.kafka_patches import patch_aiokafka
 
 _CLOSE_TIMEOUT_SECONDS = 5.0
 """The timeout for closing a client. Without it, closing would wait for an unreachable broker."""
-_CUT_OFF_SECONDS = 0.25
+_FORCE_CLOSE_SECONDS = 0.25
 """How long a caller waits while its client is force-closed. After that, closing continues in the background."""
 FETCH_BYTES = 1 << 20
 _POLL_MS = 200
@@ -146,7 +146,7 @@ class Cluster:
         try:
             await client.start()
         except BaseException:
-            await let_go(client.stop)
+            await close_quietly(client.stop)
             raise
         _found[self.servers] = _get_inner_client(client).cluster
         return client
@@ -170,7 +170,7 @@ def _format_host(name: str) -> str:
     return f"[{name}]" if ":" in name else name
 
 
-async def let_go(act: Callable[[], Awaitable[object]]) -> None:
+async def close_quietly(act: Callable[[], Awaitable[object]]) -> None:
     """Close or abort a client that may be broken already: wait at most a few seconds, and ignore errors.
 
     `act` runs in its own task, because the clients swallow a cancellation while they close. A cancellation must reach
@@ -187,17 +187,17 @@ async def let_go(act: Callable[[], Awaitable[object]]) -> None:
             closing.cancel()
             client = getattr(act, "__self__", None)
             if isinstance(client, _KafkaClient) and act.__name__ in {"stop", "close"}:
-                cutting = asyncio.create_task(_cut_off(client))
-                _cutting.add(cutting)
-                cutting.add_done_callback(_cutting.discard)
-                await asyncio.wait([cutting], timeout=_CUT_OFF_SECONDS)
+                forcing = asyncio.create_task(_force_close(client))
+                _forcing.add(forcing)
+                forcing.add_done_callback(_forcing.discard)
+                await asyncio.wait([forcing], timeout=_FORCE_CLOSE_SECONDS)
 
 
-_cutting: set[asyncio.Task[None]] = set()
+_forcing: set[asyncio.Task[None]] = set()
 """Running tasks. The event loop holds only weak references to them."""
 
 
-async def _cut_off(client: _KafkaClient) -> None:
+async def _force_close(client: _KafkaClient) -> None:
     """Force-close a client: end its tasks, then its connections. Its own `stop` skips all steps after a failure."""
     parts = []
     if isinstance(client, AIOKafkaProducer):

@@ -10,7 +10,7 @@ from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import INBOX
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 
 async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -> list[range]:
@@ -32,7 +32,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         message = f"{cluster.topic(topic)} cannot be asked for its offsets: {error!r}"
         raise Unavailable(message) from error
     finally:
-        await let_go(consumer.stop)
+        await close_quietly(consumer.stop)
     return [range(starts[tp], ends[tp]) for tp in partitions]
 
 
@@ -58,7 +58,7 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
             message = f"old records of {cluster.topic(topic)} cannot be deleted: {error!r}"
             raise Unavailable(message) from error
         finally:
-            await let_go(admin.close)
+            await close_quietly(admin.close)
 
 
 async def _count_partitions(consumer: AIOKafkaConsumer, topic: str) -> int:

@@ -27,7 +27,7 @@ from aiokafka.errors import KafkaError, OffsetOutOfRangeError
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.records import is_full_page, page_of
 from mnemolog.domain.values.topics import FACTS
-from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import FETCH_BYTES, Cluster, close_quietly
 from mnemolog.workers.log.kafka_records import FetchedRecord
 
 _MARKER_WAIT_SECONDS, _MARKER_POLL_SECONDS = 0.5, 0.02
@@ -94,7 +94,7 @@ class PartitionReader:
     async def close(self) -> None:
         """Close the consumer."""
         if self._consumer is not None:
-            await let_go(self._consumer.stop)
+            await close_quietly(self._consumer.stop)
             self._consumer = None
 
     async def _open(self) -> AIOKafkaConsumer:

@@ -8,7 +8,7 @@ from aiokafka import ConsumerRecord, TopicPartition
 from aiokafka.errors import KafkaError
 
 from mnemolog.domain.values.errors import Unavailable
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 
 async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[list[ConsumerRecord]]:
@@ -41,4 +41,4 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         message = f"{cluster.topic(topic)} at {cluster.servers} cannot be read: {error!r}"
         raise Unavailable(message) from error
     finally:
-        await let_go(consumer.stop)
+        await close_quietly(consumer.stop)

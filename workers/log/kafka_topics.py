@@ -18,7 +18,7 @@ from aiokafka.errors import KafkaError, TopicAuthorizationFailedError, for_code
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, TOPICS
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
 _LOSSLESS_TOPICS = frozenset({COMMANDS, FACTS, INBOX})
@@ -85,7 +85,7 @@ async def fetch_topics(cluster: Cluster, needed: Iterable[str]) -> dict[str, Exi
         message = f"Kafka at {cluster.servers} cannot be asked for its topics: {error!r}"
         raise Unavailable(message) from error
     finally:
-        await let_go(admin.close)
+        await close_quietly(admin.close)
 
 
 def list_topic_problems(

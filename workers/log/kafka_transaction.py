@@ -25,7 +25,7 @@ from aiokafka.producer.message_accumulator import BatchBuilder
 from aiokafka.structs import RecordMetadata
 
 from mnemolog.domain.values.errors import Fenced, Unavailable
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_records import ProducedRecord
 
 _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState)
@@ -59,7 +59,7 @@ class Writer:
             async with asyncio.timeout(_OPENING_SECONDS):
                 await producer.start()
         except BaseException as error:
-            await let_go(producer.stop)
+            await close_quietly(producer.stop)
             if isinstance(error, TimeoutError):  # the client would look for a coordinator for ever, silently
                 message = (
                     f"partition {self._partition} cannot be taken: Kafka has returned no transaction coordinator for"
@@ -79,7 +79,7 @@ class Writer:
         producer = self._producer
         self._producer = None
         if producer is not None:
-            await let_go(producer.stop)
+            await close_quietly(producer.stop)
 
     async def commit(self, records: Mapping[str, Sequence[ProducedRecord]]) -> Mapping[str, int]:
         """Commit records as one transaction; return the offset after the last record of each topic.
@@ -142,8 +142,8 @@ class Writer:
 
     async def _give_up(self, producer: AIOKafkaProducer) -> None:
         self._producer = None
-        await let_go(producer.abort_transaction)
-        await let_go(producer.stop)
+        await close_quietly(producer.abort_transaction)
+        await close_quietly(producer.stop)
         _get_broker_error(producer)  # retrieve the error, or asyncio would log it later
 
 

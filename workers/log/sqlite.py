@@ -4,7 +4,7 @@
    outcome has not been acknowledged.
 2. Taking the partition increments its generation. A commit with an older generation raises Fenced.
 3. Erasure is physical: the rows of erased facts and of their commands are overwritten (`secure_delete`). Copies in the
-   write-ahead log go soon (`cut_off`), those in unused parts of pages when the file is rewritten (`rewrite`).
+   write-ahead log go soon (`restart_wal`), those in unused parts of pages when the file is rewritten (`rewrite`).
 4. Timestamps always rise, even if the clock is set back, because lists are ordered by them. Only a log that is a day or
    more ahead returns to the clock; the timestamps within a stream rise even then. A command that is dated ahead of the
    clock carries the clock's time in a header, because readers expire memories by the clock.
@@ -33,7 +33,7 @@ from mnemolog.domain.values.records import (
 from mnemolog.domain.values.times import DAY
 from mnemolog.files import explain_descriptor_shortage
 from mnemolog.workers.log import sqlite_scrub
-from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, cut_off, fold
+from mnemolog.workers.log.sqlite_checkpoint import can_checkpoint_concurrently, checkpoint_wal, restart_wal
 from mnemolog.workers.log.sqlite_expiry import OLDEST_COMMAND, OLDEST_OUTCOME, shorten
 from mnemolog.workers.log.sqlite_locks import GuardedConnection
 from mnemolog.workers.log.sqlite_packing import (
@@ -69,7 +69,7 @@ Format 3 did not pack the ids of the memories and messages that an answer was gi
 A file is marked when a command is appended or a sequencer takes it. So any program that opens the folder marks it,
 even for a search, which may store blocks. Only what reads the file without a sequencer, such as a backup, does not.
 """
-_FOLD_AT_PAGES = 16_000
+_CHECKPOINT_AT_PAGES = 16_000
 """Pages in the write-ahead log at which a commit checkpoints it: 64 MiB. A server's checkpoint thread is earlier."""
 _PAGE_BYTES = 4_096
 _CHECK_EVERY_ROWS = 500
@@ -81,7 +81,7 @@ _UNNOTED_LEAD_MICROS = 100_000
 _PRIMARY_CODE_MASK = 0xFF
 _LOCK_WAIT_MS = 30_000
 _SCRUB_WAIT_MS = 100
-"""The lock timeout of `cut_off`. It is short, because writes are blocked meanwhile."""
+"""The lock timeout of `restart_wal`. It is short, because writes are blocked meanwhile."""
 
 
 def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connection:
@@ -99,7 +99,8 @@ def connect(path: Path, *, durable: bool, alone: bool = False) -> sqlite3.Connec
         database.execute(f"PRAGMA synchronous={'FULL' if durable else 'NORMAL'}")
         database.execute("PRAGMA secure_delete=ON")
         database.execute(f"PRAGMA fullfsync={'ON' if durable else 'OFF'}")  # macOS: flush the drive's cache, too
-        database.execute(f"PRAGMA wal_autocheckpoint={_FOLD_AT_PAGES if alone or can_checkpoint_concurrently() else 0}")
+        pages = _CHECKPOINT_AT_PAGES if alone or can_checkpoint_concurrently() else 0
+        database.execute(f"PRAGMA wal_autocheckpoint={pages}")
         database.execute(f"PRAGMA busy_timeout={_LOCK_WAIT_MS}")
         (version,) = database.execute("PRAGMA user_version").fetchone()
     except sqlite3.OperationalError:  # locked, read-only or full: the file itself may be intact
@@ -307,7 +308,7 @@ class SqliteLog:
 
         Return False if that would take longer than `seconds`, or a reader still needs the write-ahead log.
         """
-        if not await self.cut_off():
+        if not await self.restart_wal():
             return False
         if not await self.copies():
             return True
@@ -315,12 +316,12 @@ class SqliteLog:
             return False
         return await self.rewrite()
 
-    async def cut_off(self) -> bool:
+    async def restart_wal(self) -> bool:
         """Checkpoint the write-ahead log and restart it empty. Return False if a reader may still need it."""
         for connection in (self._durable, self._quick):
             connection.execute(f"PRAGMA busy_timeout={_SCRUB_WAIT_MS}")  # writes wait meanwhile
         try:
-            restarted = cut_off(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
+            restarted = restart_wal(self._path, self._durable, self._quick, sqlite_scrub.LOOKED)
             if restarted and self._rewritten is not None:
                 sqlite_scrub.write_mark(self._quick, sqlite_scrub.DATABASE, self._rewritten)
                 self._rewritten = None
@@ -349,12 +350,12 @@ class SqliteLog:
     async def rewrite(self) -> bool:
         """Rewrite the file, which blocks writes for 25 ms a megabyte.
 
-        Return False if a reader needs the old pages. They are removed when `cut_off` next succeeds.
+        Return False if a reader needs the old pages. They are removed when `restart_wal` next succeeds.
         """
         end = await self.end(0)
         sqlite_scrub.rewrite(self._durable)
         self._rewritten = end
-        return await self.cut_off()
+        return await self.restart_wal()
 
     def _mark_format(self) -> None:
         if not self._marked:
@@ -364,8 +365,8 @@ class SqliteLog:
     def _shorten_log(self) -> None:
         """Checkpoint a long write-ahead log, if this version of SQLite cannot safely do so within a commit."""
         log = self._path.with_name(f"{self._path.name}-wal")
-        if not can_checkpoint_concurrently() and log.stat().st_size > _FOLD_AT_PAGES * _PAGE_BYTES:
-            fold(self._durable, self._quick)
+        if not can_checkpoint_concurrently() and log.stat().st_size > _CHECKPOINT_AT_PAGES * _PAGE_BYTES:
+            checkpoint_wal(self._durable, self._quick)
 
     async def close(self) -> None:
         """Close the file. The last connection to close checkpoints the write-ahead log."""

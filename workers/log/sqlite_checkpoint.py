@@ -35,7 +35,7 @@ def can_checkpoint_concurrently(version: tuple[int, ...] = sqlite3.sqlite_versio
     return version >= (3, 51, 3) or (3, 50, 7) <= version < (3, 51) or (3, 44, 6) <= version < (3, 45)
 
 
-def fold(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
+def checkpoint_wal(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
     """Checkpoint the write-ahead log while holding the write lock; return whether all its pages were copied.
 
     `locking` is another connection to the same file: one connection cannot hold the write lock and checkpoint.
@@ -48,7 +48,7 @@ def fold(database: sqlite3.Connection, locking: sqlite3.Connection) -> bool:
     return not busy and pages == folded
 
 
-def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
+def restart_wal(path: Path, database: sqlite3.Connection, locking: sqlite3.Connection, commit: str) -> bool:
     """Checkpoint and restart the write-ahead log, which removes its old content. Return False if a reader blocks it.
 
     `commit` is a statement that changes something: the first commit after a complete checkpoint restarts the log, and
@@ -59,7 +59,7 @@ def cut_off(path: Path, database: sqlite3.Connection, locking: sqlite3.Connectio
     old_salt = _read_salt(log)
     if not old_salt:
         return True
-    if not fold(database, locking):
+    if not checkpoint_wal(database, locking):
         return False
     database.execute("PRAGMA journal_size_limit=0")
     try:
@@ -133,16 +133,16 @@ class CheckpointThread:
             while self._due.wait() and not self._stopping:
                 self._due.clear()
                 try:
-                    self._fold(database, locking)
+                    self._checkpoint(database, locking)
                 except (sqlite3.OperationalError, OSError) as error:
                     # The next commit will meet the same error and report it to its caller.
                     _log.warning("the write-ahead log cannot be checkpointed now: %s", error)
         except sqlite3.DatabaseError as error:
             self.damage = error
 
-    def _fold(self, database: sqlite3.Connection, locking: sqlite3.Connection) -> None:
+    def _checkpoint(self, database: sqlite3.Connection, locking: sqlite3.Connection) -> None:
         if not self._beside:
-            fold(database, locking)
+            checkpoint_wal(database, locking)
             return
         database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         for descriptor in open_on(self._path):

@@ -24,7 +24,7 @@ from mnemolog.domain.ports.usage import LastUse, UsageFilter, UsageRecord, decod
 from mnemolog.domain.values.errors import Malformed, Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.domain.values.topics import USAGE
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 
 _log = logging.getLogger(__name__)
 _MARK = b"mark"
@@ -107,7 +107,7 @@ class KafkaUsage:
     async def close(self) -> None:
         """Close the client."""
         if self._producer is not None:
-            await let_go(self._producer.stop)
+            await close_quietly(self._producer.stop)
             self._producer = None
 
     async def _find_records(self, selections: Sequence[UsageFilter]) -> list[UsageRecord]:
@@ -150,7 +150,7 @@ class KafkaUsage:
         """Close this producer, so that the next write opens a new one."""
         if producer == self._producer:
             self._producer = None
-            await let_go(producer.stop)
+            await close_quietly(producer.stop)
 
     async def _open_producer(self) -> AIOKafkaProducer:
         async with self._opening:
@@ -180,7 +180,7 @@ class KafkaUsage:
             message = f"{self._topic} partition {partition} cannot be read: {error!r}; see mnemolog topics check"
             raise Unavailable(message) from error
         finally:
-            await let_go(consumer.stop)
+            await close_quietly(consumer.stop)
 
 
 def _take_record(

@@ -37,7 +37,7 @@ _NON_SPEAKER_ROLES = {"info", "warning", "error", "observation", "function_call"
 _TOOL_FIELDS = ("tool_calls", "toolCalls", "function_call")
 _HIDDEN_PART_TYPES = ("thinking", "redacted_thinking", "reasoning", "tool_use", "tool_result")
 _HASH_DIGITS = 12
-_THOUGHTS = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
+_REASONING = re.compile(r"\A\s*(?:<think>.*?</think>|<thinking>.*?</thinking>|:::thinking\b.*?:::)", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +116,7 @@ def extract_text(content: object) -> str:
 
 def strip_thoughts(answer: str) -> str:
     """Return an answer without its leading reasoning block, which chat programs collapse."""
-    return _THOUGHTS.sub("", answer).strip()
+    return _REASONING.sub("", answer).strip()
 
 
 def find_role(fields: Fields) -> str | None:

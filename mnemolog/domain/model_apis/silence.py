@@ -10,7 +10,7 @@ from mnemolog.domain.model_apis.events import is_boundary, open_event, read_even
 from mnemolog.domain.model_apis.replies import is_chunk
 
 _TOOL_USE = re.compile("tool.?(?:call|use|in|exec)|^tool-|-tool$|function_?call|_call\\b|approval", re.IGNORECASE)
-_THOUGHT = re.compile("think|thought|reasoning", re.IGNORECASE)
+_REASONING = re.compile("think|thought|reasoning", re.IGNORECASE)
 _END_FIELD = re.compile("(?:finish|stop|block)_?reason", re.IGNORECASE)
 _USUAL_END = re.compile("stop|end|eos|complete|finish|success|length|max|limit", re.IGNORECASE)
 _BOOKKEEPING = re.compile("finish|stop|safety|usage|metadata|ping|keep.?alive", re.IGNORECASE)
@@ -23,13 +23,13 @@ def explains_silence(metadata: Mapping[str, Any]) -> bool:
     kinds = [_list_kinds(part) for part in parts]
     if _names_tool([*metadata, *(kind for names in kinds for kind in names)]) or _is_blocked([metadata, *parts]):
         return True
-    return all(any(map(_THOUGHT.search, names)) for names in kinds) if parts else _only_ends(metadata)
+    return all(any(map(_REASONING.search, names)) for names in kinds) if parts else _only_ends(metadata)
 
 
 def explains_silent_stream(events: Sequence[Any]) -> bool:
     """Tell whether a stream without text has a tool call or reasoning, was blocked, or cannot be hiding any text."""
     kinds = [kind for event in events for kind in _list_kinds(event)]
-    if _names_tool(kinds) or any(map(_THOUGHT.search, kinds)) or _is_blocked(events):
+    if _names_tool(kinds) or any(map(_REASONING.search, kinds)) or _is_blocked(events):
         return True
     return any(is_chunk(event) or read_event(event) is not None for event in events) or all(map(_is_empty, events))
 

@@ -167,7 +167,7 @@ class Dispatcher:
         if call.operation == FINISH_ERASURES:
             return await self._finish_erasures(call)
         if call.operation == HAND_OVER:
-            return self._make_way()
+            return self._answer_handover()
         if call.operation == EXPLAIN_MODEL_FAILURE:
             fault = (await self._parts.services.health.find_faults()).get("search", "")
             return HolderReply(HTTPStatus.OK, fault.encode() if fault.startswith(NOT_LOADED) else b"")
@@ -209,7 +209,7 @@ class Dispatcher:
         await asyncio.to_thread(self._parts.purge_erased)
         return HolderReply(HTTPStatus.OK)
 
-    def _make_way(self) -> HolderReply:
+    def _answer_handover(self) -> HolderReply:
         if self._hand_over is None:
             return HolderReply(HTTPStatus.CONFLICT)
         self._hand_over()

@@ -279,7 +279,7 @@ class _SharedFolder:
         with self._lock:
             self.leases.discard(lease)
             if not self.leases:
-                self.let_go()
+                self.detach()
 
     def is_closed_with(self, lease: FolderLease) -> bool:
         """Return whether this process holds the folder for a CLI command, and releasing this lease closes it."""
@@ -308,7 +308,7 @@ class _SharedFolder:
             if reply.status != HTTPStatus.OK:
                 _log.warning("%s", reply.body.decode())
 
-    def let_go(self) -> None:
+    def detach(self) -> None:
         """Stop holding the folder, or being its guest, until the next call."""
         with self._lock:
             self._guest.disconnect()
@@ -372,7 +372,7 @@ class _SharedFolder:
         if not self.leases:
             raise MemoryClosed(_CLOSED)
         if self._holder is not None and self._holder.folder.is_removed():
-            self.let_go()
+            self.detach()
         if not create and not self.exists():
             message = f"the data folder {path} was removed while it was open; open it again to start an empty one"
             raise MemoryClosed(message)
@@ -381,7 +381,7 @@ class _SharedFolder:
         if FileLock(path / HANDOVER_LOCK).is_locked() or self._guest.lock.is_locked():
             return
         made_way = self._holder is not None or self._helper is not None
-        self.let_go()
+        self.detach()
         if made_way and not self._settings.model:
             time.sleep(_YIELD_SECONDS)
             return
@@ -460,19 +460,19 @@ _inherited: list[object] = []
 """The parent's objects, kept alive in a fork. Freeing them would close the parent's files."""
 
 
-def _let_go_of_all() -> None:
+def _detach_all() -> None:
     _process.needs_helper = True
     with _process.lock:
         folders = list(_folders.values())
     for folder in folders:
         for lease in folder.leases.copy():
             lease.finish(closing=folder.is_held_here())
-        folder.let_go()
+        folder.detach()
     finish_loading()
 
 
 def _close_at_exit() -> None:
-    _let_go_of_all()
+    _detach_all()
     for folder in list(_folders.values()):
         for lease in folder.leases.copy():
             lease.delete_if_temporary()
@@ -489,6 +489,6 @@ call_after_fork(_reset_after_fork)
 atexit.register(_close_at_exit)
 try:
     # The service needs executors, which Python shuts down by this same hook, before `atexit`. Later hooks run first.
-    threading._register_atexit(_let_go_of_all)  # type: ignore[attr-defined]  # noqa: SLF001
+    threading._register_atexit(_detach_all)  # type: ignore[attr-defined]  # noqa: SLF001
 except (RuntimeError, AttributeError):  # interpreter shutdown, or this private hook is gone
     _process.needs_helper = True

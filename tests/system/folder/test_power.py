@@ -163,7 +163,8 @@ def test_guarantee_9_power_loss_takes_nothing_that_was_forced_to_disk(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Facts and outcomes of every commit that has returned; the rest is whole or not there, and the work goes on."""
-    monkeypatch.setattr(sqlite, "_FOLD_AT_PAGES", 0)  # the story says when the log is folded in, to know what is forced
+    # The test itself checkpoints the log, so that it knows what was forced to disk.
+    monkeypatch.setattr(sqlite, "_CHECKPOINT_AT_PAGES", 0)
     asyncio.run(story(random.Random(seed), tmp_path / "data", tmp_path / "copy"))
 
 

@@ -62,7 +62,7 @@ def test_only_the_facts_are_compressed_and_no_check_objects(kafka):
         run("create", compression="zstd", accept=["compression.type"])
     watch = TopicWatch(cluster, [FACTS])
     for _ in range(2):
-        asyncio.run(watch.look())
+        asyncio.run(watch.check())
     assert not watch.changes
 
 

@@ -11,7 +11,7 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaConnectionError
 
 from mnemolog.domain.values.topics import COMMANDS
-from mnemolog.workers.log.kafka_cluster import let_go
+from mnemolog.workers.log.kafka_cluster import close_quietly
 from mnemolog.workers.log.kafka_topics import fetch_topics
 
 pytestmark = pytest.mark.system
@@ -42,7 +42,7 @@ async def write(cluster):
     try:
         await producer.send_and_wait(cluster.topic(COMMANDS), b"value", partition=0)
     finally:
-        await let_go(producer.stop)
+        await close_quietly(producer.stop)
 
 
 def seek_start(consumer, cluster):
@@ -57,7 +57,7 @@ async def read(cluster, group=None):
         seek_start(consumer, cluster)
         await consumer.getone()
     finally:
-        await let_go(consumer.stop)
+        await close_quietly(consumer.stop)
 
 
 async def read_for_group(cluster):
@@ -78,7 +78,7 @@ async def fail_to_read(cluster):
         seek_start(consumer, cluster)
         await refused.wait()
     finally:
-        await let_go(consumer.stop)
+        await close_quietly(consumer.stop)
 
 
 async def describe(cluster):

@@ -20,7 +20,7 @@ from mnemolog.domain.values.errors import Fenced, Unavailable
 from mnemolog.domain.values.ids import partition_of
 from mnemolog.domain.values.topics import COMMANDS, FACTS
 from mnemolog.workers.log.kafka import KafkaLog
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
@@ -54,7 +54,7 @@ async def described(cluster: Cluster) -> list[dict[str, Any]]:
         topics = [topic for topic in await admin.describe_topics() if topic["topic"].startswith(cluster.prefix)]
         return [{"topic": topic["topic"], **partition} for topic in topics for partition in topic["partitions"]]
     finally:
-        await let_go(admin.close)
+        await close_quietly(admin.close)
 
 
 async def in_sync(cluster: Cluster) -> None:

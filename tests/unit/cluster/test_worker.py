@@ -343,7 +343,7 @@ def test_the_retention_worker_shows_a_changed_setting_of_the_usage_log(tmp_path,
         watch = Instrumentation()
         role = RetainingRole(Settings(data=tmp_path, runtime="kafka", kafka="127.0.0.1:1", partitions=1), watch)
         for count in range(2):
-            await role._topic_watch.look()
+            await role._topic_watch.check()
             assert b'settings_changed{role="retention"} %d.0' % count in await page(watch.metrics, [], [role])
             settings["max.compaction.lag.ms"] = str(30 * 86_400_000)
 

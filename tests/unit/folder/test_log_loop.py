@@ -106,7 +106,7 @@ def test_a_server_stops_in_order_on_a_full_disk(server: Server, monkeypatch: pyt
     server.submit(sample_commands.add_memory("kept"))
     with monkeypatch.context() as disk:
         disk.setattr(SqliteSnapshot, "save", full)
-        disk.setattr(SqliteLog, "cut_off", full)
+        disk.setattr(SqliteLog, "restart_wal", full)
         server.core.stop()
     assert server.core.failed is None
     again = LogLoop(server.folder, Rules())

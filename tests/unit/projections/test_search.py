@@ -586,7 +586,9 @@ def test_a_memory_that_changes_while_it_is_looked_up_is_not_missing(change: Any)
     async def check() -> bool:
         plant.log.tell(story.when(sample_commands.add_memory("10")))
         await plant.wait_indexed()
-        return await Freshness(plant.store, ChangingVectors(2), never).holds(0, SCOPE, plant.indexer.offset, (1, 0))
+        return await Freshness(plant.store, ChangingVectors(2), never).wait_until_fresh(
+            0, SCOPE, plant.indexer.offset, (1, 0)
+        )
 
     assert asyncio.run(check())
 

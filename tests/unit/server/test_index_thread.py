@@ -17,7 +17,7 @@ from mnemolog.domain.ports.storage import Embedder, Log, Scope, Store, Vectors
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.folder import scrubbing
 from mnemolog.process.watermark import Watermark
-from mnemolog.projections.embedding.batching import LOT, cores
+from mnemolog.projections.embedding.batching import BATCH_TEXTS, cores
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_edge_index import index as vectors_edge
 from mnemolog.projections.qdrant_edge_index import migration
@@ -61,7 +61,7 @@ def test_one_core_is_left_to_writers_while_they_write(
 
 def test_where_nobody_writes_in_this_process_all_cores_index() -> None:
     """A gateway beside workers has only its index to fill."""
-    assert IndexThread(never, LazyIndex(never, never))._count_allowed_texts() == 2 * LOT * cores()
+    assert IndexThread(never, LazyIndex(never, never))._count_allowed_texts() == 2 * BATCH_TEXTS * cores()
 
 
 def test_a_partition_that_waits_leaves_the_others_searchable() -> None:

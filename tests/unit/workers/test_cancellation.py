@@ -10,7 +10,7 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError, ProducerFenced
 
 from mnemolog.workers.log import kafka_cluster
-from mnemolog.workers.log.kafka_cluster import Cluster, let_go
+from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_transaction import Writer
 
 
@@ -21,7 +21,7 @@ def test_a_cancellation_that_comes_as_the_closing_ends_reaches_the_caller() -> N
         async def close() -> None:
             caller.cancel()
 
-        caller = asyncio.create_task(let_go(close))
+        caller = asyncio.create_task(close_quietly(close))
         with pytest.raises(asyncio.CancelledError):
             await caller
 
@@ -39,7 +39,7 @@ def test_a_cancellation_that_the_client_swallows_reaches_the_caller() -> None:
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
 
-        caller = asyncio.create_task(let_go(close))
+        caller = asyncio.create_task(close_quietly(close))
         await closing.wait()
         caller.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -54,13 +54,13 @@ def test_whatever_closing_raises_is_left_with_the_client() -> None:
     async def close() -> None:
         raise OSError
 
-    asyncio.run(let_go(close))
+    asyncio.run(close_quietly(close))
 
 
 def test_closing_that_does_not_end_is_waited_for_so_long_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """With its broker away, a client would wait for it."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.01)
-    asyncio.run(let_go(asyncio.Event().wait))
+    asyncio.run(close_quietly(asyncio.Event().wait))
 
 
 def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection(
@@ -80,7 +80,7 @@ def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection
             closed.set()
 
         monkeypatch.setattr(producer.client, "close", close)
-        await let_go(producer.stop)
+        await close_quietly(producer.stop)
         async with asyncio.timeout(10):
             await closed.wait()
             while asyncio.all_tasks() - before:  # noqa: ASYNC110 -- the last ones end

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pytest
 
-from mnemolog.projections.embedding.batching import LOT
+from mnemolog.projections.embedding.batching import BATCH_TEXTS
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL, folder_of
 from mnemolog.projections.embedding.onnx_model import OnnxEmbedder
 from mnemolog.projections.embedding.prepared_models import folder_for
@@ -304,14 +304,14 @@ def test_a_few_short_texts_are_one_cores_work(onnx: OnnxEmbedder, monkeypatch: p
     monkeypatch.setattr(onnx, "_by_one", Watched("one", onnx._by_one))
     monkeypatch.setattr(onnx, "_by_all", Watched("all", onnx._by_all))
     texts = [f"text {n + 100} about tea" for n in range(40)]  # Texts of other lengths would not share a lot.
-    onnx.embed(texts[:LOT])
-    assert runs == [("one", LOT)]
+    onnx.embed(texts[:BATCH_TEXTS])
+    assert runs == [("one", BATCH_TEXTS)]
     onnx.embed(texts[:1])
     assert runs[1:] == [("all", 1)]
     onnx.embed(texts)
     lots = [size for name, size in runs[2:] if name == "one"]
     assert (len(lots), sum(lots)) == (len(runs) - 2, 40)
-    assert max(lots) <= min(LOT, min(lots) + 2)
+    assert max(lots) <= min(BATCH_TEXTS, min(lots) + 2)
 
 
 def test_what_cannot_be_embedded_is_raised_to_the_caller(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
