@@ -112,7 +112,7 @@ def test_other_pages_get_nothing_while_somebody_is_signed_in(tab: Tab, browser: 
     assert "mallory" not in tab.text()
 
 
-def test_what_was_known_of_ann_on_tuesday_and_who_changed_it(tab: Tab, house: House) -> None:
+def test_the_time_slider_shows_a_persons_memories_as_of_a_past_day(tab: Tab, house: House) -> None:
     """By mouse from the list; by keys through time; a screen reader hears the moment; the address keeps it."""
     tab.ask("Emulation.setTimezoneOverride", timezoneId="UTC")
     tab.click("ann", "[role=row]")
@@ -142,7 +142,7 @@ def test_what_was_known_of_ann_on_tuesday_and_who_changed_it(tab: Tab, house: Ho
     assert tab.troubles() == []
 
 
-def test_the_list_of_keys_has_a_line_for_each_place(tab: Tab) -> None:
+def test_the_shortcut_help_lists_a_key_for_each_screen(tab: Tab) -> None:
     """Which key leads to which screen can be read without counting."""
     tab.key("?")
     tab.see("this list")

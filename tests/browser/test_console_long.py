@@ -56,7 +56,7 @@ def test_the_threshold_shows_as_many_as_a_program_gets(browser: Chromium, house:
     assert len(seen) > 2, "the thresholds should tell the memories apart"
 
 
-def test_an_erasure_outlives_the_server_and_is_seen_by_who_looks_at_the_person(
+def test_an_erasure_survives_a_server_kill_and_updates_another_open_tab(
     browser: Chromium, small: House, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """From the preview to the receipt, with a kill between them; the receipt holds, and tells an outsider no name."""
@@ -92,7 +92,7 @@ def test_an_erasure_outlives_the_server_and_is_seen_by_who_looks_at_the_person(
     assert "Ann knows" not in looking.text()
 
 
-def test_a_memory_is_erased_and_whoever_asks_later_gets_the_proof(browser: Chromium, small: House) -> None:
+def test_an_erased_memory_leaves_the_log_view_and_offers_a_receipt(browser: Chromium, small: House) -> None:
     """From its details, with all versions; and from the log, which no longer says what it was."""
     agent = small.agent("support-bot")
     home = wrote(agent, "POST", "/memories", user="ann", agent="support-bot", text="Ann lives in Berlin.")["id"]
@@ -117,7 +117,9 @@ def test_a_memory_is_erased_and_whoever_asks_later_gets_the_proof(browser: Chrom
 
 
 @pytest.mark.timeout(900)  # 100 s on two idle cores
-def test_ten_thousand_people_and_a_burst(browser: Chromium, small: House) -> None:
+def test_ten_thousand_people_are_listed_and_the_live_log_misses_nothing_of_a_burst(
+    browser: Chromium, small: House
+) -> None:
     """Ten thousand people are listed, and the live log misses none of a thousand new facts."""
     agent = small.agent("support-bot")
 
@@ -156,7 +158,9 @@ def test_a_click_counts_although_rows_are_drawn_again_meanwhile(browser: Chromiu
     opened.see("Position")
 
 
-def test_bad_days(browser: Chromium, small: House) -> None:
+def test_an_unavailable_server_and_an_ended_session_are_reported_and_input_is_kept(
+    browser: Chromium, small: House
+) -> None:
     """A server that is away is named, and what was typed stays; a session that ends in an erasure says so."""
     wrote(small.agent("support-bot"), "POST", "/memories", user="ann", text="Ann likes tea.")
     opened = browser.tab(f"{small.server.url}/console")

@@ -64,7 +64,7 @@ def test_a_name_is_found_and_confirmed_as_it_is_typed(tab: Tab, office: House) -
         tab.click("Cancel")
 
 
-def test_who_exported_a_person_is_told_beside_who_read_one_agent(tab: Tab, office: House) -> None:
+def test_an_export_appears_among_the_reads_of_each_agent(tab: Tab, office: House) -> None:
     """An export shows what every agent keeps, so it stands with each of them."""
     agent = office.agent("curious")
     assert agent.get("/people/ann/export").is_success

@@ -14,7 +14,9 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 _EDIT = "UPDATE view_rows SET fields = replace(fields, 'Berlin', 'Moscow') WHERE fields LIKE '%Berlin%'"
 
 
-def test_an_edited_memory_is_refused_and_told(browser: Chromium, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_a_memory_edited_outside_the_server_is_refused_and_reported(
+    browser: Chromium, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     """In the answer, in `/health/ready`, in `/audit/overview` and on the page System; the next start mends it."""
     with House(tmp_path_factory.mktemp("edited")) as house:
         agent = house.agent("support-bot")

@@ -33,7 +33,7 @@ def guarded(browser: Chromium, oidc: Issuer, tmp_path_factory: pytest.TempPathFa
         yield running
 
 
-def test_one_click_at_the_provider_and_back_at_the_same_place(browser: Chromium, guarded: House, oidc: Issuer) -> None:
+def test_signing_in_at_the_provider_returns_to_the_same_page(browser: Chromium, guarded: House, oidc: Issuer) -> None:
     """Nothing is left in the address, and names reach nobody; after an hour nobody is asked again."""
     tab = browser.tab(f"{guarded.server.url}/console#/person/ann")
     tab.click("Sign in at localhost")
@@ -57,7 +57,7 @@ def test_one_click_at_the_provider_and_back_at_the_same_place(browser: Chromium,
     guarded.set(None)
 
 
-def test_what_the_provider_refuses_is_said_on_the_page(browser: Chromium, guarded: House) -> None:
+def test_a_providers_error_is_shown_as_plain_text(browser: Chromium, guarded: House) -> None:
     """In its own words, as text; but not what a mere link says."""
     tab = browser.tab(f"{guarded.server.url}/console")
     tab.click("Sign in at localhost")

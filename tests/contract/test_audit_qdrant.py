@@ -121,7 +121,7 @@ def test_every_change_of_a_vector_is_found(shared: qdrants.OwnLoop) -> None:
     assert shared.run(unnoticed(shared)) == []
 
 
-def test_guarantee_7_what_migrations_have_left_is_looked_into_and_can_be_dropped(shared: qdrants.OwnLoop) -> None:
+def test_guarantee_7_collections_left_by_migrations_are_inspected_and_can_be_dropped(shared: qdrants.OwnLoop) -> None:
     """Nobody follows erasures in a collection that no worker fills; one of another deployment is not touched."""
 
     async def left() -> None:
@@ -141,7 +141,7 @@ def test_guarantee_7_what_migrations_have_left_is_looked_into_and_can_be_dropped
     shared.run(left())
 
 
-def test_what_changes_meanwhile_is_no_difference(shared: qdrants.OwnLoop) -> None:
+def test_concurrent_changes_are_not_reported_as_differences(shared: qdrants.OwnLoop) -> None:
     """Memories that are added, changed and erased after the log was folded, and before the index is looked at."""
 
     async def differences() -> list[str]:

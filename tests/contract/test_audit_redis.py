@@ -98,7 +98,7 @@ def test_every_change_in_redis_is_found(corner: Corner) -> None:
     assert asyncio.run(_tampered(corner)) == []
 
 
-def test_a_projector_at_work_is_no_difference(corner: Corner) -> None:
+def test_a_running_projector_causes_no_reported_difference(corner: Corner) -> None:
     """What changes while it is read is read again, where the checkpoint stood still."""
 
     async def told() -> None:

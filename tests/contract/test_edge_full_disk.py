@@ -15,9 +15,7 @@ from tests.support.points import apply, found, identifier, point, reopened
 pytestmark = pytest.mark.contract
 
 
-def test_without_room_nothing_is_written_and_with_room_all_goes_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_full_disk_blocks_writes_until_there_is_room_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """New vectors, erasures and what pushes them out wait, and searches see what was there; no opening is tried."""
     made = reopened(tmp_path)
     apply(made, [point(1), point(2)])

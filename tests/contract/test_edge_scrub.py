@@ -84,7 +84,7 @@ def test_nothing_is_written_where_nothing_was_erased(tmp_path: Path) -> None:
     asyncio.run(made.close())
 
 
-def test_a_scrub_that_was_cut_off_is_done_by_the_next_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_scrub_is_finished_by_the_next_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The point that fills the log is not counted, so nothing is lost, and the mark on disk says what is left to do."""
     made = reopened(tmp_path)
     apply(made, [point(1), point(2)])

@@ -359,7 +359,7 @@ async def test_a_fact_and_its_tombstone_may_come_in_one_transaction(topics: Topi
 
 
 @story
-async def test_of_the_control_record_the_newest_wins(topics: Topics) -> None:
+async def test_compaction_keeps_only_the_newest_control_record(topics: Topics) -> None:
     """It says position and command, stands under its own key, and once cleaned is there once, behind all facts."""
     topics.needs(here="a broker's cleaner runs when it will")
     log = await topics.open()
@@ -432,7 +432,7 @@ async def test_a_command_not_yet_decided_is_not_forgotten(topics: Topics) -> Non
 
 
 @story
-async def test_dead_letters_do_not_stand_in_the_way(topics: Topics) -> None:
+async def test_a_transaction_with_duplicate_dead_letters_commits(topics: Topics) -> None:
     """A transaction with dead letters, the same one even twice, commits like any other."""
     log = await topics.open()
     await log.take(0)
@@ -513,7 +513,7 @@ async def test_a_zombie_is_fenced_and_changes_nothing(topics: Topics) -> None:
 
 
 @story
-async def test_who_never_took_the_partition_cannot_commit(topics: Topics) -> None:
+async def test_a_commit_without_taking_the_partition_is_fenced(topics: Topics) -> None:
     """A hold that only reads and appends is no sequencer."""
     log = await topics.open()
     with pytest.raises(Fenced):
@@ -522,7 +522,7 @@ async def test_who_never_took_the_partition_cannot_commit(topics: Topics) -> Non
 
 
 @story
-async def test_every_hold_sees_what_another_has_committed(topics: Topics) -> None:
+async def test_two_log_handles_see_each_others_commits(topics: Topics) -> None:
     """Commands appended here are read there; facts and outcomes committed there are read here."""
     here, there = await topics.open(), await topics.open()
     await here.append(0, [command("a")])
@@ -666,7 +666,7 @@ async def test_what_was_erased_is_in_no_file_of_the_folder(tmp_path: Path, secre
 
 
 @story
-async def test_scrub_says_when_a_reader_kept_it_from_its_work(tmp_path: Path) -> None:
+async def test_scrub_returns_false_while_a_reader_blocks_it(tmp_path: Path) -> None:
     """A read transaction that is still open may need the write-ahead log; whoever scrubs must come again."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)
@@ -722,7 +722,7 @@ async def test_retention_costs_what_it_takes_and_not_what_it_leaves(tmp_path: Pa
 
 
 @story
-async def test_retention_stops_when_its_time_is_up_and_goes_on_where_it_was(tmp_path: Path) -> None:
+async def test_retention_stops_at_its_deadline_and_resumes_later(tmp_path: Path) -> None:
     """After a change of the setting, a week's commands may be due at once; the oldest go first."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.append(0, [command(f"c{n}") for n in range(500)])
@@ -735,7 +735,7 @@ async def test_retention_stops_when_its_time_is_up_and_goes_on_where_it_was(tmp_
     await log.close()
 
 
-def test_a_file_that_is_none_of_ours_is_refused_by_name(tmp_path: Path) -> None:
+def test_a_foreign_or_newer_database_file_is_rejected_by_name(tmp_path: Path) -> None:
     """Neither noise nor a later format is opened or changed."""
     noise = tmp_path / "noise.db"
     noise.write_bytes(b"this is no database at all" * 100)
@@ -749,7 +749,7 @@ def test_a_file_that_is_none_of_ours_is_refused_by_name(tmp_path: Path) -> None:
         SqliteLog(later, Clock())
 
 
-def test_what_is_handed_on_is_what_the_file_holds(tmp_path: Path) -> None:
+def test_cached_records_equal_those_in_the_file(tmp_path: Path) -> None:
     """Whoever decides or projects next in the same process is spared the file, and reads nothing else than it says."""
     clock = Clock()
     log, other = SqliteLog(tmp_path / "m.db", clock), SqliteLog(tmp_path / "m.db", clock)

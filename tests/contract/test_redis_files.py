@@ -142,7 +142,7 @@ def test_what_is_dropped_during_a_rewrite_waits_for_the_next(server: RedisServer
     run(server, story)
 
 
-def test_rewrites_are_rare(server: RedisServer) -> None:
+def test_rewrites_keep_a_minimum_interval_across_processes(server: RedisServer) -> None:
     """One within the pause, whoever asks; 0 asks for none, and what waits is told all the same."""
 
     async def story(held: Held) -> None:
@@ -159,7 +159,7 @@ def test_rewrites_are_rare(server: RedisServer) -> None:
     run(server, story, pause=60)
 
 
-def test_a_redis_that_does_not_allow_it_is_told(server: RedisServer) -> None:
+def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
     """Its answer, while it lasts; what was dropped waits, and the store works on."""
     server.remove()
     forbidding = RedisServer("--rename-command", "BGREWRITEAOF", "", "--rename-command", "CONFIG", "")

@@ -71,7 +71,7 @@ def test_a_setting_that_changes_while_all_runs_is_noticed(server: RedisServer, m
     told(server, story)
 
 
-def test_what_spares_our_keys_is_fine(server: RedisServer) -> None:
+def test_eviction_policies_that_spare_our_keys_are_accepted(server: RedisServer) -> None:
     """Keys that expire may go, as many services have it; and without a limit nothing ever does."""
 
     async def story(store: RedisStore) -> None:
@@ -83,7 +83,7 @@ def test_what_spares_our_keys_is_fine(server: RedisServer) -> None:
         told(server, story)
 
 
-def test_a_row_that_is_gone_is_no_empty_one(server: RedisServer) -> None:
+def test_a_missing_row_raises_and_names_the_rebuild(server: RedisServer) -> None:
     """Lists, filtered ones and counts say so, and what brings it back."""
 
     async def story(store: RedisStore) -> None:
@@ -98,7 +98,7 @@ def test_a_row_that_is_gone_is_no_empty_one(server: RedisServer) -> None:
     told(server, story)
 
 
-def test_figures_of_a_redis_that_has_evicted_name_the_rebuild() -> None:
+def test_past_evictions_lead_to_the_advice_to_rebuild() -> None:
     """The setting alone does not bring back what has gone."""
     said = fitness.explain_eviction({"maxmemory_policy": "allkeys-lfu", "maxmemory": "100", "evicted_keys": "7"})
     assert "already evicted 7 keys, so run mnemolog projections rebuild" in said

@@ -34,7 +34,7 @@ async def left(wire: RedisTransport, key: str) -> int:
 
 
 @story
-async def test_one_has_it_and_renews_it_and_lets_it_go(corner: Corner) -> None:
+async def test_a_lease_is_exclusive_renewed_and_released(corner: Corner) -> None:
     """Nobody else gets it meanwhile; those who have its name work under it, and end before him or not."""
     wire, key = corner.wire(), f"{corner.app}:lease"
     async with hold_lease(wire, key, "a", "the work", SECONDS):
@@ -54,7 +54,7 @@ async def test_one_has_it_and_renews_it_and_lets_it_go(corner: Corner) -> None:
 
 
 @story
-async def test_that_of_a_killed_one_runs_out(corner: Corner) -> None:
+async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
     """He neither renews it nor lets it go."""
     wire, key = corner.wire(), f"{corner.app}:lease"
     await wire.ask(("SET", key, "killed", "PX", 300))
@@ -71,7 +71,7 @@ async def test_that_of_a_killed_one_runs_out(corner: Corner) -> None:
 
 
 @story
-async def test_who_has_lost_it_stops(corner: Corner) -> None:
+async def test_a_holder_that_loses_its_lease_is_stopped(corner: Corner) -> None:
     """Another has it by then, and keeps it."""
     wire, key = corner.wire(), f"{corner.app}:lease"
 

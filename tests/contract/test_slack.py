@@ -88,7 +88,7 @@ def test_guarantee_7_what_moved_rows_have_left_goes_when_the_file_is_written_ane
     kept.other.close()
 
 
-def test_guarantee_7_nobody_brings_it_back(kept: Kept) -> None:
+def test_guarantee_7_open_connections_do_not_restore_erased_bytes_after_a_rewrite(kept: Kept) -> None:
     """Connections that had read every page before write to them afterwards."""
     kept.cut()
     for connection in (kept.one, kept.other):
@@ -102,7 +102,7 @@ def test_guarantee_7_nobody_brings_it_back(kept: Kept) -> None:
     assert not gone & set(NUMBERS.findall(kept.path.read_bytes()))
 
 
-def test_only_an_erasure_makes_it_due_again(kept: Kept) -> None:
+def test_only_an_erasure_makes_another_rewrite_necessary(kept: Kept) -> None:
     """Whoever asks learns it from the file, also in another process."""
     assert needs_rewrite(kept.other)
     rewrite(kept.one)
@@ -112,7 +112,7 @@ def test_only_an_erasure_makes_it_due_again(kept: Kept) -> None:
     assert needs_rewrite(kept.one)
 
 
-def test_a_scrub_without_the_time_leaves_it_to_the_next(tmp_path: Path) -> None:
+def test_a_scrub_that_times_out_leaves_the_rewrite_to_the_next_scrub(tmp_path: Path) -> None:
     """It says so, and the write-ahead log is cut off all the same."""
     log = SqliteLog(tmp_path / "m.db", lambda: 0)
     ahead = tmp_path / "m.db-wal"

@@ -111,7 +111,7 @@ def acceptance(ordinal: int) -> Acceptance:
     return Acceptance(ordinal, 100, (one, Answered(1, "acme/memory/m", 4, "m", 100)))
 
 
-def test_an_empty_snapshot_stands_at_the_start(reopen: Callable[[], Snapshot]) -> None:
+def test_an_empty_snapshot_has_the_start_position_and_a_stable_key(reopen: Callable[[], Snapshot]) -> None:
     """Nothing is known, and the key of the marks is there, and stays."""
     snapshot = reopen()
     key, offset, position, last = snapshot.start()
@@ -126,7 +126,7 @@ def test_an_empty_snapshot_stands_at_the_start(reopen: Callable[[], Snapshot]) -
     assert reopen().start()[0] == key
 
 
-def test_the_stand_is_saved_with_what_has_changed(reopen: Callable[[], Snapshot]) -> None:
+def test_the_position_is_saved_with_the_changes(reopen: Callable[[], Snapshot]) -> None:
     """Next fact offset, command position, last command's id."""
     save(reopen(), slots={5: Slot(3, 9)})
     assert reopen().start()[1:] == (42, Position(1, 17), "last-command")
@@ -134,7 +134,7 @@ def test_the_stand_is_saved_with_what_has_changed(reopen: Callable[[], Snapshot]
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
-def test_streams_come_back(reopen: Callable[[], Snapshot], body: Body) -> None:
+def test_every_stream_state_round_trips(reopen: Callable[[], Snapshot], body: Body) -> None:
     """Every kind of state, field by field and type by type; a later save replaces it."""
     save(reopen(), streams={"acme/é/1": Stream(HEAD, body)})
     found = reopen().stream("acme/é/1")
@@ -149,7 +149,7 @@ def test_every_kind_of_state_is_tried() -> None:
     assert {type(body) for body in BODIES} == set(Body.__args__)
 
 
-def test_indexes_come_back_and_go(reopen: Callable[[], Snapshot]) -> None:
+def test_key_and_group_indexes_are_saved_replaced_and_removed(reopen: Callable[[], Snapshot]) -> None:
     """Keys and groups: saved, replaced, removed by None."""
     save(reopen(), keys={b"a": "1", b"b": "2"}, groups={"m": "g", "n": "g"})
     assert (reopen().key(b"a"), reopen().group_of("m")) == ("1", "g")
@@ -160,7 +160,7 @@ def test_indexes_come_back_and_go(reopen: Callable[[], Snapshot]) -> None:
     )  # fmt: skip
 
 
-def test_tokens_come_back_and_go(reopen: Callable[[], Snapshot]) -> None:
+def test_event_tokens_are_saved_replaced_and_removed(reopen: Callable[[], Snapshot]) -> None:
     """Per stream and sequence id."""
     streams = {name: Stream(HEAD, SessionState()) for name in ("a", "b")}
     save(
@@ -177,7 +177,7 @@ def test_tokens_come_back_and_go(reopen: Callable[[], Snapshot]) -> None:
     assert (reopen().token("a", 0), reopen().token("b", 0)) == (None, EventToken(9, 8, live=True))
 
 
-def test_what_was_written_comes_back_in_order_and_goes(reopen: Callable[[], Snapshot]) -> None:
+def test_written_facts_are_listed_in_version_order_and_can_be_removed(reopen: Callable[[], Snapshot]) -> None:
     """By stream, by entry, by version; the lowest versions first; whatever the order of saving."""
     rows = {v: Written(v, f"event/{v % 2}", 10 + v, bytes([v]) * 32, f"c{v}", v, 99) for v in range(12)}
     streams = {name: Stream(HEAD, SessionState()) for name in ("a", "b")}
@@ -194,7 +194,7 @@ def test_what_was_written_comes_back_in_order_and_goes(reopen: Callable[[], Snap
     assert list(snapshot.written_versions("b", [5])) == [rows[5]]
 
 
-def test_acceptances_come_back(reopen: Callable[[], Snapshot]) -> None:
+def test_acceptances_round_trip_and_are_replaced_by_id(reopen: Callable[[], Snapshot]) -> None:
     """Whole, and replaced by a later one of the same id in the same slot."""
     save(reopen(), acceptances={(1, "c"): acceptance(4), (2, "c"): acceptance(5)})
     assert reopen().acceptance(1, "c") == acceptance(4)
@@ -277,7 +277,7 @@ def test_an_acceptance_that_an_erasure_has_changed_stays_where_it_was(reopen: Ca
     assert list(reopen().newest(1, 9)) == [(5, "d"), (4, "c")]
 
 
-def test_the_newest_acceptances_of_a_slot(reopen: Callable[[], Snapshot]) -> None:
+def test_a_slots_acceptances_are_listed_newest_first(reopen: Callable[[], Snapshot]) -> None:
     """By ordinal, newest first; other slots do not count; pruning, where there is any, keeps what the window holds."""
     for ordinal in (5, 1, 9, 3, 7):
         save(reopen(), acceptances={(1, f"c{ordinal}"): acceptance(ordinal), (2, "other"): acceptance(ordinal)})
@@ -299,7 +299,7 @@ def test_tables_that_other_code_has_made_are_made_anew(database: sqlite3.Connect
     assert list(snapshot.newest(1, 5)) == [(4, "d")]
 
 
-def test_streams_that_wait_for_the_eraser(reopen: Callable[[], Snapshot]) -> None:
+def test_streams_awaiting_erasure_are_saved_until_they_are_done(reopen: Callable[[], Snapshot]) -> None:
     """Saved while they wait, gone when they no longer do."""
     save(reopen(), erasing={"a": True, "b": True, "c": False})
     assert reopen().list_erasing() == {"a", "b"}
@@ -316,7 +316,7 @@ def test_clearing_forgets_everything(reopen: Callable[[], Snapshot]) -> None:
         written={("a", 0): Written(0, "a", 0, b"", "c", 0, 0)},
     )  # fmt: skip
     reopen().clear()
-    test_an_empty_snapshot_stands_at_the_start(reopen)
+    test_an_empty_snapshot_has_the_start_position_and_a_stable_key(reopen)
 
 
 def test_a_state_reads_through_to_its_snapshot(reopen: Callable[[], Snapshot]) -> None:
@@ -352,7 +352,7 @@ def test_a_state_reads_through_to_its_snapshot(reopen: Callable[[], Snapshot]) -
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_has_left_a_window_is_what_a_count_says(reopen: Callable[[], Snapshot], seed: int) -> None:
+def test_is_outside_window_agrees_with_a_plain_count(reopen: Callable[[], Snapshot], seed: int) -> None:
     """However acceptances come, come anew, lose a fact, and are saved; of the newest `size`, none is outside."""
     dice, state = random.Random(seed), State(reopen())
     known: dict[str, int] = {}
@@ -455,7 +455,7 @@ def test_a_file_on_a_full_disk_says_so_and_takes_the_next_save_with_room_again(d
     assert snapshot.slots() == {5: Slot(4, 9)}
 
 
-def test_what_comes_to_an_owner_of_nothing_is_seen(reopen: Callable[[], Snapshot]) -> None:
+def test_a_cached_empty_owner_is_invalidated_by_a_new_row(reopen: Callable[[], Snapshot]) -> None:
     """A state remembers that there was nothing: until something comes, before it is saved and after."""
     state, mine = State(reopen()), b"o" * 16
     row = Owned(5, "acme/memory/a", "a")
@@ -499,7 +499,7 @@ def test_a_damaged_file_is_removed(tmp_path: Path, damage: str) -> None:
         assert SqliteSnapshot(database, RULES).start()[1:] == (0, START, "")
 
 
-def test_what_a_file_cannot_say_is_not_taken_for_nothing(database: sqlite3.Connection) -> None:
+def test_a_failed_read_raises_instead_of_returning_nothing(database: sqlite3.Connection) -> None:
     """A read that fails says so: that nothing is there would be another decision."""
     snapshot = SqliteSnapshot(database, RULES)
     database.execute("DROP TABLE state_streams")

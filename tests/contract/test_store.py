@@ -567,7 +567,7 @@ def test_readers_see_whole_batches_only(tmp_path: Path) -> None:
 
 
 @story
-async def test_the_names_of_indexes_tell_whose_rows_there_are(store: Store) -> None:
+async def test_index_names_are_listed_by_prefix_with_their_sizes(store: Store) -> None:
     """Those that begin with a text, whatever it is, with their sizes; one without rows has no name any more."""
     names = ['["m","a*b","x"]', '["m","a*b","y"]', '["m","aab","z"]', '["n","a*b","x"]']
     ops = [op for n, name in enumerate(names) for op in (Put(f"k{n}", {}), Rank(f"k{n}", "f", name, n))]

@@ -167,7 +167,7 @@ async def test_a_server_in_cluster_mode_takes_every_call() -> None:
 
 
 @story
-async def test_a_reader_who_was_told_nothing_is_not_told_that_nothing_is_there(corner: Corner) -> None:
+async def test_a_read_without_a_checkpoint_is_unavailable_unless_the_log_is_empty(corner: Corner) -> None:
     """Without a checkpoint, only an empty log makes an empty answer true."""
     store = corner.store()
     for ask in (store.rows(0, ["a"]), store.page(0, "i"), store.count(0, "i"), store.read_checkpoint(0)):
@@ -180,7 +180,7 @@ async def test_a_reader_who_was_told_nothing_is_not_told_that_nothing_is_there(c
 
 
 @story
-async def test_a_reader_waits_for_what_he_expects(corner: Corner) -> None:
+async def test_a_read_is_unavailable_until_the_expected_offset_is_projected(corner: Corner) -> None:
     """At a gateway's start that is the end of the facts; each partition has its own."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"n": 1})], at(5))
@@ -194,7 +194,7 @@ async def test_a_reader_waits_for_what_he_expects(corner: Corner) -> None:
 
 
 @story
-async def test_what_has_been_seen_is_never_unseen(corner: Corner) -> None:
+async def test_every_read_notices_lost_keys_and_a_checkpoint_that_went_back(corner: Corner) -> None:
     """Keys that vanish, and a checkpoint that goes back, are noticed by every kind of read."""
     writer, reader = corner.store(), corner.store()
     await writer.apply(0, 0, [Put("a", {"t": "x"}), Rank("a", "f", "i", 1)], at(5))
@@ -219,7 +219,7 @@ async def test_what_has_been_seen_is_never_unseen(corner: Corner) -> None:
 
 
 @story
-async def test_a_read_is_not_refused_for_what_another_saw_after_it_was_asked(corner: Corner) -> None:
+async def test_a_slow_read_is_not_failed_by_a_newer_checkpoint_that_a_later_read_saw(corner: Corner) -> None:
     """Of two reads at once, the later may be answered first: the earlier one is as true as when it was asked."""
     writer, reader = corner.store(), corner.store()
     await write(writer, Put("a", {"n": 1}))
@@ -246,7 +246,7 @@ async def test_a_read_is_not_refused_for_what_another_saw_after_it_was_asked(cor
 
 
 @story
-async def test_no_redis_is_unavailable_and_says_why() -> None:
+async def test_every_redis_failure_raises_unavailable_with_the_reason() -> None:
     """Nobody there, too late, read-only, full, loading: all of it is one error, with Redis's own words."""
     server = RedisServer()
     store = Corner(server.url).store()

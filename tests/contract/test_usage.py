@@ -83,7 +83,7 @@ def test_what_is_written_is_read_and_the_newest_wins(opened: Opened) -> None:
     assert found == [replace(first, calls=9, last=first.last + 9), second]
 
 
-def test_only_what_is_wanted_is_told(opened: Opened) -> None:
+def test_records_are_filtered_by_tenant_owner_stream_actor_and_time(opened: Opened) -> None:
     """By tenant, owner, one half of him, stream, actor, time; the newest within a limit; counted the same."""
     session = UsageScope(stream=f"session/{SESSION}")
     all_of_them = [
@@ -227,7 +227,7 @@ def test_what_one_owner_or_session_has_is_found_without_reading_the_tenants_reco
             assert ("usage_stream (stream=?" if SESSION in sql else "usage_owner (tenant=? AND invoker=?") in plan, plan
 
 
-def test_damaged_pages_of_the_embedded_file_are_no_trouble_to_wait_out(tmp_path: Path) -> None:
+def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> None:
     """The log is in the same file: whoever counts or sweeps must end with its process, and not go on."""
     file = tmp_path / "mnemolog.db"
     run(lambda: SqliteUsage(file), lambda usage: usage.write([used(n) for n in range(500)]))

@@ -165,7 +165,7 @@ def test_the_length_of_a_vector_does_not_matter(vectors: Vectors) -> None:
     assert hit.similarity <= 1.0
 
 
-def test_opposite_and_zero_vectors_are_similar_by_nothing(vectors: Vectors) -> None:
+def test_opposite_and_zero_vectors_have_similarity_zero(vectors: Vectors) -> None:
     """A negative cosine is 0, never less; a vector without direction is like none."""
     apply(
         vectors, [Point(identifier(1), 0, SCOPE, [-v for v in vector(9)]), Point(identifier(2), 0, SCOPE, [0.0] * 16)]
@@ -385,7 +385,7 @@ def test_everything_outlives_a_stop(tmp_path: Path) -> None:
     asyncio.run(second.close())
 
 
-def test_an_index_that_cannot_write_lets_go_of_its_folder(tmp_path: Path) -> None:
+def test_an_index_whose_close_fails_still_releases_its_folder(tmp_path: Path) -> None:
     """The close says so, and the next owner has what the engine's log holds; a search that comes late is refused."""
     first = reopened(tmp_path)
     apply(first, [point(1)])

@@ -197,7 +197,7 @@ async def test_a_model_is_the_same_under_every_path_to_its_folder(shared: qdrant
 
 
 @told
-async def test_the_server_is_told_no_names_and_keeps_no_removed_vector(shared: qdrants.OwnLoop) -> None:
+async def test_the_server_gets_no_owner_names_and_keeps_no_removed_vector(shared: qdrants.OwnLoop) -> None:
     """Agent and invoker stand in no payload; a removed vector is overwritten, not only marked."""
     made, scope = another(shared), Scope("acme", "agent-of-secrets", "invoker-of-secrets")
     await made.apply(0, [point(1, scope=scope), point(2, scope=scope)], [], 1)

@@ -368,7 +368,9 @@ def test_queries_beyond_any_number_are_read(target: Target) -> None:
         ("TRACE", "/v1/memories", 405),
     ],
 )
-def test_guarantee_10_paths_and_methods_that_are_none(target: Target, method: str, path: str, status: int) -> None:
+def test_guarantee_10_unknown_paths_and_methods_get_404_or_405_without_a_redirect(
+    target: Target, method: str, path: str, status: int
+) -> None:
     """404 and 405 of the framework have a body as well, and nothing redirects to a path with another end."""
     answer = target.http.send(method, path)
     assert answer.status_code == status or (path == "/api/v2/memory/new/" and answer.status_code == 405)
@@ -377,7 +379,7 @@ def test_guarantee_10_paths_and_methods_that_are_none(target: Target, method: st
 
 
 @pytest.mark.parametrize("position", ["x", "1/2", "1/2:x", "99999/1:1", "1/1:1," * 20, "-1/1:1", "9" * 100])
-def test_guarantee_10_a_position_that_is_none_is_refused(target: Target, position: str) -> None:
+def test_guarantee_10_a_malformed_position_is_rejected(target: Target, position: str) -> None:
     """A read that names no position of ours is told, on both faces."""
     for path, status in (("/v1/memories", 400), ("/api/v2/memory/", 422)):
         assert target.http.get(path, headers={"Mnemolog-Position": position}).status_code == status

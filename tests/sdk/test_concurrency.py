@@ -214,7 +214,7 @@ def test_guarantee_3_a_key_with_another_body_is_422(v1: Http, v2: Http) -> None:
     assert v2.get("/memory/").json()["total"] == 1
 
 
-def test_guarantee_3_a_repeated_deletion_is_204(v1: Http, v2: Http) -> None:
+def test_guarantee_3_a_retried_deletion_is_204(v1: Http, v2: Http) -> None:
     """A DELETE with a key may be repeated; without one the second is 404."""
     made = v1.post("/v1/memories", _memory()).json()
     for _ in range(3):
@@ -246,7 +246,7 @@ def test_guarantee_3_repeated_appends_and_updates_change_nothing_more(v2: Http) 
 
 
 @pytest.mark.parametrize("key", ["x" * 5_000, "größe".encode(), b"\xff\xfe", ""])
-def test_guarantee_3_any_key_is_a_key_or_a_clear_refusal(v1: Http, key: Any) -> None:
+def test_guarantee_3_any_idempotency_key_works_unless_it_is_blank(v1: Http, key: Any) -> None:
     """Long keys and keys of any bytes work; a blank one is refused."""
     answers = [v1.post("/v1/memories", _memory(), headers={"Idempotency-Key": key}) for _ in range(2)]
     if isinstance(key, str) and not key.strip():

@@ -454,7 +454,7 @@ def test_a_condition_selects_memories_and_messages_of_one_agent(memory):
     assert list_reasons(both) == [("text", "coder billing")]
 
 
-def test_holds_rights_and_mistakes(learning_server, memory, tenant):
+def test_an_erasure_plan_respects_holds_and_rights_and_rejects_bad_arguments(learning_server, memory, tenant):
     secret = memory.add("hunter2", user="ann")
     for mistake in ({}, {"containing": " "}, {"where": {}}, {"about": secret.id, "containing": "hunter2"}):
         with pytest.raises(Invalid):
@@ -478,7 +478,7 @@ def test_holds_rights_and_mistakes(learning_server, memory, tenant):
     assert memory.list() == [secret]
 
 
-def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, capsys, monkeypatch):
+def test_erasure_plans_work_in_the_async_client_and_the_cli(learning_server, memory, token, capsys, monkeypatch):
     async def forget():
         async with AsyncMemory(learning_server.url, token=token) as client:
             plan = await client.plan_erasure(user="ann", containing="tea")

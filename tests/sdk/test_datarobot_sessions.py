@@ -55,7 +55,7 @@ def test_a_session_is_kept_as_it_was_created(space: MemorySpace) -> None:
     assert plain.lifecycle_strategies == DEFAULT
 
 
-def test_a_session_that_cannot_be_is_refused(space: MemorySpace) -> None:
+def test_an_invalid_session_is_422(space: MemorySpace) -> None:
     """No participant, two, blank ones, and texts beyond their limits are 422; nothing is stored."""
     for participants in ([], ["a", "b"], [""], [" "]):
         assert _status(Session.create, space.id, participants) == 422
@@ -268,7 +268,7 @@ def test_an_update_that_hides_its_session_is_answered_with_it(session: Session) 
         [],
     ],
 )
-def test_a_strategy_that_cannot_be_is_422(v2: Http, path: str, bad: Any) -> None:
+def test_an_invalid_strategy_is_422(v2: Http, path: str, bad: Any) -> None:
     """Each mistake in a strategy is refused, on create and on update, and leaves everything as it was."""
     made = v2.post(path, {"participants": ["ann"]}).json()
     assert v2.post(path, {"participants": ["ann"], "lifecycleStrategies": [bad]}).status_code == 422

@@ -39,7 +39,7 @@ def test_the_version_is_one_that_the_client_accepts_in_silence(connect: Connect,
     assert MemorySpace.list() == []
 
 
-def test_a_wrong_token_is_told_as_such(connect: Connect, tenant: str) -> None:
+def test_a_wrong_token_is_401(connect: Connect, tenant: str) -> None:
     """A token that nobody has is 401 in the client's own words."""
     with pytest.raises(ClientError, match="Unable to authenticate") as refused:
         connect(tenant, token="wrong")
@@ -57,7 +57,7 @@ def test_a_revoked_token_opens_nothing_at_once(connect: Connect, server: Server,
     assert refused.value.status_code == 401
 
 
-def test_a_space_without_arguments(connect: Connect, tenant: str) -> None:
+def test_a_space_created_without_arguments_has_no_fields_set(connect: Connect, tenant: str) -> None:
     """`create()` sends an empty body, which makes a space of the caller with nothing set."""
     connect(tenant, "ann")
     made = MemorySpace.create()
@@ -214,7 +214,7 @@ def test_a_page_out_of_range_is_422(v2: Http, query: str) -> None:
     assert answer.json()["detail"][0]["loc"] == ["query", query.partition("=")[0]]
 
 
-def test_a_list_says_which_part_of_what_it_is(v2: Http) -> None:
+def test_a_list_reports_offset_limit_and_total(v2: Http) -> None:
     """The ORM reads `total`; without parameters a page is the first 100."""
     for _ in range(3):
         v2.post("/memory/new/")
@@ -224,7 +224,9 @@ def test_a_list_says_which_part_of_what_it_is(v2: Http) -> None:
     assert (part["items"], part["offset"], part["limit"], part["total"]) == (whole["items"][2:], 2, 2, 3)
 
 
-def test_a_client_of_the_environment(connect: Connect, tenant: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_client_is_configured_by_two_environment_variables(
+    connect: Connect, tenant: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The two variables are all that a script needs."""
     client = connect(tenant)
     monkeypatch.setenv("DATAROBOT_ENDPOINT", client.endpoint)

@@ -146,7 +146,7 @@ def test_retired_and_expired_memories_leave_all_reads_but_the_past(learning_serv
         memory.restore(retired.id)
 
 
-def test_the_asynchronous_client_and_the_shell(learning_server, memory, token, capsys):
+def test_learning_and_undo_work_in_the_async_client_and_the_cli(learning_server, memory, token, capsys):
     async def learn_and_undo():
         async with AsyncMemory(learning_server.url, token=token) as client:
             talk = client.conversation("chat", user="ann")

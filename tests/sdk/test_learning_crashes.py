@@ -96,7 +96,7 @@ def test_no_file_keeps_what_was_learned_from_an_erased_message(model, tmp_path):
 
 
 @pytest.mark.parametrize("learns", [True, False])
-def test_the_example(model, monkeypatch, capsys, learns):
+def test_the_learn_and_undo_example_runs(model, monkeypatch, capsys, learns):
     for name in () if learns else ("URL", "MODEL"):
         monkeypatch.delenv(f"MNEMOLOG_EXTRACT_{name}")
     runpy.run_path(str(Path(__file__).parents[2] / "examples" / "learn_and_undo.py"), run_name="__main__")

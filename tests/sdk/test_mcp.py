@@ -170,7 +170,7 @@ def test_guarantee_8_a_connection_reaches_its_own_persons_memories_alone(small_s
     asyncio.run(told())
 
 
-def test_who_connects_must_be_known_and_say_for_whom(small_server: Server, tenant: str) -> None:
+def test_a_connection_needs_a_token_and_a_permitted_user(small_server: Server, tenant: str) -> None:
     """401 without a token, as clients expect; a program must name somebody, a person can name nobody else."""
     program = str(small_server.operate("tokens", "create", "--tenant", tenant)["token"])
     ping = {"jsonrpc": "2.0", "id": 1, "method": "ping"}
@@ -183,7 +183,7 @@ def test_who_connects_must_be_known_and_say_for_whom(small_server: Server, tenan
         assert (answer.headers.get("www-authenticate") == "Bearer") is (status == 401)
 
 
-def test_guarantee_10_what_is_no_message_is_refused_and_changes_nothing(small_server: Server, tenant: str) -> None:
+def test_guarantee_10_a_malformed_message_is_rejected_and_changes_nothing(small_server: Server, tenant: str) -> None:
     """Bodies of any form get an answer in JSON, and tools take no arguments of another type."""
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call"}
     bodies = [

@@ -63,7 +63,9 @@ LACKING = {
 
 
 @pytest.mark.parametrize("revision", LACKING)
-def test_the_protocols_own_suite_finds_nothing_else(open_server: Server, tmp_path: Path, revision: str) -> None:
+def test_the_conformance_suite_has_only_the_expected_failures(
+    open_server: Server, tmp_path: Path, revision: str
+) -> None:
     """Every other scenario passes."""
     suite = shutil.which("conformance")
     if suite is None:

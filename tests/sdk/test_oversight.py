@@ -114,7 +114,9 @@ def test_guarantee_7_the_receipt_of_an_erasure_holds_where_nothing_is_left(offic
     assert officer.get("/audit/history?agentID=bot&invokerID=ann").json()["entries"] == []
 
 
-def test_who_is_who_and_whether_all_is_well(officer: Http, small_server: Server, tenant: str) -> None:
+def test_principals_and_overview_cover_only_the_callers_tenant(
+    officer: Http, small_server: Server, tenant: str
+) -> None:
     """Of this tenant alone."""
     client = small_server.client(tenant)
     actors = {one["actor"]: one["rights"] for one in officer.get("/audit/principals").json()["items"]}
@@ -145,6 +147,6 @@ def test_a_token_that_only_writes_is_seen_to_be_used(officer: Http, small_server
 @pytest.mark.parametrize(
     "query", ["before=x", "after=-1", "before=1&after=1", "what=nothing", "limit=0", "find=" + "x" * 201]
 )
-def test_what_is_no_question_is_refused(officer: Http, query: str) -> None:
+def test_a_malformed_change_query_is_400(officer: Http, query: str) -> None:
     """With words that say what is wrong."""
     assert officer.get(f"/audit/changes?{query}").status_code == 400

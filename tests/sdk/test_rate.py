@@ -26,7 +26,7 @@ def slow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         yield running
 
 
-def test_datarobots_client_waits_and_loses_nothing(slow: Server, tenant: str) -> None:
+def test_datarobots_client_retries_after_429_and_loses_nothing(slow: Server, tenant: str) -> None:
     """It comes again after `Retry-After`, also with POST: ten writes are ten events, in their order."""
     with warnings.catch_warnings():
         # urllib3 deprecates the way in which the SDK asks for retries; any other warning is an error.
@@ -44,7 +44,7 @@ def test_datarobots_client_waits_and_loses_nothing(slow: Server, tenant: str) ->
     assert [event.body["content"] for event in kept if event.body] == [str(n) for n in range(10)]
 
 
-def test_saps_client_is_told(slow: Server, tenant: str) -> None:
+def test_saps_client_raises_429_with_the_retry_delay(slow: Server, tenant: str) -> None:
     """429 and what to do, which it does not repeat by itself."""
     credentials = slow.client(tenant)
     config = AgentMemoryConfig(

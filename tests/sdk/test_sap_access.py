@@ -283,7 +283,7 @@ def test_the_host_decides_for_whom_a_token_is(server: Server, tenant: str) -> No
 @pytest.mark.parametrize(
     "host", ["a_b.example.com", "-a.example.com", "größe.example.com", "a/b.c", "..", "a..b", "*.x"]
 )
-def test_a_host_that_is_none_opens_nothing(server: Server, tenant: str, host: str, anybody: httpx.Client) -> None:
+def test_an_invalid_host_label_gets_no_token(server: Server, tenant: str, host: str, anybody: httpx.Client) -> None:
     """A label that is no RFC 1123 label is refused for a client with a zone, not read as some tenant."""
     made = server.client(tenant, "--identityzone", ZONE)
     form = {"grant_type": "client_credentials", "client_id": made.id, "client_secret": made.secret}
@@ -299,7 +299,7 @@ def _count(server: Server, token: str) -> int:
 # ---- without authentication ------------------------------------------------------------------------------------------
 
 
-def test_the_mode_without_authentication_asks_nobody(open_server: Server, sap_clients: Clients) -> None:
+def test_no_auth_mode_works_with_and_without_credentials(open_server: Server, sap_clients: Clients) -> None:
     """A client without token URL works, as does one with credentials; after close() the former raises."""
     config = AgentMemoryConfig(base_url=open_server.url)
     client = create_client(config=config, access_strategy=AccessStrategy.PROVIDER)
@@ -321,7 +321,7 @@ def test_the_mode_without_authentication_asks_nobody(open_server: Server, sap_cl
 # ---- odd requests that the SDKs do send ------------------------------------------------------------------------------
 
 
-def test_two_slashes_before_the_path_are_one(server: Server, tenant: str) -> None:
+def test_leading_double_slashes_in_a_path_are_collapsed(server: Server, tenant: str) -> None:
     """SDKs up to 0.45 keep a slash at the end of the base URL; `//v1/…` and absolute targets lead to the same."""
     headers = bearer(token_of(server, server.client(tenant)))
     body = json.dumps({"agentID": "a", "invokerID": "i", "content": "hello"})

@@ -80,7 +80,7 @@ class Remembers:
         assert not memory.search("dark mode", user=user, agent="another")
         assert not memory.search("dark mode", user="somebody else")
 
-    def test_a_key_is_written_to(self, memory: Any, user: str) -> None:
+    def test_adding_under_a_key_replaces_its_memory(self, memory: Any, user: str) -> None:
         """Adding under a key replaces what is there; its history has both, and deletion frees it."""
         first = memory.add("eats everything", user=user, key="diet", metadata={"sure": False})
         second = memory.add("is vegetarian", user=user, key="diet")
@@ -138,7 +138,7 @@ class Remembers:
         assert found == [*texts, "later"]
         assert [entry.text for entry in memory.list(user=user, agent="b")] == texts[4:]
 
-    def test_metadata_is_looked_into(self, memory: Any, user: str) -> None:
+    def test_metadata_conditions_filter_lists_and_searches(self, memory: Any, user: str) -> None:
         """In lists and in searches, before the hits are cut."""
         for n in range(6):
             memory.add(f"likes colour {n}", user=user, metadata={"score": n, "topic": {"name": "ui" if n % 2 else "x"}})
@@ -259,7 +259,7 @@ class Remembers:
             memory.add(**{"text": "x", "user": user, **wrong})
         assert memory.list(user=user) == []
 
-    def test_roles_are_named(self, memory: Any, user: str) -> None:
+    def test_an_unknown_role_is_rejected_with_the_valid_roles(self, memory: Any, user: str) -> None:
         """A wrong one is refused, with those that there are."""
         with pytest.raises(Invalid, match="assistant, system"):
             memory.conversation("x", user=user).add("robot", "hi")

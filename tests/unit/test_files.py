@@ -28,7 +28,9 @@ def no_umask() -> Iterator[None]:
     os.umask(former)
 
 
-def test_two_who_look_at_a_free_lock_both_find_it_free(fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_concurrent_probes_both_find_a_free_lock_free(
+    fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The second looks exactly while the first does."""
     lock = FileLock(tmp_path / "lock")
     lock.path.touch()
@@ -45,7 +47,7 @@ def test_two_who_look_at_a_free_lock_both_find_it_free(fcntl, tmp_path: Path, mo
     assert seen == [False]
 
 
-def test_taking_the_lock_waits_for_one_who_only_looks(fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acquire_waits_for_a_probe_but_not_for_a_holder(fcntl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A real holder refuses it at once."""
     lock = FileLock(tmp_path / "lock")
     pauses = []
@@ -60,7 +62,7 @@ def test_taking_the_lock_waits_for_one_who_only_looks(fcntl, tmp_path: Path, mon
     lock.release()
 
 
-def test_one_who_hangs_while_looking_is_not_waited_for_long(fcntl, tmp_path: Path) -> None:
+def test_acquire_gives_up_on_a_probe_that_hangs(fcntl, tmp_path: Path) -> None:
     """A stopped process must not make `acquire` hang, too."""
     lock = FileLock(tmp_path / "lock")
     with lock.path.open("w") as looking:

@@ -97,7 +97,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes, Path], object], tuple[type[Exce
 
 @pytest.mark.parametrize("rounds", [600, 20_000])
 @pytest.mark.parametrize("name", PARSERS)
-def test_whatever_comes_is_a_value_or_the_error_that_is_named(name: str, rounds: int, tmp_path: Path) -> None:
+def test_mutated_input_is_parsed_or_raises_only_the_declared_errors(name: str, rounds: int, tmp_path: Path) -> None:
     """The sample itself is read; of the changed ones some are refused."""
     sample, read, refusals = PARSERS[name]
     read(sample, tmp_path)

@@ -125,7 +125,7 @@ READERS = {
 }
 
 
-def test_no_run_is_costly_for_what_reads_a_text():
+def test_no_run_of_characters_makes_a_text_function_quadratic():
     def list_steps(run, length):
         return [(name, partial(read, make_text(run, length))) for name, read in READERS.items()]
 
@@ -158,7 +158,7 @@ def render_exports(text):
     }
 
 
-def test_no_run_is_costly_for_an_import(tmp_path):
+def test_no_run_of_characters_makes_an_import_quadratic(tmp_path):
     def list_steps(run, length):
         exports = render_exports(make_text(run, length))
         return [(name, partial(preview_import, tmp_path / name, content)) for name, content in exports.items()]
@@ -230,5 +230,5 @@ def list_calls(memory, run, length):
 
 
 @pytest.mark.parametrize("run", ["a", "7", " ", "\n", ".", "\u6f22", "\U0001f600", MARKS, "1 ", "A. "], ids=ascii)
-def test_no_run_is_costly_for_a_call(memory, run):
+def test_no_run_of_characters_makes_a_call_quadratic(memory, run):
     assert find_costly_steps(partial(list_calls, memory, run), 48_000 if run == MARKS else 16_000) == {}

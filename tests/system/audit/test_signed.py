@@ -73,7 +73,7 @@ def test_guarantee_8_where_a_tenant_must_sign_nobody_else_writes_its_memory(whol
     assert (said.returncode, said.stdout.splitlines()[-1]) == (0, "nothing differs"), said.stdout + said.stderr
 
 
-def test_a_grant_is_renewed_by_who_has_the_key(whole: SigningSite, tmp_path: Path) -> None:
+def test_only_the_key_holder_can_renew_a_grant(whole: SigningSite, tmp_path: Path) -> None:
     """Over HTTP, into the file; the publisher does so by itself, and another key's holder is refused."""
     file = tmp_path / "key.json"
     made = whole.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner", "--url", whole.url)

@@ -65,7 +65,7 @@ def read_texts(http):
     )
 
 
-def test_guarantee_7_people_owners_and_conversations(stack):
+def test_guarantee_7_erasing_people_owners_and_conversations_covers_waiting_inbox_records(stack):
     http = stack.gateway.http
     http.post("/memories", json={"user": "ann", "text": "gone: stored"}).raise_for_status()
     said = {"user": "eve", "messages": [{"role": "user", "text": "held"}]}
@@ -135,7 +135,7 @@ def test_guarantee_7_what_has_arrived_goes_while_another_partition_waits(stack):
     until(lambda: http.get(f"/audit/erasures/{erasure}").json()["state"] != "hiding", pause=0.5)
 
 
-def test_guarantee_7_a_waiting_record_that_writes_into_a_newer_memory(stack):
+def test_guarantee_7_an_erasure_covers_a_waiting_record_that_writes_into_a_newer_memory(stack):
     def put_event(key, text):
         data = {"target": {"agent": "assistant", "invoker": "ann", "key": key}, "parts": [{"content": text}]}
         return inbox_event(uuid.uuid4().hex, type="memory.put-memory.v1", tenant="local", data=data)
@@ -168,7 +168,7 @@ def test_an_erasure_shows_that_it_waits_for_the_inbox_and_then_for_a_later_hold(
     until(lambda: "erasure at work" not in stack.run("retention", "status"))
 
 
-def test_guarantee_7_a_tenant(stack):
+def test_guarantee_7_erasing_a_tenant_covers_waiting_inbox_records_and_spares_later_ones(stack):
     http = stack.gateway.http
     job = hold_up_inbox(stack)
     publish(stack, memory_event("ann", "gone"), message_event("bob", "trip", "gone"))

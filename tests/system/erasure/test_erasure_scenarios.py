@@ -91,7 +91,7 @@ class Person:
 
 
 @every_way
-def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
+def test_guarantee_7_a_person_is_erased_and_a_retry_spares_newer_data(site, entry):
     ann = Person(site)
     assert site.search(ann.texts)
     until(lambda: judge.search_files(site.data, [ann.message_vector]))  # On Kafka, this is the gateway's own index.
@@ -110,7 +110,7 @@ def test_guarantee_7_a_person_goes_and_a_repeat_spares_what_is_new(site, entry):
 
 
 @every_way
-def test_guarantee_7_a_killed_erasure_ends_at_its_edge(site, entry):
+def test_guarantee_7_a_killed_erasure_resumes_and_spares_newer_data(site, entry):
     ann = Person(site)
     site.kill_trigger.touch()
     # Beside a folder's server, the server does a command's work and is killed. The command then finishes it alone.
@@ -140,7 +140,7 @@ def test_guarantee_7_what_was_published_before_goes_however_late_it_is_decided(s
 
 
 @every_way
-def test_guarantee_7_what_a_hold_keeps_is_told_and_goes_with_its_release(site, entry):
+def test_guarantee_7_held_data_is_reported_and_erased_after_the_release(site, entry):
     ann, bob = Person(site), f"held{uuid.uuid4().hex[:10]}"
     site.publish(sample_commands.create_space(ann.name, description=ann.secret, deduplication_key="diary"))
     until(lambda: site.list_spaces(ann.name))
@@ -187,7 +187,7 @@ def test_guarantee_7_a_hold_keeps_what_a_new_agent_stores_and_the_log_verifies(s
 
 
 @pytest.mark.parametrize(("site", "entry"), [way for way in WAYS if way[1] != "client"], indirect=["site"])
-def test_guarantee_7_a_tenant_goes_but_for_who_is_held(site, entry):
+def test_guarantee_7_erasing_a_tenant_spares_held_people(site, entry):
     held, other = sorted([Person(site), Person(site)], key=lambda person: person.name)
     site.hold(held.name, held=True)
     answer = {"reason": "time"}

@@ -79,7 +79,7 @@ def refused(data: Path, prefix: list[str] | None = None) -> str:
 # ---- full ------------------------------------------------------------------------------------------------------------
 
 
-def test_guarantee_9_a_full_disk_is_told_and_loses_nothing(tmp_path: Path) -> None:
+def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -> None:
     """Writes are refused with the reason, reads go on, `/health/ready` tells; with room again all goes on."""
     server = ServerProcess(tmp_path / "data").wait_ready()
     try:
@@ -118,7 +118,7 @@ def test_guarantee_9_a_full_disk_is_told_and_loses_nothing(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("what", ["folder", "file"])
-def test_a_read_only_disk_is_told(data: Path, what: str) -> None:
+def test_a_read_only_disk_stops_the_start_with_advice(data: Path, what: str) -> None:
     """The server does not start, and says what to look at."""
     prefix: list[str] = []
     if os.geteuid() == 0:

@@ -125,7 +125,7 @@ def test_a_flushed_redis_is_refused_until_it_is_refilled(deployment: Deployment,
 
 
 @story
-async def test_the_loss_of_a_partition_is_noticed_that_was_empty_and_never_asked_for(kafka, monkeypatch):
+async def test_a_gateway_notices_the_loss_of_a_partition_that_it_never_read(kafka, monkeypatch):
     """A gateway hears the outcome of another's first write there, and then looks at the checkpoint by itself."""
     cluster, redis = await asyncio.to_thread(kafka.topics, 1), RedisServer()
     surround(monkeypatch, cluster, redis.url)
@@ -183,7 +183,7 @@ def test_a_retry_on_another_gateway_returns_the_first_acceptance(caller: Caller)
     assert len(caller.other.get("/v1/memories").json()["value"]) == 1
 
 
-def test_one_key_with_two_bodies_at_once_is_answered_to_each_what_is_his(caller: Caller) -> None:
+def test_of_two_concurrent_bodies_with_one_key_one_is_accepted_and_one_is_422(caller: Caller) -> None:
     """Two gateways hear both outcomes of one command id; of each pair one is accepted, and the other refused."""
     for round_ in range(5):
         with ThreadPoolExecutor(2) as threads:
@@ -235,7 +235,7 @@ def test_guarantee_7_a_session_that_one_gateway_hides_the_other_shows_no_more(
             key = {"Idempotency-Key": f"once for {session}"}
 
 
-def test_a_write_that_reads_cannot_show_in_time_says_so_and_is_safe_to_repeat(
+def test_a_write_that_is_not_projected_in_time_is_504_and_can_be_retried(
     deployment: Deployment, caller: Caller
 ) -> None:
     """Decided, but not projected: 504; the retry finds the first acceptance."""
@@ -284,7 +284,7 @@ def _sooner_or_later(caller: Caller, on: httpx.Client, text: str) -> httpx.Respo
     return answer
 
 
-def test_write_to_readable(caller: Caller, record_property: Any) -> None:
+def test_the_latency_from_write_to_readable_is_printed(caller: Caller, record_property: Any) -> None:
     """Print how long a write takes until any read shows it, one after the other."""
     took = []
     for number in range(150):

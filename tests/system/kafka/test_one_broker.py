@@ -37,14 +37,18 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     broker.stop()
 
 
-def test_who_cannot_take_a_partition_names_the_setting(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_transaction_coordinator_names_the_replication_setting(
+    alone: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The client would look for a transaction coordinator for ever, without a word."""
     monkeypatch.setattr(kafka_transaction, "_OPENING_SECONDS", _TIMEOUT)
     with pytest.raises(Unavailable, match=r"__transaction_state.*transaction\.state\.log\.replication\.factor"):
         asyncio.run(Writer(alone, 0).open())
 
 
-def test_who_gets_no_share_names_the_setting(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_group_coordinator_names_the_replication_setting(
+    alone: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """So it would for the group's."""
     monkeypatch.setattr(membership, "_COORDINATOR_TIMEOUT_SECONDS", _TIMEOUT)
 

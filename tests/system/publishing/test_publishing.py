@@ -125,7 +125,7 @@ def test_a_missing_topic_is_named_and_never_made(kafka: Kafka) -> None:
     consumer.close()
 
 
-def test_who_may_not_read_outcomes_publishes_all_the_same(kafka: Kafka) -> None:
+def test_publishing_works_without_access_to_the_outcome_topic(kafka: Kafka) -> None:
     """Without a topic to hear, commands are taken, and only asking for an outcome is refused."""
     prefix = f"deaf{uuid.uuid4().hex[:8]}."
     topic = {prefix + "memory.commands": {"cleanup.policy": "delete"}}
@@ -137,7 +137,7 @@ def test_who_may_not_read_outcomes_publishes_all_the_same(kafka: Kafka) -> None:
             agent.outcome(receipt)
 
 
-def test_topics_that_are_no_ones_of_ours_are_refused(kafka: Kafka) -> None:
+def test_a_partition_count_that_is_not_a_power_of_two_is_rejected(kafka: Kafka) -> None:
     """Three partitions are none that a slot can be computed for."""
     made_by_hand = {"memory.commands": {"cleanup.policy": "delete"}}
     cluster = kafka.topics(1, made_by_hand)
@@ -153,7 +153,7 @@ async def _widened(cluster: Cluster) -> None:
     await admin.close()
 
 
-def test_an_outcome_that_nobody_decides_is_late(cluster: Cluster) -> None:
+def test_waiting_for_an_outcome_without_a_sequencer_raises_late(cluster: Cluster) -> None:
     """Without a sequencer, the command is in the log, and its outcome is not there; the error says what to look at."""
     with publisher(cluster) as agent:
         receipt = agent.add_memory(agent="a", invoker="i", content="x")
@@ -219,7 +219,7 @@ def test_after_an_outage_that_was_too_long_a_publisher_goes_on(broker: Broker) -
         assert said_once(agent, "x").offset > 0
 
 
-def test_a_command_that_the_topic_does_not_take_stands_in_no_others_way(kafka: Kafka) -> None:
+def test_an_oversized_command_fails_without_blocking_the_next(kafka: Kafka) -> None:
     """It alone is too large; the next one is taken."""
     cluster = kafka.topics(1, {"memory.commands": {"cleanup.policy": "delete", "max.message.bytes": "2000"}})
     with publisher(cluster) as agent:

@@ -73,7 +73,9 @@ def test_a_publisher_logs_in_with_each_mechanism(
         {"kafka_sasl": ""},
     ],
 )
-def test_a_publisher_without_all_of_it_is_told_so(wrong: dict[str, Any], secured: Secured, cluster: Cluster) -> None:
+def test_a_publisher_with_wrong_credentials_or_tls_fails_without_leaking_the_password(
+    wrong: dict[str, Any], secured: Secured, cluster: Cluster
+) -> None:
     """Another password or user, another authority, no TLS, no login: no connection, no password in the text.
 
     The broker may say that it refuses a login, or hang up before that is heard; either text names the login.
@@ -140,7 +142,7 @@ def test_a_wrong_login_of_an_operator_is_named(
         {"redis": "redis"},
     ],
 )
-def test_redis_lets_nobody_in_without_all_of_it(wrong: dict[str, str], secured: Secured) -> None:
+def test_redis_rejects_wrong_credentials_or_tls(wrong: dict[str, str], secured: Secured) -> None:
     """Another password, no user, another authority, no certificate of one's own, no TLS."""
     if "redis_ca" in wrong:
         wrong = {"redis_ca": str(secured.stranger.ca)}

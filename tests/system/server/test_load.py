@@ -12,7 +12,7 @@ import pytest
 pytestmark = pytest.mark.system
 
 
-def test_agents_live_with_a_server_without_an_error(tmp_path: Path) -> None:
+def test_the_load_benchmark_runs_against_a_server_without_errors(tmp_path: Path) -> None:
     """Several kinds of requests are answered, none refused, and the report says so; too short a run proves no more."""
     command = [sys.executable, "-m", "bench.load", "--minutes", "0.1", "--rate", "100", "--agents", "8"]
     command += ["--model", "hashing", "--report", str(tmp_path / "report")]

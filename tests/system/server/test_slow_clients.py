@@ -132,7 +132,7 @@ def test_headers_without_end_are_refused_and_not_kept(server: ServerProcess, api
     assert api.ready().status == 200
 
 
-def test_long_and_pipelined_bodies_are_no_heads(server: ServerProcess, api: Api) -> None:
+def test_long_pipelined_bodies_do_not_count_against_the_header_limit(server: ServerProcess, api: Api) -> None:
     """Two requests sent at once, the first with a body of 800 kB in 50,000 pieces: both are answered."""
     whole = json.dumps({**INVOKER, "content": "x", "metadata": {"long": "x" * 800_000}}).encode()
     pieces = [whole[at : at + 16] for at in range(0, len(whole), 16)]

@@ -65,7 +65,7 @@ def test_a_second_interrupt_leaves_no_process(tmp_path: Path, endless: str, *, l
         pass
 
 
-def test_a_request_that_outlasts_the_stop_gets_an_answer_that_clients_repeat(tmp_path):
+def test_a_request_that_outlasts_the_shutdown_gets_a_retryable_504(tmp_path):
     server = ServerProcess(tmp_path / "data", "--no-auth", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
     try:
         address = ("127.0.0.1", int(server.wait_ready().url.rpartition(":")[2]))

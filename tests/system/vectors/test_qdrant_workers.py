@@ -239,7 +239,7 @@ def test_a_worker_told_to_stop_hands_over(deployment: Deployment, pair: tuple[Ve
     assert deployment.add("left", "behind") in deployment.found("left", "behind")
 
 
-def test_a_vectors_worker_without_a_server_is_told_so(tmp_path: Path) -> None:
+def test_a_vectors_worker_without_qdrant_exits_and_names_the_variable(tmp_path: Path) -> None:
     """The command line is wrong, and the error names the variable."""
     environment = {n: v for n, v in os.environ.items() if not n.startswith("MNEMOLOG_")}
     command = [sys.executable, "-m", "mnemolog.runtime.cli", "worker", "vectors", "--data", str(tmp_path)]

@@ -176,7 +176,7 @@ async def test_a_version_that_differs_takes_over_only_when_told_to(server: Redis
 
 
 @story
-async def test_a_rebuild_cut_short_in_its_hand_over_is_taken_up(server: RedisServer) -> None:
+async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisServer) -> None:
     """Two of four partitions had moved: readers and projectors follow each, and the next rebuild moves the rest."""
     here = Deployment(server, seed=23)
     await here.history.more(150)
@@ -221,7 +221,7 @@ async def test_guarantee_6_of_two_rebuilds_at_once_one_is_refused(server: RedisS
 
 
 @story
-async def test_after_a_flush_everyone_meets_in_the_first_version_again(server: RedisServer) -> None:
+async def test_after_a_flush_projectors_and_readers_return_to_the_first_version(server: RedisServer) -> None:
     """The name of the live version is lost too: projectors, old readers and new ones find each other."""
     here = Deployment(server, seed=24)
     await here.history.more(100)

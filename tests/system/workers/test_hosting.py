@@ -74,7 +74,7 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
     return process.returncode, said, logged
 
 
-def test_one_that_fails_ends_the_process_and_the_others_hand_over(tmp_path: Path) -> None:
+def test_a_failed_service_ends_the_process_and_the_others_hand_over(tmp_path: Path) -> None:
     """A supervisor sees the code; what another works on goes to others in good order."""
     code, said, logged = ended(started(tmp_path, "Working", "Failing"))
     assert code == 1
@@ -104,7 +104,7 @@ def test_a_signal_ends_the_process_in_good_order(tmp_path: Path, asked: signal.S
 
 
 @pytest.mark.parametrize("other", ["Failing", ""])
-def test_one_that_does_not_let_itself_be_stopped_holds_nobody_up(tmp_path: Path, other: str) -> None:
+def test_a_service_that_ignores_the_stop_is_abandoned_after_the_timeout(tmp_path: Path, other: str) -> None:
     """Whether another has failed or a signal has come: the process ends with 1, and says what it has left behind."""
     process = started(tmp_path, "Deaf", *filter(None, [other]))
     if not other:

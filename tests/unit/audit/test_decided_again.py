@@ -72,7 +72,7 @@ async def say(log: MemoryLog, rules: Rules, *commands: Command) -> list[str]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_what_the_cleaner_has_taken_is_no_difference(seed: int) -> None:
+def test_compacted_facts_are_not_reported_as_differences(seed: int) -> None:
     """A kept command whose facts are all gone is decided as it was, and so is all that follows."""
 
     async def story() -> None:
@@ -89,7 +89,7 @@ def test_what_the_cleaner_has_taken_is_no_difference(seed: int) -> None:
     asyncio.run(story())
 
 
-def test_of_several_rules_those_count_that_held() -> None:
+def test_each_command_is_checked_under_the_rules_in_force_at_its_time() -> None:
     """Facts that are left say which; a command without any is taken to be of those around it."""
 
     async def story() -> None:
@@ -103,7 +103,7 @@ def test_of_several_rules_those_count_that_held() -> None:
     asyncio.run(story())
 
 
-def test_where_the_rules_changed_what_the_cleaner_has_taken_is_no_difference() -> None:
+def test_compacted_facts_at_a_change_of_rules_are_not_reported_as_differences() -> None:
     """The first command under new rules, without its facts, may be of either: what comes of it is not compared."""
 
     async def story() -> None:
@@ -119,7 +119,7 @@ def test_where_the_rules_changed_what_the_cleaner_has_taken_is_no_difference() -
     asyncio.run(story())
 
 
-def test_what_was_decided_before_ids_were_unique_is_no_difference() -> None:
+def test_duplicate_ids_from_before_the_uniqueness_rule_still_verify() -> None:
     """One secret used for two memories made one id, and both were accepted; now the second is refused."""
 
     async def story() -> None:
@@ -138,7 +138,7 @@ def test_what_was_decided_before_ids_were_unique_is_no_difference() -> None:
     asyncio.run(story())
 
 
-def test_what_the_hold_of_a_namesake_once_refused_is_no_difference(monkeypatch) -> None:
+def test_a_deletion_once_refused_for_a_namesakes_hold_still_verifies(monkeypatch) -> None:
     """Up to 0.3.0, a hold in another tenant refused the deletion; now it is accepted."""
     line = Pipeline(log=Keeping)
     space = line.say(create_space("support"), tenant="bolt")

@@ -103,7 +103,7 @@ Audit = Callable[[Erasing, list[str], Path], Coroutine[Any, Any, None]]
 
 @pytest.mark.parametrize("audit", [signed, exported, proved, walked])
 @pytest.mark.parametrize("victims", [(59,), (50, 59, 55)])
-def test_what_is_erased_further_on_is_not_missing(
+def test_a_fact_erased_during_an_audit_is_not_reported_as_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, audit: Audit, victims: Sequence[int]
 ) -> None:
     """Also where it was the last fact of its slot, which an earlier head has counted."""
@@ -117,7 +117,7 @@ def test_what_is_erased_further_on_is_not_missing(
 
 
 @pytest.mark.parametrize("audit", [exported, walked])
-def test_who_never_gets_a_quiet_moment_says_so(tmp_path: Path, audit: Audit) -> None:
+def test_an_audit_that_every_pass_finds_changed_raises_unavailable(tmp_path: Path, audit: Audit) -> None:
     """Where several passes must agree and something is erased between them each time, that is no difference."""
 
     async def told() -> None:

@@ -53,7 +53,9 @@ def respelt(database: sqlite3.Connection, respell: Respell) -> str:
     ],
     ids=["a float", "a truth", "a text", "said twice"],
 )
-def test_what_only_looks_alike_is_a_difference(path: Path, database: sqlite3.Connection, respell: Respell) -> None:
+def test_an_equal_looking_value_of_another_json_type_is_a_difference(
+    path: Path, database: sqlite3.Connection, respell: Respell
+) -> None:
     """JSON tells 0 from 0.0, false and "0", though Python takes some of them for equal; the last of two counts."""
     key = respelt(database, respell)
     found = scenes.verify(path)[0].found
@@ -69,13 +71,15 @@ def test_what_only_looks_alike_is_a_difference(path: Path, database: sqlite3.Con
     ],
     ids=["another order", "spaces", "bytes"],
 )
-def test_another_spelling_of_the_same_is_none(path: Path, database: sqlite3.Connection, respell: Respell) -> None:
+def test_equal_json_in_another_serialization_is_no_difference(
+    path: Path, database: sqlite3.Connection, respell: Respell
+) -> None:
     """What is not the very text is read, and its members are compared."""
     respelt(database, respell)
     assert scenes.verify(path)[0].found == Differences()
 
 
-def test_all_rows_at_once_are_what_each_is_alone(database: sqlite3.Connection) -> None:
+def test_a_full_dump_equals_the_rows_read_by_key(database: sqlite3.Connection) -> None:
     """Rows without places and places without a row among them: each row has its own places."""
     database.execute("INSERT INTO view_rows (key, fields) VALUES ('acme/memory/bare', '{}')")
     some = database.execute("SELECT id FROM view_rows ORDER BY id").fetchall()

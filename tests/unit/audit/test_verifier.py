@@ -109,7 +109,7 @@ def run(*arguments: object) -> int:
     return verifier.main([str(argument) for argument in arguments])
 
 
-def test_what_is_good_is_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_valid_export_heads_and_receipts_are_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
     """An export with its heads, the heads, and receipts that the heads agree with."""
     trust = ("--trust", KEY.public, "--heads", proofs.heads)
     assert run("export", proofs.export) == 0
@@ -129,7 +129,7 @@ def test_what_is_good_is_accepted(proofs: Proofs, capsys: pytest.CaptureFixture[
         )
 
 
-def test_what_is_no_key_is_a_wrong_command_line(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_malformed_trust_key_is_a_usage_error(proofs: Proofs, capsys: pytest.CaptureFixture[str]) -> None:
     """It is said what `--trust` takes, not that the heads are somebody else's."""
     for text in ("KEY", KEY.public[:-1]):
         with pytest.raises(SystemExit, match="2"):
@@ -148,7 +148,7 @@ def test_a_changed_receipt_is_refused(proofs: Proofs, tmp_path: Path, seed: int)
     assert run("receipt", tmp_path / "r.json", "--trust", KEY.public, "--heads", proofs.heads) == 1
 
 
-def test_of_a_whole_stream_all_must_be_erased(proofs: Proofs) -> None:
+def test_a_receipt_for_one_entry_does_not_prove_the_whole_stream_erased(proofs: Proofs) -> None:
     """A receipt for one entry does not pass for one about its stream, whatever its signer says was found."""
     one = next(one for one in proofs.receipts if one["entry"] is not None)
     with pytest.raises(verifier.Refused, match="are not erased"):
@@ -299,7 +299,7 @@ def test_a_new_key_is_named_by_the_old_one(tmp_path: Path) -> None:
             verifier.check_heads(wrong, KEY.public)
 
 
-def test_history_does_not_go_back(tmp_path: Path) -> None:
+def test_a_head_with_fewer_or_changed_facts_is_rejected(tmp_path: Path) -> None:
     """A signed head with fewer facts, or another root for as many, contradicts the one before it."""
     first = new_head(KEY, "a", {1: (2, "00" * 32)}, None)
     for slots in ({1: (1, "00" * 32)}, {1: (2, "11" * 32)}, {2: (9, "00" * 32)}):

@@ -37,7 +37,7 @@ def test_a_token_is_printed_once_as_json(run: Run) -> None:
 
 
 @pytest.mark.parametrize(("kind", "field"), [("clients", "secret"), ("tokens", "token")])
-def test_no_secret_looks_like_an_option(kind: str, field: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_secret_begins_with_a_dash(kind: str, field: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """In URL-safe Base64, a first byte of 0xf8 is written as a dash."""
     monkeypatch.setattr("secrets.token_bytes", lambda size: b"\xf8" + os.urandom(size - 1))
     secret = made(run(kind, "create", "--tenant", "acme", "--json"))[field]
@@ -78,7 +78,7 @@ def test_a_secret_is_told_after_the_commands_that_wait_in_the_folder(run: Run, d
     assert len(facts(data)) == 21
 
 
-def test_for_people_there_is_a_line_to_paste(run: Run) -> None:
+def test_creating_a_client_prints_a_line_with_the_sdk_variables(run: Run) -> None:
     """The SAP SDK's variables, with the address and the identity zone that were given."""
     said = run("clients", "create", "--tenant", "acme", "--identityzone", "prov", "--url", "http://m:1")
     secret = next(line.split()[1] for line in said.out.splitlines() if line.startswith("secret"))
@@ -127,7 +127,7 @@ def test_what_is_not_there_cannot_be_revoked(run: Run, data: Path) -> None:
     assert [row["tenant"] for row in json.loads(run("clients", "list", "--json").out)] == ["acme"]
 
 
-def test_a_client_that_is_there_is_refused(run: Run) -> None:
+def test_a_duplicate_client_id_is_rejected(run: Run) -> None:
     """A refusal by the sequencer is exit code 1 and a sentence, and the client stays as it was."""
     first = made(run("clients", "create", "--tenant", "acme", "--id", "sb", "--json"))
     said = run("clients", "create", "--tenant", "acme", "--id", "sb")

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.unit
         ("erase memory a_b --tenant=a_b", "erase memory a_b --tenant=a_b"),
     ],
 )
-def test_what_is_meant_is_done(typed: str, meant: str) -> None:
+def test_unambiguous_variants_of_a_command_are_normalized(typed: str, meant: str) -> None:
     """Where there is one thing that it can mean; values stay as they are."""
     assert normalize_arguments(typed.split(), {"serve", "log", "publish", "clients"}) == meant.split()
 
@@ -51,7 +51,7 @@ def test_what_is_meant_is_done(typed: str, meant: str) -> None:
         ("tokens create --tennant acme --tenant a", "--tenant"),
     ],
 )
-def test_a_near_miss_is_asked_for(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_mistyped_command_gets_a_suggestion(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
     """The exit code is 2, and what may have been meant is one of what there is."""
     with pytest.raises(SystemExit) as ended:
         main(typed.split())
@@ -77,7 +77,7 @@ def test_a_similar_name_is_not_suggested_where_another_command_is_meant(typed, m
     assert "did you mean" not in error
 
 
-def test_help_is_0_however_it_is_asked_for(capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_way_to_ask_for_help_exits_with_0(capsys: pytest.CaptureFixture[str]) -> None:
     """Nothing at all is a question too."""
     for typed in ([], ["help"], ["help", "log", "show"]):
         with pytest.raises(SystemExit) as ended:
@@ -86,7 +86,7 @@ def test_help_is_0_however_it_is_asked_for(capsys: pytest.CaptureFixture[str]) -
         assert capsys.readouterr().out.startswith("usage: mnemolog")
 
 
-def test_one_thing_has_its_other_names_everywhere() -> None:
+def test_option_aliases_and_abbreviations_are_accepted() -> None:
     """Released ones and those of other commands; abbreviations go on working, and help shows one name."""
     log, audit = parser(["log"]), parser(["audit"])
     for one in ("--last=3", "--limit=3", "-n3", "--las=3"):
@@ -110,7 +110,7 @@ def test_one_thing_has_its_other_names_everywhere() -> None:
         ("worker all", "worker --role all"),
     ],
 )
-def test_what_has_a_place_may_be_named(by_place: str, by_name: str) -> None:
+def test_positional_arguments_can_be_given_as_options(by_place: str, by_name: str) -> None:
     """The same option for the same thing in every command, and both ways mean the same."""
     assert vars(parser().parse_args(by_name.split())) == vars(parser().parse_args(by_place.split()))
 
@@ -124,7 +124,9 @@ def test_what_has_a_place_may_be_named(by_place: str, by_name: str) -> None:
         ("worker --role king", "argument role: invalid choice: 'king'"),
     ],
 )
-def test_what_is_named_is_checked_as_in_its_place(typed: str, says: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_options_are_validated_like_their_positional_forms(
+    typed: str, says: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     """What is missing, too much or no choice is said."""
     with pytest.raises(SystemExit):
         parser().parse_args(typed.split())

@@ -52,7 +52,9 @@ def published(run: Run, folder: Path, content: str, *options: str) -> dict[str, 
     return report
 
 
-def test_an_authority_is_made_and_kept_nowhere(run: Run, data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_new_authority_key_is_printed_and_not_stored(
+    run: Run, data: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Both settings are printed, the second is the public half of the first."""
     assert main(["keys", "authority"]) == 0
     lines = dict(line.split("=") for line in capsys.readouterr().out.splitlines())
@@ -148,7 +150,7 @@ def test_a_key_signs_for_its_own_tenant_alone(run: Run, tmp_path: Path) -> None:
     assert "for nobody else" in said.err
 
 
-def test_without_the_authority_nothing_is_signed_and_that_is_said(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writing_commands_fail_without_the_authority_key_and_name_it(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """A server refuses to start, a command that writes is refused, one that reads is not."""
     monkeypatch.setenv("MNEMOLOG_AUTHORITIES", AUTHORITY.public)
     monkeypatch.setenv("MNEMOLOG_SIGNED_TENANTS", "*")
@@ -160,7 +162,7 @@ def test_without_the_authority_nothing_is_signed_and_that_is_said(run: Run, monk
     assert "MNEMOLOG_AUTHORITY_KEY is not set" in run("config", "check").out
 
 
-def test_a_process_grants_itself_what_it_speaks_as() -> None:
+def test_a_process_signs_its_own_grants_and_renews_them_at_half_time() -> None:
     """For each tenant and actor, anew at half of the time; who need not sign is not signed for, and all of it holds."""
     clock = [NOON]
     settings = Settings(signed_tenants="acme", authorities=AUTHORITY.public, authority_key=SEED, grant_hours=2)

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.unit
         (("config", "show", "--config", "no-such.toml"), "no-such.toml cannot be read"),
     ],
 )
-def test_a_wrong_command_line_is_2(arguments: tuple[str, ...], says: str, run: Run, data: Path) -> None:
+def test_a_wrong_command_line_exits_with_2(arguments: tuple[str, ...], says: str, run: Run, data: Path) -> None:
     """It says what is wrong, on stderr only, and nothing is written to the log."""
     said = run(*arguments)
     assert (said.code, said.out) == (2, "")
@@ -39,7 +39,7 @@ def test_a_wrong_command_line_is_2(arguments: tuple[str, ...], says: str, run: R
     assert not (data / "mnemolog.db").exists() or not facts(data)
 
 
-def test_a_wrong_variable_is_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_variable_exits_with_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever the command is: a setting that does nothing would be a trap."""
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
     said = run("clients", "list")
@@ -57,7 +57,7 @@ def test_a_wrong_variable_is_2(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
         ("model = 5", "text, not 5"),
     ],
 )
-def test_a_value_of_a_wrong_type_is_2(line: str, must: str, run: Run, tmp_path: Path) -> None:
+def test_a_setting_of_the_wrong_type_exits_with_2(line: str, must: str, run: Run, tmp_path: Path) -> None:
     """It is not bent into the setting's type, but named, with the file that it stands in."""
     file = tmp_path / "mnemolog.toml"
     file.write_text(line)
@@ -67,7 +67,7 @@ def test_a_value_of_a_wrong_type_is_2(line: str, must: str, run: Run, tmp_path: 
 
 
 @pytest.mark.parametrize("command", [("clients", "list"), ("log", "show"), ("clients", "create", "--tenant", "acme")])
-def test_a_folder_that_cannot_be_used_is_1(command: tuple[str, ...], run: Run, tmp_path: Path) -> None:
+def test_an_unusable_folder_exits_with_1(command: tuple[str, ...], run: Run, tmp_path: Path) -> None:
     """A file in its place, or foreign bytes in its database's: one sentence that names it."""
     (tmp_path / "file").write_text("no folder")
     (tmp_path / "foreign").mkdir()
@@ -113,7 +113,7 @@ def test_a_server_that_cannot_listen_says_which_option_is_wrong(host: str, says:
         "erase tenant acme --dry-run",
     ],
 )
-def test_a_mistyped_folder_is_1_and_is_not_made(command: str, run: Run, data: Path) -> None:
+def test_a_mistyped_folder_exits_with_1_and_is_not_created(command: str, run: Run, data: Path) -> None:
     """What reads, revokes or erases needs a log; a new and empty one would look like success."""
     said = run(*command.split())
     assert (said.code, said.out) == (1, "")
@@ -121,7 +121,7 @@ def test_a_mistyped_folder_is_1_and_is_not_made(command: str, run: Run, data: Pa
     assert not data.exists()
 
 
-def test_help_and_version_are_0(run: Run) -> None:
+def test_help_and_version_exit_with_0(run: Run) -> None:
     """They print what was asked for, and do nothing else."""
     assert run("--version").out.startswith("mnemolog ")
     for command in ((), ("clients",), ("clients", "create"), ("log", "show"), ("serve",)):

@@ -109,7 +109,9 @@ def test_a_person_is_listed_shown_copied_and_held(run: Run, year: Path, tmp_path
     assert (gone.code, "nothing is kept" in gone.err) == (1, True)
 
 
-def test_what_a_hold_on_somebody_else_keeps_is_told(run: Run, data: Path, tmp_path: Path) -> None:
+def test_an_erasure_blocked_by_another_persons_hold_fails_without_a_receipt(
+    run: Run, data: Path, tmp_path: Path
+) -> None:
     """The command fails and writes no receipt: not everything is erased yet."""
     bring(data, sample_commands.create_space(NAME))
     decided(run)

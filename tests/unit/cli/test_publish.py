@@ -112,7 +112,7 @@ def test_a_key_used_again_with_something_else_is_rejected(run: Run, tmp_path: Pa
     assert "line 2: rejected, key-reused" in said.err
 
 
-def test_it_goes_on_from_a_line(run: Run, tmp_path: Path) -> None:
+def test_publishing_resumes_from_a_given_line(run: Run, tmp_path: Path) -> None:
     """Lines before it are not looked at; keys are the same as those of the whole run."""
     file = lines(tmp_path / "in.jsonl", "nonsense", memory("two"), memory("three"))
     report, _ = published(run, file, "--from", "3")
@@ -142,7 +142,7 @@ def test_standard_input_is_a_file_too(run: Run, monkeypatch: pytest.MonkeyPatch)
         (["publish", "-", "--tenant", "acme", "--from", "0"], "must be a whole number from 1 on"),
     ],
 )
-def test_a_wrong_command_line_is_2(arguments: list[str], says: str, run: Run) -> None:
+def test_a_wrong_command_line_exits_with_2(arguments: list[str], says: str, run: Run) -> None:
     """What is wrong is named."""
     said = run(*arguments)
     assert (said.code, says in said.err) == (2, True), said.err

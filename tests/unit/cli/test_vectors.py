@@ -106,7 +106,7 @@ def test_a_server_goes_on_with_the_old_one_meanwhile(
     assert started(data, DEFAULT_MODEL, exported_models)[1] == len(TEXTS)
 
 
-def test_what_was_killed_goes_on_and_is_never_taken_over_half(
+def test_a_killed_migration_resumes_and_is_never_activated_half_done(
     run: Run, data: Path, ids: list[str], exported_models: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second attempt begins where the first had come to; until it has ended, the new model is refused."""
@@ -142,7 +142,7 @@ def test_what_was_erased_before_the_start_leaves_the_new_index(
     assert ids[0] not in found
 
 
-def test_guarantee_7_what_nobody_took_over_is_looked_into_and_can_be_dropped(
+def test_guarantee_7_an_unused_migrated_index_is_checked_by_proofs_and_can_be_dropped(
     run: Run, data: Path, ids: list[str], exported_models: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If an index that waits beside the server's own was not purged, a proof counts what is left there."""

@@ -36,7 +36,7 @@ def test_numbers_uuids_and_times_are_stored_as_their_texts(memory):
     assert [person.user for person in memory.people()] == [str(user)]
 
 
-def test_a_patient_client_can_retry_any_number_of_times():
+def test_the_backoff_is_capped_after_any_number_of_retries():
     assert pause(None, 5_000, 60) == pause(None, 10, 60) == 2
 
 

@@ -41,13 +41,13 @@ NODES: dict[str, Any] = {
         ({"title": "x", "mapping": {"a": NODES["a"] | {"children": []}}}, "x"),
     ],
 )
-def test_a_message_is_understood(value: Any, name: str) -> None:
+def test_a_message_is_parsed_with_role_text_time_and_conversation(value: Any, name: str) -> None:
     """With its role, its text, the time that it had, and its conversation."""
     assert understood([value], "file").talks == {name: [HELLO]}
 
 
 @pytest.mark.parametrize(("shown", "answer"), [("b", "First"), ("c", "Second"), (None, "Second")])
-def test_of_answers_given_anew_the_one_shown_last_counts(shown: str | None, answer: str) -> None:
+def test_of_regenerated_answers_the_current_branch_is_imported(shown: str | None, answer: str) -> None:
     """ChatGPT keeps all of them, in a tree."""
     talk = understood([{"id": "x", "mapping": NODES, "current_node": shown}], "file").talks["x"]
     assert [said.text for said in talk] == ["Hello", answer]
@@ -73,7 +73,7 @@ def test_memories_of_mem0_are_understood() -> None:
 @pytest.mark.parametrize(
     "value", [7, "x", {}, {"role": "user"}, {"role": "robot", "content": "x"}, {"role": "user", "content": " "}]
 )
-def test_what_is_none_is_counted(value: Any) -> None:
+def test_unrecognized_items_are_counted_as_skipped(value: Any) -> None:
     """And never guessed."""
     export = understood([value, {"messages": [value]}], "file")
     assert (export.talks, export.memories, export.skipped) == ({}, [], 2)

@@ -36,7 +36,7 @@ def program(text: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_second_process_is_told_who_wants_to_be_alone(tmp_path: Path) -> None:
+def test_an_exclusive_folder_rejects_a_second_process_and_names_the_holder(tmp_path: Path) -> None:
     """And what to do; once the first has let go, the folder is free."""
     text = "import sys; from mnemolog import Memory; Memory(sys.argv[1]).add('x', user='ann')"
     with Memory(tmp_path, exclusive=True):
@@ -112,7 +112,7 @@ def test_a_program_may_end_while_the_model_is_loaded(tmp_path: Path) -> None:
         assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_caller_may_stop_waiting(tmp_path: Path) -> None:
+def test_a_cancelled_add_still_completes_without_an_error(tmp_path: Path) -> None:
     """Quietly: the write goes on, and its answer is nobody's."""
     text = """if True:
         import asyncio, sys
@@ -173,7 +173,7 @@ def open_files(folder: Path) -> list[str]:
     return [name for name in found if name.startswith(str(folder))]
 
 
-def test_a_loop_may_be_running(tmp_path: Path) -> None:
+def test_the_sync_client_works_inside_a_running_event_loop(tmp_path: Path) -> None:
     """In a notebook one always is."""
 
     async def cell() -> int:
@@ -205,7 +205,7 @@ def test_guarantee_4_threads_put_one_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("where", ["127.0.0.1:8080", "redis://here", "http://", "", "http://ann@here/"])
-def test_guarantee_10_what_is_no_place_is_refused(where: str) -> None:
+def test_guarantee_10_an_invalid_location_is_rejected(where: str) -> None:
     """Nothing is made for it, nobody is asked."""
     with pytest.raises(Invalid):
         Memory(where)
@@ -221,7 +221,7 @@ def test_a_server_is_found_in_the_environment(monkeypatch: pytest.MonkeyPatch) -
         memory.list()
 
 
-def test_what_is_said_for_servers_is_nothing_to_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_variables_have_no_effect_on_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such as Kafka's address, or a limit of requests."""
     for name, value in {"runtime": "kafka", "kafka": "nowhere:1", "tenant_rate": "1", "port": "x"}.items():
         monkeypatch.setenv(f"MNEMOLOG_{name.upper()}", value)

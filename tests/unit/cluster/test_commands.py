@@ -55,7 +55,7 @@ def played(story: Callable[[Watched, CheckpointPoller], Coroutine[Any, Any, None
     return asyncio.run(play())
 
 
-def test_who_waits_is_told_once_reads_show_it() -> None:
+def test_each_waiter_returns_once_its_position_is_visible() -> None:
     """Not before; and each at his own position."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
@@ -72,7 +72,7 @@ def test_who_waits_is_told_once_reads_show_it() -> None:
     played(story)
 
 
-def test_nobody_looks_while_nobody_waits() -> None:
+def test_polling_stops_when_the_last_waiter_leaves() -> None:
     """A look ends with the last who waits, also one who has given up."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:
@@ -99,7 +99,7 @@ def test_a_store_that_is_away_is_waited_for() -> None:
     assert played(story).looks.qsize() == 3
 
 
-def test_a_store_that_contradicts_itself_is_an_error_for_who_waits() -> None:
+def test_a_corrupt_store_raises_in_the_current_waiters_only() -> None:
     """It is not waited out; and who comes later is looked for anew."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:

@@ -95,7 +95,7 @@ def commands() -> Iterator[tuple[str, list[str]]]:
 
 
 @pytest.mark.parametrize(("where", "command"), list(commands()), ids=[where for where, _ in commands()])
-def test_every_command_is_one(where: str, command: list[str]) -> None:
+def test_every_deployed_command_parses(where: str, command: list[str]) -> None:
     """The command line takes it as it stands."""
     assert command[0] == "mnemolog"
     parser().parse_args(command[1:])
@@ -125,7 +125,7 @@ def test_ports_are_those_of_the_settings() -> None:
     assert all(job["authorization"]["credentials_file"] == "/secrets/metrics-token" for job in jobs)
 
 
-def test_paths_that_are_asked_exist() -> None:
+def test_every_probed_path_exists() -> None:
     """Probes and health checks; workers serve the same two, and the same figures."""
     paths = {operation.path for operation in operations()}
     text = "".join(
@@ -168,7 +168,7 @@ def test_the_light_image_names_no_torch() -> None:
 # ---- compose ---------------------------------------------------------------------------------------------------------
 
 
-def test_services_are_started_in_an_order_that_can_be() -> None:
+def test_service_dependencies_exist_and_match_their_conditions() -> None:
     """Each waits for services that exist; one that is waited for until it is healthy says whether it is."""
     for name, service in SERVICES.items():
         for other, how in service.get("depends_on", {}).items():
@@ -204,7 +204,7 @@ def test_every_manifest_is_applied() -> None:
     assert {one["name"] for one in OVERLAY["configMapGenerator"]} == {GENERATED["name"]}
 
 
-def test_the_example_is_a_configuration_that_can_be(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_example_overlay_loads_and_uses_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What base and overlay come to is read without a complaint, and asks for TLS wherever it goes."""
     literals = dict(literal.split("=", 1) for literal in OVERLAY["configMapGenerator"][0]["literals"])
     merged = SETTINGS | literals
@@ -220,7 +220,7 @@ def test_the_example_is_a_configuration_that_can_be(tmp_path: Path, monkeypatch:
     assert settings.qdrant.startswith("https://")
 
 
-def test_secrets_are_files_that_somebody_makes() -> None:
+def test_every_secret_file_is_generated_and_mounted() -> None:
     """Settings name files below where the secret is mounted, the same for compose and Kubernetes."""
     settings = SETTINGS
     literals = dict(literal.split("=", 1) for literal in OVERLAY["configMapGenerator"][0]["literals"])
@@ -248,7 +248,7 @@ def test_only_gateways_have_the_key_that_signs_tokens() -> None:
 
 
 @pytest.mark.parametrize("name", PODS)
-def test_pods_are_locked_down_and_measured_out(name: str) -> None:
+def test_pods_are_unprivileged_and_have_a_memory_limit(name: str) -> None:
     """No root, nothing writable but its volumes, no token of the cluster, a limit of memory."""
     spec = PODS[name]["spec"]
     (container,) = spec["containers"]

@@ -68,7 +68,7 @@ def evaluate_everywhere(where):
     ],
     ids=str,
 )
-def test_what_is_said_is_found(where: dict[str, Any]) -> None:
+def test_matching_conditions_are_true_in_every_evaluator(where: dict[str, Any]) -> None:
     """Equality, order, choice and absence, at every depth; one item of a list is enough."""
     assert evaluate_everywhere(where) == {True}
 
@@ -103,7 +103,7 @@ def test_what_is_said_is_found(where: dict[str, Any]) -> None:
     ],
     ids=str,
 )
-def test_what_is_not_said_is_not_found(where: dict[str, Any]) -> None:
+def test_other_conditions_are_false_in_every_evaluator(where: dict[str, Any]) -> None:
     """Kinds are never mixed, and what is missing equals nothing but null."""
     assert evaluate_everywhere(where) == {False}
 

@@ -113,7 +113,7 @@ def test_what_was_soft_deleted_is_kept_for_the_grace() -> None:
     story.when(erase_range("contents", space, cutoff=gone), at=gone + 60 * SECOND, by=WORKER).then(SpaceErased)
 
 
-def test_what_has_been_begun_goes_on_without_a_grace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_started_erasure_continues_without_a_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
     """After the first range the state no longer says since when, and the eraser goes on at once."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = given(create_space(), rules=Rules(grace=60))

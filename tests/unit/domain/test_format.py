@@ -48,7 +48,7 @@ class ZeroRules(Rules):
 
 
 @pytest.mark.parametrize("vector", VECTORS["slots"], ids=lambda v: "/".join(v["parts"]))
-def test_slots(vector: dict[str, Any]) -> None:
+def test_slots_match_the_test_vectors(vector: dict[str, Any]) -> None:
     """A slot is the first 8 bytes of SHA-256 over length-prefixed parts, modulo 4096."""
     digest = hashlib.sha256(length_prefixed(tuple(vector["parts"]))).digest()
     assert int.from_bytes(digest[:8], "big") == int(vector["H"])
@@ -56,7 +56,7 @@ def test_slots(vector: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("vector", VECTORS["ids"], ids=lambda v: str(v["n"]))
-def test_ids(vector: dict[str, Any]) -> None:
+def test_ids_match_the_test_vectors(vector: dict[str, Any]) -> None:
     """An id is UUIDv8 of time, slot and 62 bits of the command's secret, and carries its slot."""
     secret = bytes.fromhex(vector["secret"])
     made = make_id(vector["milliseconds"] * 1_000 + 999, vector["slot"], secret, vector["n"])
@@ -65,14 +65,14 @@ def test_ids(vector: dict[str, Any]) -> None:
     assert parse_id(made.upper()) == made
 
 
-def test_the_start_of_a_chain() -> None:
+def test_a_chain_starts_at_the_hash_of_its_streams_name() -> None:
     """A stream's chain starts at a hash of its name."""
     vector = VECTORS["stream_start"]
     assert hash_chain.start(vector["stream"]).hex() == vector["chain"]
 
 
 @pytest.mark.parametrize("n", range(len(FACTS)))
-def test_links_and_chains_of_the_worked_facts(n: int) -> None:
+def test_links_and_chains_match_the_test_vectors(n: int) -> None:
     """Commitment, sealed hash, link and chain come out of headers and value bytes alone."""
     vector = FACTS[n]
     value, sealed = vector["value"].encode(), vector["sealed_headers"]
@@ -170,13 +170,13 @@ def test_a_fact_says_only_what_was_sent() -> None:
 
 
 @pytest.mark.parametrize(("slot", "partitions", "partition"), [(758, 1, 0), (758, 8, 6), (4095, 4096, 4095)])
-def test_partitions(slot: int, partitions: int, partition: int) -> None:
+def test_a_partition_is_the_slot_modulo_the_partition_count(slot: int, partitions: int, partition: int) -> None:
     """A partition is the slot modulo their number."""
     assert partition_of(slot, partitions) == partition
 
 
 @pytest.mark.parametrize("partitions", [0, 3, 8192, -1])
-def test_impossible_numbers_of_partitions(partitions: int) -> None:
+def test_the_partition_count_must_be_a_power_of_two_up_to_4096(partitions: int) -> None:
     """The number of partitions is a power of two up to 4096."""
     with pytest.raises(ValueError, match="power of two"):
         partition_of(1, partitions)
@@ -185,7 +185,7 @@ def test_impossible_numbers_of_partitions(partitions: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "x", "01a1ee56-5e7b-72f6-9107-b841a9b0cc2c", "01a1ee56-5e7b-82f6-1107-b841a9b0cc2c"]
 )
-def test_what_is_no_id_of_ours(text: str) -> None:
+def test_foreign_ids_are_not_parsed(text: str) -> None:
     """Other texts and other kinds of UUID name nothing."""
     assert parse_id(text) is None
 

@@ -158,7 +158,7 @@ def deeds(facts: Sequence[Fact]) -> list[object]:
     return [(type(fact.payload), fact.stream, fact.subject) for fact in facts]
 
 
-def test_every_command_is_asked_about_keys() -> None:
+def test_the_idempotency_tests_cover_every_command_type() -> None:
     """But for what comes without a caller's key: workers' proposals, and what is decided about a person."""
     story = everything()
     proposals = {EraseRange, ExecuteStrategy, ExpireRecord, Hide, ErasePerson, HoldPerson, ClosePerson}
@@ -374,7 +374,7 @@ def test_guarantee_3_a_batch_is_one_id() -> None:
     story.when(append_events(space, session, event("b")), key="K").then(EventAppended)
 
 
-def test_repeats_and_refusals_take_no_place() -> None:
+def test_retries_and_rejections_take_no_place_in_the_window() -> None:
     """Only what left facts is remembered."""
     story = given(rules=Rules(window_size=1))
     first = story.when(add_memory("x"), key="K").facts
@@ -393,7 +393,7 @@ def test_guarantee_3_a_refused_command_is_decided_anew() -> None:
     assert story.facts
 
 
-def test_workers_are_not_remembered() -> None:
+def test_workers_commands_take_no_place_in_the_window() -> None:
     """A proposal takes no place in the window, and a repeated one finds its work done."""
     story = given(rules=Rules(window_size=1))
     first = story.when(add_memory("x"), key="K").facts

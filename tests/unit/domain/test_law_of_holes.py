@@ -451,7 +451,9 @@ LINEAGE: list[Step] = [(kind, 0, b, 9, 0, 500) for kind, b in (
 @example(steps=FREED, rules=Rules(), limit=2, kept=[False, False, True])
 @example(steps=SET_BACK, rules=SMALL, limit=2, kept=[])
 @PROFILE
-def test_the_law_of_holes(steps: list[Step], rules: Rules, limit: int, kept: list[bool]) -> None:
+def test_a_compacted_log_folds_to_the_same_decisions_as_the_whole_log(
+    steps: list[Step], rules: Rules, limit: int, kept: list[bool]
+) -> None:
     """Folding the compacted log, however far the cleaner has come, decides as folding the whole log."""
     with patch.object(ranges, "ERASE_LIMIT", limit):
         world = World(rules).live(steps)

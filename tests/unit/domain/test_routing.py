@@ -128,7 +128,7 @@ def test_policy_and_credentials_go_by_their_tenant(command: Command) -> None:
 
 
 @pytest.mark.parametrize("command", BY_ID, ids=lambda c: c.TYPE)
-def test_what_exists_goes_by_its_id(command: Command) -> None:
+def test_a_command_on_an_existing_entity_is_routed_by_its_id(command: Command) -> None:
     """The slot in the id, whoever asks."""
     assert slot_of_command("acme", "c", command) == slot_of_command("evil", "d", command) == 7
 
@@ -142,13 +142,13 @@ def test_a_new_space_goes_by_its_key_or_its_command() -> None:
 @pytest.mark.parametrize(
     "text", ["x", AT_7.upper(), "{" + AT_7 + "}", AT_7.replace("-", ""), "9e107d9d-372b-4b0d-9c0b-000000000007"]
 )
-def test_guarantee_10_what_is_no_id_has_no_slot(text: str) -> None:
+def test_guarantee_10_a_malformed_id_has_no_slot_and_is_not_found(text: str) -> None:
     """Such a command is answered as not found, by whoever gets it."""
     assert slot_of_command("acme", "c", delete_memory(text)) is None
     given().when(delete_memory(text)).refused(Reason.NOT_FOUND)
 
 
-def test_ids_of_two_slots_belong_to_nothing() -> None:
+def test_a_command_with_ids_of_two_slots_has_no_slot() -> None:
     """A session stands in its space's slot."""
     assert slot_of_command("acme", "c", append_events(AT_7, AT_8)) is None
 

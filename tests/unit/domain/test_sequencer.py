@@ -123,7 +123,9 @@ def test_guarantee_10_a_record_without_an_id_is_a_dead_letter_alone(name: str | 
     assert done.position == Position(0, 1)
 
 
-def test_guarantee_10_what_nobody_foresaw_is_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_10_an_unexpected_exception_rejects_the_command_and_leaves_a_dead_letter(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """A decision that fails is refused, its record a dead letter with the kind of failure only."""
 
     def broken(*_: object) -> None:
@@ -179,7 +181,7 @@ def test_a_command_sees_what_the_one_before_it_left() -> None:
     assert second.result.existing == first.result.facts[0].subject
 
 
-def test_the_control_record_stands_in_a_transaction_without_facts_only() -> None:
+def test_only_a_transaction_without_facts_has_a_control_record() -> None:
     """Where facts say how far it is, no record of its own is needed; refusals and repeats leave none."""
     partition = Partition()
     accepted = partition.record(add_memory(), key="K")
@@ -191,7 +193,7 @@ def test_the_control_record_stands_in_a_transaction_without_facts_only() -> None
     assert not partition.run(delete_memory("x"), add_memory()).control
 
 
-def test_guarantee_3_a_repeat_in_one_batch_is_a_repeat() -> None:
+def test_guarantee_3_a_retry_within_one_batch_leaves_one_fact() -> None:
     """The same record twice in one delivery leaves one fact, and two equal answers."""
     partition = Partition()
     done = partition.run(partition.record(add_memory(), key="K"), partition.record(add_memory(), key="K"))
@@ -240,7 +242,7 @@ def test_erasing_one_event_forgets_its_command_alone() -> None:
     assert done.forget == ("command-2", "command-4")
 
 
-def test_bounded_work(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_command_leaves_a_bounded_number_of_records(monkeypatch: pytest.MonkeyPatch) -> None:
     """One command leaves at most 1,000 facts and null records."""
     partition = Partition()
     memory = subjects(partition.run(add_memory()))[0]

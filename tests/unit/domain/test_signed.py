@@ -116,7 +116,7 @@ def test_guarantee_8_what_is_not_proven_is_refused(record: Callable[[], CommandR
     assert "tea" not in detail
 
 
-def test_guarantee_8_a_signature_of_one_type_is_none_of_another() -> None:
+def test_guarantee_8_a_signature_is_invalid_for_another_command_type() -> None:
     """Two types may have equal values: the deletion that was signed does not become another command about the same."""
     thing = "01a1ee56-5e7b-82f6-9c3e-000000000000"
     record = signed(said(delete_session(thing, thing)))
@@ -143,7 +143,7 @@ def test_a_signature_counts_for_a_day_whatever_the_clocks(at: int) -> None:
         refused(signed(said(), grant=granted(ends=NOON + 9 * DAY)), at=late)
 
 
-def test_who_must_not_sign_is_not_disturbed() -> None:
+def test_signing_is_optional_for_other_tenants_but_still_verified() -> None:
     """Another tenant's unsigned commands are accepted; a signature that is there must hold all the same."""
     assert isinstance(decided(encode_command(said(tenant="free"))), list)
     assert isinstance(decided(signed(said(tenant="free"))), list)
@@ -170,12 +170,14 @@ def test_rules_without_signatures_look_at_none() -> None:
         (("*",), "anyone", True),
     ],
 )
-def test_who_must_sign(signers: tuple[str, ...], tenant: str, must: bool) -> None:
+def test_must_sign_covers_listed_tenants_and_their_subscribers(
+    signers: tuple[str, ...], tenant: str, must: bool
+) -> None:
     """Nobody, those that are listed with their subscribers, or all."""
     assert Rules(signers=signers).must_sign(tenant) is must
 
 
-def test_rules_without_what_came_later_keep_their_hash() -> None:
+def test_rules_without_the_newer_options_keep_their_released_hash() -> None:
     """The hash in every fact that was written before there were signatures; each member that is used changes it."""
     assert (
         Rules(unique_ids=False, relearning=False).hash
@@ -229,6 +231,6 @@ def test_an_instant_has_one_form(text: str, known: bool) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "null", '{"tenant": 1}', "[" * 300, "x" * 10_000, '"\\ud800"'])
-def test_guarantee_10_a_grant_that_is_none_is_no_error(text: str) -> None:
+def test_guarantee_10_a_malformed_grant_is_read_as_none_without_raising(text: str) -> None:
     """Whatever stands in the header: it is no grant, and nothing is raised."""
     assert read_grant(text) is None

@@ -52,7 +52,7 @@ def test_an_empty_folder_gets_one_token_and_never_another(data: Path, capsys: py
     assert not needs_first_token(settings, folder)
 
 
-def test_a_folder_that_a_program_has_filled_gets_one_for_what_is_there(
+def test_a_folder_filled_by_a_program_gets_one_first_token(
     data: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever goes from `Memory(folder)` to a server can read on; once there was a token, no other is made."""
@@ -97,7 +97,7 @@ def test_a_person_gets_a_line_that_works_as_it_is_printed(
     assert capsys.readouterr().out == "Ann prefers dark mode.\n"
 
 
-def test_whoever_lets_people_in_otherwise_gets_no_token(data: Path) -> None:
+def test_no_first_token_is_made_with_no_auth_an_issuer_or_the_opt_out(data: Path) -> None:
     """Nobody needs one without authentication or with an issuer, and an operator can do without."""
     folder = FolderFiles(data)
     for settings in (

@@ -50,7 +50,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="a full disk is simulated by a limit that Windows lacks")
-def test_it_is_read_on_a_full_disk_and_written_when_there_is_room(folder: Path) -> None:
+def test_a_folder_is_readable_on_a_full_disk_and_writable_once_there_is_room(folder: Path) -> None:
     """The program that has it open need not be restarted."""
     done = subprocess.run([sys.executable, "-c", _ON_A_FULL_DISK, folder], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -72,7 +72,7 @@ def test_a_frozen_folder_is_given_up_when_room_returns_during_an_opening(
         files.connection()
 
 
-def test_it_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_folder_on_a_full_disk_is_backed_up_without_a_change(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the folder's own disk has no room here."""
     before = {path: path.stat().st_mtime_ns for path in (folder, *folder.rglob("*"))}
     with monkeypatch.context() as disk:

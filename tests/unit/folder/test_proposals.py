@@ -48,7 +48,7 @@ def core(tmp_path: Path) -> LogLoop:
     return LogLoop(FolderFiles(tmp_path), Rules())
 
 
-def test_a_user_comes_before_proposals_that_wait(core: LogLoop) -> None:
+def test_a_users_command_overtakes_waiting_proposals(core: LogLoop) -> None:
     """However many there are; with him come a few, and their outcomes are in their order."""
     proposals = [expiry(make_id(NOON, n, bytes(32), n)) for n in range(200)]
 
@@ -95,7 +95,7 @@ def test_proposals_have_their_share_while_users_write_all_the_time(
         core.stop()
 
 
-def test_what_is_proposed_is_done_when_it_is_answered(core: LogLoop) -> None:
+def test_a_proposal_is_projected_before_it_is_answered(core: LogLoop) -> None:
     """The views no longer show it; proposed again, there is nothing to do."""
 
     async def story() -> None:

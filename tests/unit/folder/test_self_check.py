@@ -58,7 +58,7 @@ async def integrity(path: Path, *, share: float = 1e9) -> Integrity:
 
 
 @pytest.mark.parametrize("seed", range(3, 6))
-def test_a_past_with_erasures_is_whole(tmp_path: Path, seed: int) -> None:
+def test_a_log_with_erasures_passes_the_check(tmp_path: Path, seed: int) -> None:
     """And the next start knows when that was."""
     path = tmp_path / "mnemolog.db"
     scenes.make(path, seed, 150)
@@ -124,7 +124,7 @@ def test_an_edited_row_is_refused_and_made_anew_at_the_next_start(scene: Path, t
     asyncio.run(story())
 
 
-def test_it_keeps_to_its_share_of_a_core(scene: Path, tmp_path: Path) -> None:
+def test_the_check_keeps_to_its_cpu_share(scene: Path, tmp_path: Path) -> None:
     """What it works in one step, it waits for many times over."""
     path = tmp_path / "mnemolog.db"
     shutil.copy(scene, path)

@@ -32,7 +32,7 @@ def everything(path: Path) -> list[FactRecord]:
 
 
 @pytest.mark.parametrize("released", sorted(FOLDERS.glob("*.db.gz")), ids=lambda path: path.name)
-def test_an_upgrade_goes_on_with_what_is_there(released: Path, run: Run, data: Path) -> None:
+def test_a_released_folder_is_upgraded_and_still_verifies(released: Path, run: Run, data: Path) -> None:
     """Old decisions come out the same, old views are right or made anew, what was undecided is decided, all goes on.
 
     If views differ: `VERSION` in `projections/stores/sqlite.py` must be raised with every change of a view.

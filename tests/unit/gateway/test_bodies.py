@@ -45,7 +45,7 @@ def posted(raw: bytes, **headers: str) -> Any:
         (TEXT.encode("gb18030"), {"content_type": 'application/json; charset="GB18030"'}),
     ],
 )
-def test_what_shows_or_is_named_is_taken(raw: bytes, headers: dict[str, str]) -> None:
+def test_a_body_with_a_declared_or_evident_encoding_is_decoded(raw: bytes, headers: dict[str, str]) -> None:
     """The memory says what was meant."""
     answer = posted(raw, **headers)
     assert (answer.status_code, answer.json().get("content")) == (201, MEMORY["content"])
@@ -64,7 +64,9 @@ def test_what_shows_or_is_named_is_taken(raw: bytes, headers: dict[str, str]) ->
         (zipped(TEXT.encode()), {}, 400, "compressed with gzip"),
     ],
 )
-def test_what_does_not_is_refused_by_name(raw: bytes, headers: dict[str, str], status: int, says: str) -> None:
+def test_a_body_that_cannot_be_decoded_is_rejected_with_the_reason(
+    raw: bytes, headers: dict[str, str], status: int, says: str
+) -> None:
     """Unpacked, a body has the same limit; no more than that is ever unpacked."""
     answer = posted(raw, **headers)
     assert answer.status_code == status, answer.text

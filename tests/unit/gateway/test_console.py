@@ -35,7 +35,7 @@ def signed_in(server: Server, body: dict[str, Any] | None = None) -> dict[str, s
     return OWN | {"cookie": answer.headers["set-cookie"].partition(";")[0]}
 
 
-def test_the_page_and_its_files_ask_nobody_else() -> None:
+def test_the_console_serves_all_its_files_under_a_strict_content_security_policy() -> None:
     """Every answer names the policy; every file that the page names is served, and once more only if it has changed."""
     server = Server(console=True)
     page = server.send("GET", "/console")
@@ -93,7 +93,7 @@ def test_a_session_opens_the_console_alone() -> None:
     assert server.send("GET", LIST, headers=OWN).status_code == 401
 
 
-def test_what_signed_in_is_looked_up_each_time() -> None:
+def test_revoking_a_credential_or_signing_out_ends_the_session_at_once() -> None:
     """A revoked token or client ends its sessions at once; signing out ends one although its cookie is kept."""
     world = World()
     server = Server(world, console=True)
@@ -153,7 +153,7 @@ def test_other_pages_are_refused(changed: dict[str, str | None]) -> None:
             assert server.send(method, path, headers=headers).status_code == 403
 
 
-def test_a_form_is_no_question() -> None:
+def test_a_write_that_is_not_json_is_415() -> None:
     """What writes is JSON, which no form can send."""
     headers = OWN | {"content-type": "text/plain"}
     answer = Server(console=True).send("POST", SESSION, content='{"token": "x"}', headers=headers)
@@ -173,7 +173,7 @@ def test_what_is_not_valid_is_refused_in_words() -> None:
     assert entered(server, {"once": "code"}).status_code == 401
 
 
-def test_without_authentication_there_is_no_door() -> None:
+def test_without_authentication_the_console_needs_no_sign_in() -> None:
     """The page is told that everybody is let in."""
     found = Server(console=True, no_auth=True).send("GET", SESSION, headers=OWN).json()
     assert found["open"]

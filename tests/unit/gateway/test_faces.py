@@ -105,7 +105,7 @@ def test_a_method_that_is_not_there_is_405(method: str) -> None:
         checked(response)
 
 
-def test_bent_paths_are_straightened() -> None:
+def test_double_slashes_and_absolute_targets_are_normalized() -> None:
     """`//v1/…` of the older SDK and a proxy's absolute target lead where they should."""
     server = Server()
     assert server.sap("GET", "http://server//v1/memories").status_code == 200
@@ -130,7 +130,7 @@ def test_a_get_or_delete_may_carry_a_content_type_without_a_body() -> None:
     assert server.sap("DELETE", f"/v1/memories({identifier})", headers=headers).status_code == 204
 
 
-def test_a_surprise_is_500_without_its_text(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unexpected_exception_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
     """Neither the answer nor the log repeats a message that may hold what a caller wrote."""
     server = Server(World(broken=True), no_auth=True)
     for path in (f"/v1/memories({id_in(1)})", SPACE):
@@ -142,7 +142,7 @@ def test_a_surprise_is_500_without_its_text(caplog: pytest.LogCaptureFixture) ->
     assert "a text that must not be shown" not in re.sub(r'message = ".*"', "", caplog.text)
 
 
-def test_a_surprise_outside_of_the_routes_is_500_too(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exception_in_other_middleware_is_500_without_its_message(caplog: pytest.LogCaptureFixture) -> None:
     """Also an error of other middleware gets JSON, and a log line without its message."""
 
     class Failing:
@@ -237,7 +237,7 @@ def test_an_endless_body_is_cut_off() -> None:
     assert (status, json.loads(body)["error"]["code"]) == (400, "400")
 
 
-def test_a_body_that_ends_too_early_is_no_surprise(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_truncated_body_is_400_and_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     """A client that hangs up is nobody's error."""
     assert raw(Server(no_auth=True), "POST", "/v1/memories", [], None)[0] == 400
     assert caplog.text == ""
@@ -245,7 +245,7 @@ def test_a_body_that_ends_too_early_is_no_surprise(caplog: pytest.LogCaptureFixt
 
 @settings(max_examples=scale_examples(60), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.sampled_from(BODIES), st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5))
-def test_no_json_object_is_a_surprise(route: tuple[str, str], body: dict[str, Any]) -> None:
+def test_no_json_object_causes_a_500(route: tuple[str, str], body: dict[str, Any]) -> None:
     """Any values in any fields: accepted, or refused by a 4xx that its SDK can read."""
     method, path = route
     response = Server(no_auth=True).send(method, path, json=body)
@@ -261,7 +261,7 @@ def test_no_json_object_is_a_surprise(route: tuple[str, str], body: dict[str, An
     | st.sampled_from([b"%24filter=%ff", b"limit=%ff", b"\xff=\xff", b"%", b"&&==;", b"a" * 9_000]),
     st.lists(st.tuples(st.sampled_from([b"authorization", b"mnemolog-position", b"host"]), st.binary(max_size=20))),
 )
-def test_no_query_and_no_header_is_a_surprise(path: str, query: bytes, headers: list[tuple[bytes, bytes]]) -> None:
+def test_no_query_and_no_header_causes_a_500(path: str, query: bytes, headers: list[tuple[bytes, bytes]]) -> None:
     """Raw bytes in the query string and in headers: an answer or a 4xx, never a 500."""
     status, body = raw(Server(no_auth=True), path=path, headers=headers, query=query)
     assert status < 500
@@ -333,7 +333,7 @@ def test_every_example_of_the_document_is_accepted() -> None:
         assert response.status_code in {operation.status, 404} or "needs a language" in response.text, operation.path
 
 
-def test_the_page_needs_nobody() -> None:
+def test_the_docs_page_lists_every_path_and_loads_nothing_external() -> None:
     """The page shows every path, and asks no other server for anything."""
     response = Server().send("GET", "/docs")
     assert response.headers["content-type"].startswith("text/html")

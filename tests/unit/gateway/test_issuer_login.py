@@ -190,7 +190,7 @@ def test_the_issuer_is_asked_again_after_an_hour(oidc: Issuer) -> None:
     "page",
     [None, "https://elsewhere/console", "https://server/", "javascript:x/console", "https://server/?/console", 7],
 )
-def test_the_issuer_sends_nobody_elsewhere(page: Any, oidc: Issuer) -> None:
+def test_sign_in_redirects_only_to_the_consoles_own_page(page: Any, oidc: Issuer) -> None:
     """Only to the console that asks; other pages cannot begin at all."""
     face = server(oidc)
     assert face.send("POST", BEGIN, json={"page": page}, headers=OWN).status_code == 400
@@ -198,7 +198,7 @@ def test_the_issuer_sends_nobody_elsewhere(page: Any, oidc: Issuer) -> None:
     assert face.send("POST", BEGIN, json={"page": PAGE}, headers=foreign).status_code == 403
 
 
-def test_an_issuer_that_is_away_or_describes_nonsense_is_told(oidc: Issuer) -> None:
+def test_an_unavailable_or_misconfigured_issuer_gives_503(oidc: Issuer) -> None:
     """Before somebody is sent there, and when the code is to be exchanged."""
     described = "/.well-known/openid-configuration"
     for said in (

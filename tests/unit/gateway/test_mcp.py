@@ -35,7 +35,7 @@ def test_a_client_finds_the_issuer_whose_tokens_count() -> None:
 
 @pytest.mark.parametrize("query", ["", "?agent=coder", "?user=ann&agent=a%20b", "?scope=all", '?agent="x",scope="all"'])
 @pytest.mark.parametrize("proxied", ["", "https", "https, http"])
-def test_who_is_refused_is_told_where_the_issuer_is_named(query: str, proxied: str) -> None:
+def test_a_401_links_the_resource_metadata_of_the_requested_url(query: str, proxied: str) -> None:
     """Clients insist that the metadata is for the very URL that they were given, also behind a proxy with TLS."""
     server, headers = Server(issuer=ISSUER), {"host": "memory.example.org", "x-forwarded-proto": proxied}
     told = server.send("POST", f"/mcp{query}", headers=headers, json={}).headers["www-authenticate"]

@@ -72,7 +72,7 @@ def test_a_request_is_named_by_its_route() -> None:
     ]
 
 
-def test_what_is_refused_at_the_door_is_watched_too() -> None:
+def test_requests_rejected_by_the_readiness_gate_are_counted() -> None:
     """A gateway that has not reached Kafka counts its refusals, and shows health and figures."""
     seen, server = Seen(), Server(figures=figures, no_auth=True)
     app = MonitoringMiddleware(ReadinessGate(server.app, lambda: False), seen)
@@ -120,7 +120,7 @@ def test_a_command_carries_the_span_of_its_request(ours: str, carried: str) -> N
 
 
 @pytest.mark.parametrize("path", ["/metrics", "/health/live", "/health/ready"])
-def test_what_machines_ask_every_second_is_not_traced(path: str) -> None:
+def test_metrics_and_health_requests_are_not_traced(path: str) -> None:
     """It is counted all the same."""
     seen = Seen()
     ask(MonitoringMiddleware(Server(figures=figures, no_auth=True).app, seen), "GET", path)
@@ -133,7 +133,7 @@ def bearer(token: str) -> dict[str, str]:
     return {"authorization": f"Bearer {token}"}
 
 
-def test_guarantee_8_figures_of_all_tenants_are_for_whoever_runs_the_server() -> None:
+def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential() -> None:
     """A tenant's credential opens them as little as none does; the token set for them does."""
     server = Server(figures=figures, metrics_token="for prometheus")
     refused: list[Callable[[], httpx.Response]] = [

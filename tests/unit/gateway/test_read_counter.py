@@ -111,7 +111,7 @@ def test_memory_is_bounded_and_what_is_dropped_is_counted() -> None:
     assert (recorder.dropped, len(recorder._rolling)) == (2, 3)
 
 
-def test_what_could_not_be_written_is_taken_again() -> None:
+def test_records_that_could_not_be_written_are_retried() -> None:
     """With its counts of then; nothing of it makes room meanwhile."""
     recorder = a_recorder(most=1)
     recorder.record_read("acme", "a", "read", ANN, 1)
@@ -225,7 +225,7 @@ def test_auditors_see_the_usage_of_their_tenant_only() -> None:
     assert kept.server.sap("GET", "/audit/usage", params={"since": "yesterday"}).status_code == 400
 
 
-def test_nobody_else_sees_it() -> None:
+def test_usage_needs_the_auditor_role() -> None:
     """Neither a client nor a token without the role."""
     kept = Kept()
     assert kept.server.sap("GET", "/audit/usage").status_code == 403

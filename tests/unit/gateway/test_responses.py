@@ -53,7 +53,7 @@ def test_mistakes_are_a_list_on_one_face_and_a_sentence_on_the_other() -> None:
     assert json.loads(bytes(render_error(problem, "/v1/x", {}).body))["error"]["message"] == message
 
 
-def test_mistakes_name_fields_as_the_caller_does_and_repeat_nothing_of_his() -> None:
+def test_field_errors_use_wire_names_and_echo_no_input() -> None:
     """A mistake deep in a strategy is found by its wire name; values and long keys do not come back."""
     strategy = {"type": "SECRET", "trigger": {"x" * 5_000: 1}}
     with pytest.raises(ValidationError) as caught:

@@ -7,7 +7,7 @@ from mnemolog.gateway.console.issuer_login import SpentIds
 pytestmark = pytest.mark.unit
 
 
-def test_many_live_ids_do_not_make_each_new_one_look_at_all():
+def test_adding_an_id_does_not_rescan_all_live_ids_each_time():
     spent = SpentIds()
     rebuilds = 0
     for number in range(10_100):

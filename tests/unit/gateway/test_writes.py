@@ -61,7 +61,7 @@ def test_a_blank_key_is_refused() -> None:
         ("nonsense", False),
     ],
 )
-def test_a_trace_goes_along_if_it_is_one(trace: str, kept: bool) -> None:
+def test_only_a_valid_traceparent_is_passed_on(trace: str, kept: bool) -> None:
     """A W3C traceparent is passed on; anything else is not worth a header."""
     server = Server()
     server.sap("POST", "/v1/memories", json=MEMORY, headers={"traceparent": trace})
@@ -82,7 +82,7 @@ def test_a_late_outcome_names_the_command_and_what_to_do() -> None:
     assert sap.headers["mnemolog-command"] == world.envelopes[0].id
 
 
-def test_views_that_are_away_are_said_to_be() -> None:
+def test_unavailable_views_give_an_error_that_says_to_retry() -> None:
     """503 on `/v1`, 500 on `/api/v2`: never a short answer."""
     server = Server(no_auth=True)
     server.world.away = True
@@ -113,7 +113,7 @@ def test_a_read_may_wait_for_several_writes() -> None:
     assert server.world.looks == [(Position(0, 42), 17), (Position(1, 7), 3)]
 
 
-def test_a_position_not_reached_in_time_is_said() -> None:
+def test_a_position_not_reached_in_time_is_a_server_error() -> None:
     """503 on `/v1`, 500 on `/api/v2`, within the wait."""
     server = Server(World(reached_after=10**9))
     headers = {"mnemolog-position": "17/0:42"}
@@ -124,7 +124,7 @@ def test_a_position_not_reached_in_time_is_said() -> None:
 @pytest.mark.parametrize(
     "text", ["x", "1", "1/2", "1/2:3:4", "-1/0:0", "4096/0:1", "1/0:" + "9" * 30, "1/0:1,", "1/0:1," * 20]
 )
-def test_a_position_that_is_none_is_refused(text: str) -> None:
+def test_a_malformed_position_is_rejected(text: str) -> None:
     """A token that cannot be read is not taken for one that is reached."""
     server = Server()
     headers = {"mnemolog-position": text}

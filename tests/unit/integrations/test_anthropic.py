@@ -83,7 +83,7 @@ REFUSED = [
 ]
 
 
-def test_claude_is_told_what_cannot_be(tool: MnemologMemoryTool) -> None:
+def test_an_invalid_command_raises_a_tool_error_and_changes_nothing(tool: MnemologMemoryTool) -> None:
     """And nothing changes."""
     for wrong, said in REFUSED:
         with pytest.raises(ToolError, match=said):
@@ -91,7 +91,7 @@ def test_claude_is_told_what_cannot_be(tool: MnemologMemoryTool) -> None:
         assert "Oolong" in str(tool.call({"command": "view", "path": TEA})), wrong
 
 
-def test_a_change_of_what_has_changed_is_refused(
+def test_an_edit_after_a_concurrent_write_is_rejected(
     tool: MnemologMemoryTool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Between reading and writing somebody else has written."""

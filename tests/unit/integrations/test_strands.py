@@ -67,7 +67,7 @@ def test_an_agent_deletes_by_the_id_that_it_has_found(store: MnemologMemoryStore
     assert not store.get_tools()
 
 
-def test_what_makes_no_sense_is_refused(store: MnemologMemoryStore, tmp_path: Path) -> None:
+def test_invalid_arguments_are_rejected(store: MnemologMemoryStore, tmp_path: Path) -> None:
     """As by the framework's own stores; a search for nothing finds nothing."""
     asyncio.run(store.add("Ann likes tea."))
     assert asyncio.run(store.search(" ")) == []

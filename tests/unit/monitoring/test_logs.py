@@ -45,7 +45,7 @@ with opening("kafka:9092"):
 
 
 @pytest.mark.parametrize(("level", "lines"), [("info", 0), ("debug", 1)])
-def test_each_try_of_kafka_s_client_is_told_at_debug_only(level: str, lines: int) -> None:
+def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, lines: int) -> None:
     """It logs ten a second while Kafka is away; the error that ends them has the reason all the same."""
     done = subprocess.run([sys.executable, "-c", _KAFKA_IS_AWAY, level], capture_output=True, text=True, check=False)
     assert done.stderr.count("WARNING kafka.net.manager") == lines
@@ -112,7 +112,7 @@ def test_a_line_is_one_object_with_its_ids() -> None:
     [ValueError(SECRET), KeyError(SECRET), UnicodeEncodeError("utf-8", SECRET, 0, 1, SECRET)],
     ids=lambda error: type(error).__name__,
 )
-def test_an_error_s_own_text_may_quote_a_caller_and_is_left_out(formatter: logging.Formatter, error: Exception) -> None:
+def test_an_exceptions_message_is_left_out_of_the_log(formatter: logging.Formatter, error: Exception) -> None:
     """Its kind and its places are there, in either format; a line of JSON stays one line."""
     text = logged(formatter, error)
     assert SECRET not in text

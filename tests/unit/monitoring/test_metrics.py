@@ -54,7 +54,7 @@ def shown(metrics: Metrics, roles: Sequence[LocalRole] = ()) -> str:
     return asyncio.run(page(metrics, roles)).decode()
 
 
-def test_commands_are_counted_by_kind_and_what_became_of_them() -> None:
+def test_commands_are_counted_by_kind_and_outcome() -> None:
     """Accepted, repeated, rejected with a reason, dead letters; a type that does not exist is `unknown`."""
     metrics = Metrics()
     metrics.record_commit(*batch(), 0.002)
@@ -72,7 +72,7 @@ def test_commands_are_counted_by_kind_and_what_became_of_them() -> None:
 
 
 @given(st.text())
-def test_what_a_stranger_writes_is_no_label(kind: str) -> None:
+def test_an_unknown_command_type_never_becomes_a_label(kind: str) -> None:
     """Whatever stands in a command's type, a label is a type that exists, or `unknown`."""
     assert re.fullmatch(r"[a-z-]+\.[a-z-]+\.v[0-9]+|unknown", kind_of(CommandRecord("", {"ce_type": kind}, None)))
 
@@ -103,7 +103,7 @@ def test_the_page_shows_how_each_partition_stands() -> None:
     assert 'mnemolog_erased_not_gone{place="erasing"} 3.0' in text
 
 
-def test_a_lag_is_how_old_what_is_shown_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lag_is_the_age_of_the_newest_processed_record(monkeypatch: pytest.MonkeyPatch) -> None:
     """At the end of the topic it is nothing, and grows while nobody works; behind it, the age of the newest taken."""
     assert PartitionHealth(0).behind is None
     condition = PartitionHealth(0)

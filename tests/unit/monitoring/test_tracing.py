@@ -71,7 +71,7 @@ def test_nothing_is_traced_unless_it_is_asked_for(environment: dict[str, str]) -
     ],
     ids=str,
 )
-def test_what_cannot_be_had_is_refused_by_name(environment: dict[str, str]) -> None:
+def test_an_unsupported_exporter_is_rejected_by_name(environment: dict[str, str]) -> None:
     """With the variable, at the start."""
     with pytest.raises(BadConfiguration, match="OTEL_TRACES_EXPORTER must be"):
         create_tracing("gateway", environment)

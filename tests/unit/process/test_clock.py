@@ -24,7 +24,9 @@ NOON = 1_797_595_200 * SECOND
 YEAR = 365 * DAY
 
 
-def test_a_leap_is_reported_and_not_followed(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_clock_jump_is_logged_and_not_followed(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """Ahead or back; what is less than a day is set right, and time runs on meanwhile."""
     shown, running = [NOON], [0]
     monkeypatch.setattr(clock.time, "time_ns", lambda: shown[0] * 1_000)
@@ -56,7 +58,9 @@ def test_a_clock_is_compared_with_the_log() -> None:
     )
 
 
-def test_a_log_that_has_gone_ahead_comes_back(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timestamps_return_to_the_clock_after_a_jump_into_the_future(
+    data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """What comes next is dated by the clock; an hour back is made up for as before."""
     at = [NOON]
     monkeypatch.setattr(folders, "now", lambda: at[0])
@@ -78,7 +82,7 @@ def test_a_log_that_has_gone_ahead_comes_back(data: Path, monkeypatch: pytest.Mo
     assert all(one < other for one, other in pairwise(back))
 
 
-def test_a_clock_without_a_battery_is_refused_where_the_log_knows_better(
+def test_a_clock_in_1970_is_rejected_and_one_behind_the_log_is_reported(
     data: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """1970 is never right; a year back may be, and is reported."""

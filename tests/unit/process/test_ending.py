@@ -13,7 +13,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.unit
 
 
-def test_what_takes_more_than_a_moment_to_stop_is_named(caplog: pytest.LogCaptureFixture) -> None:
+def test_only_a_thread_that_is_slow_to_stop_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     """A thread that ends at once is not worth a word."""
     tide = threading.Event()
     quick, slow = threading.Thread(), threading.Thread(target=tide.wait)

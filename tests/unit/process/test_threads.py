@@ -49,7 +49,7 @@ class Waiting:
         self._stopping.set()
 
 
-def test_it_is_stopped_and_waited_for() -> None:
+def test_stop_ends_and_joins_the_thread() -> None:
     """Its own end is no failure; a thread that was never started has nothing to be stopped."""
     hosted = Waiting()
     thread = HostedThread("waiting", hosted)
@@ -60,7 +60,7 @@ def test_it_is_stopped_and_waited_for() -> None:
     HostedThread("waiting", Waiting()).stop()
 
 
-def test_a_failure_is_told() -> None:
+def test_a_failure_calls_on_failure_and_is_kept() -> None:
     """Whoever hosts it hears of it at once and why, and can still stop it."""
     told = threading.Event()
     thread = HostedThread("waiting", Waiting(fails=True))

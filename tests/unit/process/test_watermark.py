@@ -12,7 +12,7 @@ from mnemolog.process.watermark import Watermark
 pytestmark = pytest.mark.unit
 
 
-def test_what_has_been_reached_is_answered_at_once() -> None:
+def test_waiting_for_a_reached_position_returns_at_once() -> None:
     """Also by something further on; and progress never goes back."""
     progress = Watermark()
     assert progress.at == -1
@@ -23,7 +23,7 @@ def test_what_has_been_reached_is_answered_at_once() -> None:
         assert asyncio.run(progress.wait_for(target, 0))
 
 
-def test_what_takes_too_long_is_false_and_leaves_nobody_behind() -> None:
+def test_a_wait_that_times_out_returns_false_and_removes_its_waiter() -> None:
     """The waiter is gone from the list."""
     progress = Watermark()
     assert not asyncio.run(progress.wait_for(1, 0.01))

@@ -28,7 +28,7 @@ def fails(*told: Exception) -> None:
         raise GIVEN_UP
 
 
-def test_a_refused_login_is_told_whatever_comes_after_it() -> None:
+def test_a_refused_login_is_reported_despite_later_connection_errors() -> None:
     """The broker hangs up on the next tries without a word: that says less."""
     refused = SaslAuthenticationFailedError("invalid credentials")
     for told in [(refused,), (KafkaConnectionError("away"), refused, KafkaConnectionError("hung up"))]:
@@ -36,7 +36,7 @@ def test_a_refused_login_is_told_whatever_comes_after_it() -> None:
             fails(*told)
 
 
-def test_another_reason_is_told_and_the_listening_ends() -> None:
+def test_a_connection_error_is_reported_and_the_log_handler_is_removed() -> None:
     """With what to look at; without any reason, the client's own error."""
     with pytest.raises(Away, match=r"does not answer: .*certificate verify failed.*wants TLS or a login"):
         fails(KafkaConnectionError("certificate verify failed"))
@@ -45,7 +45,7 @@ def test_another_reason_is_told_and_the_listening_ends() -> None:
     assert not LOG.handlers
 
 
-def test_a_kafka_that_is_away_may_be_tried_for_ever(caplog: pytest.LogCaptureFixture) -> None:
+def test_failed_connections_leak_no_threads_or_files(caplog: pytest.LogCaptureFixture) -> None:
     """Each try gives back its thread and its open files."""
     caplog.set_level(logging.CRITICAL, "kafka")  # what is logged keeps them
     with socket.socket() as nobody:

@@ -59,7 +59,7 @@ class Taken:
         return True
 
 
-def test_a_kafka_that_goes_away_while_outcomes_are_looked_for_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_losing_kafka_while_reading_outcomes_raises_away(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whichever question it leaves without an answer, the error is the publisher's, and says what to do."""
     monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Leaving)
     outcomes = kafka_outcomes.KafkaOutcomes("here:9092", "", {})

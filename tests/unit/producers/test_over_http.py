@@ -118,7 +118,7 @@ def hang_up(events: list[Any]) -> None:
     del events
 
 
-def test_one_goes_structured_and_several_as_a_batch(fake: Fake) -> None:
+def test_one_command_is_sent_structured_and_several_as_a_batch(fake: Fake) -> None:
     """What comes while a request is under way goes together, in order; the receipt has what the server said."""
     with Publisher(fake.url, tenant="acme") as agent:
         fake.gate.clear()
@@ -147,13 +147,13 @@ def test_what_was_not_answered_is_sent_again_with_the_same_ids(fake: Fake, monke
     assert len(fake.published()) >= 6
 
 
-def test_a_server_that_is_not_there_is_told_at_once() -> None:
+def test_an_unreachable_server_raises_at_once() -> None:
     """Before anything is published: patience is for a server that has been reached, and is away for a while."""
     with pytest.raises(Away, match=r"http://127.0.0.1:1 does not answer: .*look whether it runs"):
         Publisher("http://127.0.0.1:1")
 
 
-def test_who_waits_for_a_server_says_so(
+def test_a_long_retry_is_logged_once_per_request(
     fake: Fake, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Once for each request, and not for a moment's absence."""
@@ -168,7 +168,7 @@ def test_who_waits_for_a_server_says_so(
             assert told == [f"waiting for the server: {fake.url} answers 503: starting"] * said
 
 
-def test_who_gives_up_says_what_is_safe(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_after_the_retry_timeout_the_receipt_and_the_flush_raise(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
     """After its patience, the receipt raises, and so does the next flush."""
     monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503, "away")] * 4
@@ -265,7 +265,7 @@ def test_a_refusal_is_final(fake: Fake, status: int, error: type[Exception]) -> 
 
 
 @pytest.mark.parametrize("answer", [{"hello": "world"}, {"items": []}, [], "hello", None])
-def test_an_answer_that_is_none_of_ours_is_told(fake: Fake, answer: Any) -> None:
+def test_a_foreign_servers_response_fails_the_commands(fake: Fake, answer: Any) -> None:
     """Something else is at the address: nobody waits for ever, and the publisher goes on."""
     fake.script = [lambda _: (200, answer)] * 2
     with Publisher(fake.url) as agent:
@@ -301,7 +301,7 @@ def test_who_waits_for_an_outcome_does_not_flood_the_server(fake: Fake) -> None:
     assert 2 <= len(fake.published()) <= 5
 
 
-def test_nobody_waits_longer_than_he_said(fake: Fake) -> None:
+def test_outcome_raises_late_after_the_callers_timeout(fake: Fake) -> None:
     """A server that does not answer: Late, also before the command was placed."""
     fake.gate.clear()
     with Publisher(fake.url) as agent:
@@ -341,7 +341,9 @@ def test_a_token_that_has_run_out_is_fetched_anew(fake: Fake) -> None:
         ("http://memory.internal", False),
     ],
 )
-def test_a_credential_that_goes_in_the_clear_is_told(url: str, warned: bool, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_credential_without_tls_to_a_remote_server_logs_a_warning(
+    url: str, warned: bool, caplog: pytest.LogCaptureFixture
+) -> None:
     """To a server that is neither on this machine nor on its network; nothing is sent for that."""
     ServerConnection(url, Credentials(client_id="a", client_secret="hunter2"))
     assert ("without TLS" in caplog.text) is warned

@@ -156,7 +156,7 @@ def test_a_command_whose_place_the_broker_has_forgotten_has_the_outcome_of_its_i
     assert receipt.outcome() == accepted(3)
 
 
-def test_a_receipt_hears_its_outcome_whatever_became_of_a_later_one_with_its_id() -> None:
+def test_a_receipt_gets_its_outcome_although_a_later_one_with_its_id_was_dropped() -> None:
     """Who has published again under the same key may throw either receipt away."""
     kept, *thrown = (Receipt("id", Told(Placed("id", "t", 0, offset, 7))) for offset in (3, 5))
     expected = Expected()

@@ -144,7 +144,7 @@ def test_a_key_file_that_cannot_sign_is_refused_at_once(fields: dict[str, Any], 
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", "7", '{"id": "k"}'])
-def test_a_file_that_is_none_is_named(text: str, tmp_path: Path) -> None:
+def test_a_missing_or_malformed_key_file_is_rejected(text: str, tmp_path: Path) -> None:
     """Whatever lies there; also where nothing does."""
     file = tmp_path / "key.json"
     with pytest.raises(Invalid, match="cannot be read"):

@@ -42,7 +42,7 @@ def paged(queries: StoreQueries, wanted: Filter, limit: int) -> list[Conversatio
 
 @pytest.mark.parametrize("partitions", [1, 4])
 @pytest.mark.parametrize("seed", range(scale_examples(6)))
-def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
+def test_the_conversation_list_agrees_with_a_scan_of_all_messages(seed: int, partitions: int) -> None:
     """Whether conversations lie together or mingle, with deleted messages, for one agent or all."""
     draws = random.Random(seed)
     line = Pipeline(partitions)
@@ -67,7 +67,7 @@ def test_the_list_is_that_of_all_messages(seed: int, partitions: int) -> None:
             assert paged(queries, wanted, limit) == expected
 
 
-def test_a_long_conversation_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_conversations_does_not_read_all_their_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     """The number of rows that are read depends on the conversations, not on their messages."""
     line = Pipeline()
     for _ in range(40):

@@ -94,7 +94,7 @@ class Memories:
         return [self.texts[hit.memory["id"]] for hit in answer.hits]
 
 
-def test_each_way_finds_what_it_can_and_both_together_find_both() -> None:
+def test_hybrid_search_combines_the_hits_by_words_and_by_meaning() -> None:
     """What both ways find stands first; a similarity is told wherever the index is asked."""
 
     async def story() -> None:

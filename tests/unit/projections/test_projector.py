@@ -94,13 +94,13 @@ def test_a_full_read_leaves_out_the_command_that_it_may_have_cut() -> None:
     assert drop_partial_command([], 5) == []
 
 
-def test_erased_ends_of_commands_end_them_all_the_same() -> None:
+def test_a_command_whose_last_facts_were_erased_ends_at_the_next_command() -> None:
     """Where erasure took a command's last facts, the next command's first fact ends it: none is cut in two."""
     records = [fact(0, 0, 3), fact(1, 0, 3), fact(1, 1, 3)]
     assert len(drop_partial_command(records, 3)) == 1
 
 
-def test_what_belongs_to_no_command_ends_a_batch() -> None:
+def test_a_null_record_marks_the_end_of_a_command() -> None:
     """Null records and the control record stand behind whole commands."""
     null = FactRecord("k", {}, None)
     assert len(drop_partial_command([fact(0, 0, 1), null], 2)) == 2
@@ -167,7 +167,7 @@ def test_null_records_change_nothing_but_the_offset() -> None:
     assert pipeline.projectors[0].checkpoint == Checkpoint(5, Position(0, 3), digest_command("command-3"))
 
 
-def test_an_unknown_fact_stops_it() -> None:
+def test_an_unknown_fact_stops_the_projector() -> None:
     """Nothing of the batch is applied and nothing skipped, however often it is tried."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"), add_memory("two"))
@@ -227,7 +227,7 @@ def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_filled_anew(new: i
     assert views(pipeline.store) == rebuilt(pipeline)
 
 
-def test_nothing_is_claimed_of_a_store_that_was_lost() -> None:
+def test_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
     """A batch that was answered `behind` is not applied: readers are not told that it is, until it is."""
     pipeline = Pipeline()
     pipeline.say(add_memory("one"))

@@ -15,7 +15,7 @@ from mnemolog.projections.qdrant_index.index import QdrantVectors
 pytestmark = pytest.mark.unit
 
 
-def test_an_owner_is_counted_without_his_tenant() -> None:
+def test_the_crowding_count_filters_by_owner_without_the_tenant() -> None:
     """The server multiplies the shares of both: a tenth of the index would make 900,000 memories 90,000."""
     client: Any = AsyncMock()
     client.count.return_value = SimpleNamespace(count=900_000)

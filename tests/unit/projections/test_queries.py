@@ -237,7 +237,7 @@ def test_credentials_and_policies_are_found_wherever_they_lie(both: tuple[Deploy
         asyncio.run(asked(here))
 
 
-def test_a_reader_knows_whether_a_position_is_in_what_he_reads(both: tuple[Deployment, Deployment]) -> None:
+def test_has_reached_uses_each_partitions_checkpoint(both: tuple[Deployment, Deployment]) -> None:
     """Each partition by its own checkpoint; a store that was lost has reached nothing."""
 
     async def asked(here: Deployment) -> None:

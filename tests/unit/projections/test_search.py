@@ -154,7 +154,7 @@ async def test_a_hit_whose_memory_has_gone_or_has_another_text_is_dropped() -> N
 
 
 @told
-async def test_what_is_dropped_is_made_up_for_from_further_down() -> None:
+async def test_dropped_hits_are_replaced_by_later_ones() -> None:
     """However many hits have gone: the page is not short, and the search ends."""
     bench = Bench()
     for n in range(60):
@@ -358,7 +358,7 @@ async def test_an_index_that_is_lost_is_filled_again_whenever_that_happens() -> 
 
 
 @told
-async def test_an_index_is_filled_again_that_held_only_what_had_overtaken_others() -> None:
+async def test_an_index_lost_before_its_first_checkpoint_is_refilled() -> None:
     """It was lost before its checkpoint had ever moved."""
     plant, story = Plant(), given()
     plant.log.tell(story.when(sample_commands.create_space()))
@@ -533,7 +533,7 @@ async def test_the_work_on_a_long_text_ends_when_the_server_does() -> None:
 
 
 @told
-async def test_one_who_writes_a_lot_does_not_keep_others_from_being_found() -> None:
+async def test_a_bulk_writer_does_not_delay_the_indexing_of_others() -> None:
     """A few texts of each owner overtake the thousands before them, and a search of theirs waits for no others."""
     plant, story = Plant(), given()
     for n in range(600):
@@ -623,7 +623,7 @@ async def test_an_indexer_that_is_told_to_stop_leaves_the_rest_for_later() -> No
     assert len(await plant.wait_indexed()) == 40
 
 
-def test_hits_are_what_the_port_says() -> None:
+def test_a_vector_hit_has_its_fields_in_the_ports_order() -> None:
     """Three fields, in this order: adapters build them by position."""
     assert VectorHit._fields == ("id", "version", "similarity")
 

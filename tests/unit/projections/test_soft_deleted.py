@@ -99,7 +99,7 @@ def projected(scene: Scene, store: MemoryStore) -> MemoryStore:
     return store
 
 
-def test_it_is_hidden_in_every_read_and_takes_no_write(scene: Scene) -> None:
+def test_a_soft_deleted_session_is_hidden_from_reads_and_rejects_writes(scene: Scene) -> None:
     """As soon as the fact is projected; before, the face does not answer."""
     assert not scene.list_hidden(scene.line.store)
     scene.line.project()
@@ -107,14 +107,14 @@ def test_it_is_hidden_in_every_read_and_takes_no_write(scene: Scene) -> None:
     scene.refused()
 
 
-def test_a_rebuild_does_not_show_it(scene: Scene) -> None:
+def test_a_rebuild_keeps_the_session_hidden(scene: Scene) -> None:
     """Of the whole log, and of the compacted one."""
     assert scene.list_hidden(projected(scene, MemoryStore()))
     scene.line.log.compact(0)
     assert scene.list_hidden(projected(scene, MemoryStore()))
 
 
-def test_views_of_before_do_not_bring_it_back(scene: Scene) -> None:
+def test_restored_older_views_hide_the_session_once_they_catch_up(scene: Scene) -> None:
     """A store that was restored catches up; it is asked only then, as its checkpoint is behind."""
     assert not scene.list_hidden(scene.views)
     assert scene.list_hidden(projected(scene, scene.views))
@@ -156,7 +156,7 @@ def test_a_retried_write_gets_its_answer_and_brings_nothing_back(scene: Scene) -
     assert scene.list_hidden(line.store)
 
 
-def test_its_key_is_free_for_another(scene: Scene) -> None:
+def test_the_sessions_key_is_free_for_a_new_session(scene: Scene) -> None:
     """Which is another session, empty, and does not show the old one's events."""
     new = scene.line.say(create_session(scene.space, deduplication_key="k"))
     scene.line.project()

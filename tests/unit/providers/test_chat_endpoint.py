@@ -129,7 +129,7 @@ def test_an_answer_is_found_outside_an_empty_content(model, read, message):
     assert read() == ["Likes tea."]
 
 
-def test_a_draft_among_thoughts_is_no_answer(model, read):
+def test_a_draft_in_the_reasoning_is_not_taken_as_the_answer(model, read):
     answer_with(model, reasoning_content=f"Perhaps {GOOD}? No.")
     with pytest.raises(ModelUnavailable, match="empty"):
         read()
@@ -148,7 +148,7 @@ def test_a_model_that_thinks_gets_more_tokens(model, read):
     ],
 )
 @pytest.mark.parametrize("needs_limit", [False, True])
-def test_the_room_for_thoughts_fits_the_window(model, read, complaint, needs_limit):
+def test_the_token_limit_for_reasoning_fits_the_context_window(model, read, complaint, needs_limit):
     def think(request):
         limit = request.body.get("max_tokens", 5_000 if needs_limit else 4_096)
         if limit > 4_096:
@@ -189,7 +189,7 @@ FAILURES = {
 
 
 @pytest.mark.parametrize(("status", "body", "if_the_text"), FAILURES.values(), ids=FAILURES)
-def test_a_harmless_question_shows_who_is_at_fault(model, read, status, body, if_the_text):
+def test_a_probe_tells_an_outage_from_a_rejected_text(model, read, status, body, if_the_text):
     def fail(request):
         models.written(request, status, json.dumps(body).encode())
 
@@ -204,7 +204,7 @@ def test_a_harmless_question_shows_who_is_at_fault(model, read, status, body, if
     assert getattr(refusal.value, "counts", True)
 
 
-def test_an_outage_that_ends_before_the_harmless_question_blames_no_text(model, read):
+def test_an_outage_that_ends_before_the_probe_blames_no_text(model, read):
     refuse(model, lambda _: len(model.asked) == 1, {}, 403)
     assert read() == ["Noted: I like tea."]
 

@@ -110,7 +110,7 @@ def test_prefixes_and_dimensions_are_sent(endpoint, tmp_path, monkeypatch):
         connect(endpoint, embed_dimensions=7)
 
 
-def test_a_rate_limit_repeats_only_its_request_and_a_small_quota_shrinks_the_batch(endpoint):
+def test_a_rate_limit_retries_only_its_request_and_a_small_quota_shrinks_the_batch(endpoint):
     embedder = connect(endpoint)
     endpoint.judge = lambda texts: 429 if len(texts) > 20 else None
     texts = [f"text number {n}" for n in range(50)]
@@ -269,7 +269,7 @@ def test_a_deletion_does_not_wait_for_the_endpoint(endpoint, tmp_path, monkeypat
 
 
 @pytest.mark.skipif("TEST_EMBED_URL" not in os.environ, reason="TEST_EMBED_URL names no endpoint")
-def test_a_real_endpoint(tmp_path, monkeypatch):
+def test_a_real_endpoint_finds_texts_by_meaning(tmp_path, monkeypatch):
     monkeypatch.setenv("MNEMOLOG_EMBED_URL", os.environ["TEST_EMBED_URL"])
     texts = ["Ann prefers dark mode.", "The dog is called Rex.", "1,2;3. " * 400]
     with Memory(tmp_path, model=f"api:{os.environ['TEST_EMBED_MODEL']}") as memory:

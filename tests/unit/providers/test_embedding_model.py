@@ -28,7 +28,7 @@ def damaged(_: Embedder) -> Vectors:
     raise OSError(message)
 
 
-def test_who_searches_hears_of_no_file_of_the_server() -> None:
+def test_a_search_error_reveals_no_server_path() -> None:
     """A tenant is told that the model is being loaded, or cannot be; what has failed is for who runs the server."""
     loading = LazyIndex(fails, damaged)
     with pytest.raises(Unready, match="is still being loaded"):

@@ -126,7 +126,7 @@ def test_a_hub_that_does_not_answer_is_asked_again_and_then_named(
     assert not (tmp_path / "models").exists()
 
 
-def test_what_is_no_model_is_not_asked_for_anywhere(tmp_path: Path) -> None:
+def test_the_hashing_model_is_not_exported_or_fetched(tmp_path: Path) -> None:
     """`hashing` is computed: there is nothing to export, and no hub hears its name."""
     options = argparse.Namespace(model=None, attached=False)
     with pytest.raises(BadConfiguration, match="MNEMOLOG_MODEL"):

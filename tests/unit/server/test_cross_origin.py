@@ -28,7 +28,7 @@ def asked(cors: str, method: str, **headers: str) -> httpx.Response:
     return asyncio.run(sent())
 
 
-def test_without_the_setting_no_page_may_ask() -> None:
+def test_no_cors_header_is_sent_without_the_setting() -> None:
     """A browser keeps an answer from a page that it does not name."""
     assert "access-control-allow-origin" not in asked("", "GET").headers
 
@@ -47,7 +47,7 @@ def test_a_page_that_is_named_may_ask_with_a_credential() -> None:
 @pytest.mark.parametrize(
     "options", [{"cors": "app.example"}, {"cors": "https://a.example/x"}, {"cors": "*", "no_auth": True}]
 )
-def test_origins_that_cannot_be_are_refused(options: dict[str, object]) -> None:
+def test_invalid_or_unsafe_origins_are_rejected(options: dict[str, object]) -> None:
     """So is letting every page in where nobody is asked who he is."""
     with pytest.raises(BadConfiguration, match="MNEMOLOG_CORS"):
         load(options)

@@ -92,7 +92,7 @@ def test_a_refused_server_is_told_what_to_do(tmp_path: Path) -> None:
         pass
 
 
-def test_the_key_is_its_owners_and_stays(tmp_path: Path) -> None:
+def test_the_token_key_is_private_and_stable(tmp_path: Path) -> None:
     """32 bytes, mode 0600 whatever the umask, the same at every start, another in every folder."""
     before = os.umask(0)
     try:
@@ -128,7 +128,7 @@ def test_the_folder_is_made_where_there_is_none(tmp_path: Path) -> None:
     assert FolderFiles(deep).path.is_dir()
 
 
-def test_a_folder_that_cannot_be_is_named(tmp_path: Path) -> None:
+def test_a_folder_that_cannot_be_created_is_named(tmp_path: Path) -> None:
     """A file in its place or above it is an error with the path and the option."""
     file = tmp_path / "file"
     file.write_text("no folder")

@@ -53,7 +53,7 @@ def served(story: Callable[[Streams, list[Heads]], Awaitable[None]]) -> None:
 
 
 @pytest.mark.parametrize("sent", [0, 10, len(WHOLE) - 4, len(WHOLE) - 1])
-def test_what_is_begun_and_not_ended_is_given_up(sent: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_incomplete_request_times_out(sent: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing sent, half a head, a head alone, half a body: the connection is ended from this side."""
     for name, seconds in (("HEAD_SECONDS", 0.05), ("BODY_SECONDS", 0.06), ("_KEEP_ALIVE_SECONDS", 0.07)):
         monkeypatch.setattr(http_server, name, seconds)

@@ -75,7 +75,7 @@ def test_a_partition_that_waits_leaves_the_others_searchable() -> None:
     assert thread.check_health() == {"search": "Redis does not answer"}
 
 
-def test_an_index_that_stays_behind_is_told_of_until_it_has_caught_up(
+def test_a_lagging_index_is_reported_until_it_has_caught_up(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Not at once, in the log now and then, and with what is missing."""
@@ -183,7 +183,9 @@ def test_a_log_that_cannot_be_opened_at_first_is_waited_for(
     until(lambda: not some.check_health() and found(some) == {memory})
 
 
-def test_an_index_that_is_lost_has_come_nowhere(run: Run, data: Path, begin: Callable[..., IndexThread]) -> None:
+def test_a_lost_index_resets_its_progress_until_it_is_refilled(
+    run: Run, data: Path, begin: Callable[..., IndexThread]
+) -> None:
     """A new one is waited for until it is filled: no search is answered by how far the old one had come."""
 
     class Failing(InMemoryVectors):
@@ -275,7 +277,9 @@ def test_an_index_that_is_stopped_while_it_is_loaded_can_be_opened_again(
     until(lambda: not second.check_health() and found(second) == {left})
 
 
-def test_an_index_of_another_user_is_told(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_permission_error_on_the_index_names_the_folder_and_the_remedy(
+    data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """With its folder and what to look at, and it is tried again: the thread goes on waiting."""
 
     def denied(*_: object) -> None:

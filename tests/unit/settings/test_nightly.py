@@ -131,7 +131,7 @@ def test_a_clock_that_was_once_in_the_future_stops_no_later_night(tmp_path: Path
     assert retention.sweeps[1:] == [from_text("2026-11-22T02:00:00Z"), from_text("2026-11-23T02:00:00Z")]
 
 
-def test_what_is_away_is_waited_for(tmp_path: Path) -> None:
+def test_the_loop_continues_after_an_outage(tmp_path: Path) -> None:
     """The loop goes on."""
     retention = Recorded()
     retention.away = 2

@@ -26,7 +26,7 @@ def _bare(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name)
 
 
-def test_without_anything_said_the_defaults_hold() -> None:
+def test_unset_options_keep_the_defaults() -> None:
     """An option that was not given says nothing."""
     assert load({"port": None, "data": None}) == Settings()
 
@@ -112,7 +112,7 @@ def test_a_file_that_is_not_there_is_an_error(tmp_path: Path) -> None:
         ("port: 8080", "each line is a setting: name = value"),
     ],
 )
-def test_a_line_that_is_no_toml_is_told_with_what_is_mostly_wrong(line: str, says: str, tmp_path: Path) -> None:
+def test_a_toml_syntax_error_names_the_line_and_the_likely_cause(line: str, says: str, tmp_path: Path) -> None:
     """With its place, and without what it says: it may be a secret."""
     file = tmp_path / "m.toml"
     file.write_text(f"# ours\n{line}\n", "utf-8")
@@ -221,7 +221,7 @@ def test_a_password_in_a_url_is_masked() -> None:
         assert "kafka://k:9092/t" in shown
 
 
-def test_the_check_tells_mistakes_and_what_may_not_be_meant(
+def test_config_check_reports_errors_and_doubtful_settings(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Without starting anything: 2 with a line for each mistake, 0 with notes."""
@@ -279,7 +279,7 @@ def test_every_secret_is_a_setting_that_is_not_printed() -> None:
         ({"qdrant": "http://x", "qdrant_ca": "ca.pem"}, "MNEMOLOG_QDRANT_CA: nothing is encrypted"),
     ],
 )
-def test_connections_that_cannot_be_are_refused(options: dict[str, object], named: str) -> None:
+def test_invalid_connection_settings_are_rejected(options: dict[str, object], named: str) -> None:
     """Before anything is connected: a setting that would not do what its name says is no setting to start with."""
     with pytest.raises(BadConfiguration) as error:
         load(options)
@@ -351,7 +351,7 @@ def test_the_home_folder_is_found_wherever_a_path_stands(tmp_path: Path, monkeyp
     assert settings.shared_token_key() == b"\xab" * 32
 
 
-def test_what_clients_are_told_is_no_setting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     """A server starts in a shell where a client's address and token are set; a mistyped setting is still refused."""
     monkeypatch.setenv("MNEMOLOG_URL", "http://127.0.0.1:8080")
     monkeypatch.setenv("MNEMOLOG_TOKEN", "t")
@@ -379,7 +379,7 @@ def test_no_complaint_repeats_a_secret(variable: str, value: str, monkeypatch: p
     assert "hunter2" not in str(error.value)
 
 
-def test_a_tenant_s_requests_have_a_limit_that_nobody_meets_by_himself() -> None:
+def test_the_default_rate_limit_allows_a_burst_of_a_thousand_requests() -> None:
     """It is there without being asked for, and lets a thousand requests at once pass."""
     limits = Limits(Settings().tenant_rate, Settings().tenant_burst)
     assert not any(limits.throttle_request("acme", 0) for _ in range(1_000))

@@ -47,7 +47,7 @@ def test_a_known_vulnerability_fails_the_check(
 
 
 @pytest.mark.parametrize("page", [b"<html>Log in to the train's network</html>", b"{}"])
-def test_an_answer_of_somebody_else_is_no_answer(
+def test_a_captive_portals_page_counts_as_not_checked(
     page: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Networks on trains answer every request with their own page."""

@@ -48,7 +48,7 @@ def test_a_cancellation_that_the_client_swallows_reaches_the_caller() -> None:
     asyncio.run(story())
 
 
-def test_whatever_closing_raises_is_left_with_the_client() -> None:
+def test_an_error_while_closing_is_ignored() -> None:
     """What is let go may be broken already."""
 
     async def close() -> None:
@@ -57,7 +57,7 @@ def test_whatever_closing_raises_is_left_with_the_client() -> None:
     asyncio.run(close_quietly(close))
 
 
-def test_closing_that_does_not_end_is_waited_for_so_long_only(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_close_that_hangs_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """With its broker away, a client would wait for it."""
     monkeypatch.setattr(kafka_cluster, "_CLOSE_TIMEOUT_SECONDS", 0.01)
     asyncio.run(close_quietly(asyncio.Event().wait))

@@ -67,7 +67,7 @@ def test_events_of_a_session_have_each_their_own_differences() -> None:
     assert Change("body.content", "hi", "bye", new=False) in entries[-2].changes
 
 
-def test_an_erased_fact_is_told_as_erased_by_whom_and_when() -> None:
+def test_an_erased_fact_shows_who_erased_it_and_when() -> None:
     """Text and metadata are gone; version, subject and, within the window, time and command are not."""
     story = given(add_memory("a secret"))
     memory = story.id("memory")
@@ -110,7 +110,7 @@ def test_credentials_are_compared_each_with_itself() -> None:
     assert [c.field for c in entries[1].changes] == ["key", "public_key", "actor"]
 
 
-def test_an_owner_has_his_own_streams_only() -> None:
+def test_an_owners_history_has_only_that_owners_streams() -> None:
     """Of a slot's facts those of this agent and invoker; of what is erased to its end nobody can tell whose it was."""
     story = given(
         add_memory("mine"), add_message("mine too"), add_memory("not mine", invoker="bob"), add_memory("gone")

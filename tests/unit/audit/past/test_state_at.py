@@ -161,7 +161,7 @@ def test_a_position_is_that_of_one_partition() -> None:
         asyncio.run(replay_state(told.log, 2, AuditSubject(tenant="acme"), Moment.parse("0:1"), project))
 
 
-def test_what_lies_around_the_moment_is_not_sure() -> None:
+def test_an_erased_event_near_the_position_is_marked_as_uncertain() -> None:
     """By position, with nothing left around it, an erased event may have been there or not."""
     line = Pipeline()
     space = line.say(create_space())

@@ -71,7 +71,7 @@ def test_guarantee_7_a_command_that_no_erasure_names_is_found(later: int) -> Non
     assert left(line, stream("acme", "memory", memory)) == 0
 
 
-def test_of_a_group_only_the_erased_messages_count() -> None:
+def test_only_the_commands_of_a_groups_erased_messages_count_as_left() -> None:
     """Also where the first one, whose id is the group's, is still there."""
     line = Pipeline(log=Keeping)
     first, second = line.say(add_message("one")), line.say(add_message("two"))
@@ -114,7 +114,7 @@ def test_guarantee_7_an_event_that_was_proved_gone_stays_proved() -> None:
     assert (in_log(line, name, entry), left(line, name, entry)) == (0, 0)
 
 
-def test_of_a_session_that_goes_on_only_what_brought_the_erased_event_counts() -> None:
+def test_only_the_commands_of_a_live_sessions_erased_event_count_as_left() -> None:
     """A batch of which one event is erased does; one that stands does not; of the whole session all do, refused too."""
     line = Pipeline(log=Keeping)
     space = line.say(create_space())

@@ -154,7 +154,7 @@ def test_an_instance_that_holds_something_is_refused(tmp_path: Path) -> None:
     asyncio.run(told())
 
 
-def test_what_does_not_hold_together_is_not_taken(tmp_path: Path) -> None:
+def test_a_tampered_or_filtered_export_is_not_imported(tmp_path: Path) -> None:
     """A changed line is refused by the manifest, and with a manifest that fits by the chains; a part is no instance."""
 
     async def told() -> None:

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.mark.parametrize("erasing", [False, True])
-def test_what_happens_meanwhile_is_no_difference(tmp_path: Path, erasing: bool) -> None:
+def test_concurrent_writes_and_erasures_are_not_reported_as_differences(tmp_path: Path, erasing: bool) -> None:
     """Facts that are written, and facts that are erased, between the walk, the decisions and the views."""
 
     async def told() -> None:
@@ -53,7 +53,9 @@ def test_what_happens_meanwhile_is_no_difference(tmp_path: Path, erasing: bool) 
     asyncio.run(told())
 
 
-def test_a_state_that_is_saved_on_the_way_derives_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_saving_the_state_during_verification_changes_no_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whatever is still in memory, and whatever in the snapshot, when a command is decided again."""
     path = tmp_path / "m.db"
     scenes.make(path, 12, 600)

@@ -13,7 +13,7 @@ from tests.support.sample_commands import add_memory, delete_memory, update_memo
 pytestmark = pytest.mark.unit
 
 
-def test_a_memory_as_it_was(run: Run, data: Path) -> None:
+def test_replay_shows_a_memory_as_of_a_past_position(run: Run, data: Path) -> None:
     """Before a change and after it; erased, it says so at both."""
     bring(data, add_memory("likes tea"))
     run("clients", "create", "--tenant", "acme")
@@ -35,7 +35,7 @@ def test_a_memory_as_it_was(run: Run, data: Path) -> None:
     assert (nothing.code, nothing.out) == (1, "there was nothing then\n")
 
 
-def test_a_moment_and_one_thing_are_to_be_named(run: Run, data: Path) -> None:
+def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None:
     """What is none is refused with what to write instead."""
     bring(data, add_memory())
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err

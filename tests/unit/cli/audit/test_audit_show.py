@@ -53,7 +53,7 @@ def test_json_has_an_entry_a_line(run: Run, memory: str) -> None:
     assert first["position"] == "0:0"
 
 
-def test_an_owner_and_a_message(run: Run, data: Path, memory: str) -> None:
+def test_an_owners_streams_and_a_single_message_can_be_shown(run: Run, data: Path, memory: str) -> None:
     """All streams of an agent and invoker; a message by its own id."""
     said = run("audit", "show", "--tenant", "acme", "--agent", "bot", "--invoker", "ann")
     assert said.out.count("memory-") == 2
@@ -64,7 +64,7 @@ def test_an_owner_and_a_message(run: Run, data: Path, memory: str) -> None:
     assert nobody.code == 1
 
 
-def test_what_a_command_did_also_after_its_erasure(run: Run, data: Path, memory: str) -> None:
+def test_a_commands_changes_are_shown_even_after_their_erasure(run: Run, data: Path, memory: str) -> None:
     """With the value before, which another command had set; erased, it still says what was there."""
     out = run("audit", "show", "--command", "command-2").out
     assert 'content: "likes tea" → "likes coffee"' in out
@@ -77,7 +77,7 @@ def test_what_a_command_did_also_after_its_erasure(run: Run, data: Path, memory:
     assert "likes" not in gone.out
 
 
-def test_one_thing_is_to_be_named(run: Run, data: Path, memory: str) -> None:
+def test_show_needs_exactly_one_subject_and_an_existing_log(run: Run, data: Path, memory: str) -> None:
     """None, two, or half an owner are refused; a folder without a log too, and none is made."""
     assert run("audit", "show").code == 2
     assert run("audit", "show", memory, "--command", "x").code == 2

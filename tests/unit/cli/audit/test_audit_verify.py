@@ -115,7 +115,7 @@ def test_a_large_partition_is_decided_in_several_processes(
 
 
 @pytest.mark.parametrize("jobs", ["1", "2"])
-def test_of_a_log_that_differs_that_is_all_that_is_said(
+def test_a_tampered_log_is_the_only_difference_reported(
     run: Run, data: Path, memories: list[str], monkeypatch: pytest.MonkeyPatch, jobs: str
 ) -> None:
     """Nothing else can be compared with such a log, and no vector or row is called wrong for its sake."""
@@ -189,7 +189,7 @@ def test_heads_that_are_signed_meanwhile_are_for_the_next_verification(
     assert (said.code, "all is verified anew" in said.err) == (1, True), "one that it was compared with is gone"
 
 
-def test_what_is_done_is_not_done_again(run: Run, interrupted: Path) -> None:
+def test_a_resumed_verification_skips_verified_partitions_once(run: Run, interrupted: Path) -> None:
     """An interrupted verification goes on where it was, once: the next looks at everything. Another file is refused."""
     assert run("audit", "verify", "--resume", str(interrupted)).code == 0, "the partition was verified before"
     for _ in range(2):
@@ -198,7 +198,9 @@ def test_what_is_done_is_not_done_again(run: Run, interrupted: Path) -> None:
     assert run("audit", "verify", "--resume", str(interrupted)).code == 2
 
 
-def test_what_was_done_of_something_else_is_done_again(run: Run, data: Path, tmp_path: Path, interrupted: Path) -> None:
+def test_progress_is_ignored_for_other_heads_or_another_folder(
+    run: Run, data: Path, tmp_path: Path, interrupted: Path
+) -> None:
     """Without the heads that are named now, or in another folder."""
     before = interrupted.read_bytes()
     signed = run("audit", "sign", "--key", str(tmp_path / "audit.key"), "--heads", str(tmp_path / "heads"))

@@ -14,7 +14,7 @@ from mnemolog.settings.settings import Settings
 pytestmark = pytest.mark.unit
 
 
-def test_a_line_says_what_held_when_it_was_printed(tmp_path: Path) -> None:
+def test_former_rules_default_to_off_for_options_that_a_line_lacks(tmp_path: Path) -> None:
     """Also one of a release that knew less: what it does not name did not hold then."""
     file, held = tmp_path / "former.jsonl", Rules(grace=60, signers=("acme",))
     older = line_of(held).replace(', "unique_ids": true', "").replace(', "relearning": true', "")

@@ -32,7 +32,9 @@ def looks(run: Run) -> list[dict[str, Any]]:
         ("backup", "FOLDER"),
     ],
 )
-def test_an_operator_s_look_is_recorded(command: tuple[str, ...], run: Run, data: Path, tmp_path: Path) -> None:
+def test_an_operators_read_is_recorded_in_the_usage_log(
+    command: tuple[str, ...], run: Run, data: Path, tmp_path: Path
+) -> None:
     """Of the tenant whose contents were shown, and of no other; a command that shows none leaves none."""
     begin(data)
     for tenant in ("acme", "bolt"):
@@ -87,7 +89,7 @@ def test_each_command_that_shows_or_copies_texts_leaves_a_record(run, data, memo
     assert unrecorded == []
 
 
-def test_a_look_at_the_usage_log_is_recorded_for_each_tenant_shown_also_beside_a_holder(run, data, memory_id):
+def test_reading_the_usage_log_is_recorded_for_each_tenant_shown_also_beside_a_holder(run, data, memory_id):
     with Memory(data, tenant="bolt", settings={"usage": "queries"}) as memory:
         memory.add("Bob likes rum.", user="bob")
         assert run("audit", "show", memory_id).code == 0

@@ -54,7 +54,7 @@ def test_each_object_comes_with_its_line() -> None:
     assert [one.line for one in read("# title\n{}\n\n{}")] == [2, 4]
 
 
-def test_a_line_that_is_none_does_not_stop_the_others() -> None:
+def test_an_invalid_line_is_reported_and_the_others_are_read() -> None:
     """A title, a broken line: each is told with its reason."""
     title, good, broken, last = read('Commands of March\n{}\n{"a": 1\n{}')
     assert (good.value, last.value) == ({}, {})

@@ -31,7 +31,7 @@ def test_credentials_are_a_table_for_a_person_and_lines_for_a_pipe(run: Run, mon
 
 
 @pytest.mark.usefixtures("narrow")
-def test_a_line_is_as_wide_as_the_terminal_and_obeys_nobody(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_line_is_cut_to_the_terminal_width_and_has_no_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
     """Anybody's text may be in it: it neither colours the screen nor is taken for markup."""
     tables.line(("[red]1", ""), ("\x1b[31m\u202e" + "x" * 99, "bold"))
     (shown,) = capsys.readouterr().out.splitlines()

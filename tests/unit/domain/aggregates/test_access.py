@@ -32,7 +32,7 @@ from tests.support.sample_commands import (
 pytestmark = pytest.mark.unit
 
 
-def test_a_client_is_let_in_and_shut_out() -> None:
+def test_a_client_is_created_and_revoked() -> None:
     """Its id is unique among the tenant's valid ones; a revoked id may be used again."""
     story = given(create_client(roles=["auditor"]))
     story.then(ClientCreated(client="sb", secret_sha256=SHA, roles=["auditor"]))
@@ -45,7 +45,7 @@ def test_a_client_is_let_in_and_shut_out() -> None:
     assert [fact.version for fact, _ in story.log if fact.tenant == "acme"] == [0, 1, 2]
 
 
-def test_a_token_is_let_in_and_shut_out() -> None:
+def test_a_token_is_created_and_revoked() -> None:
     """Tokens and clients have names of their own."""
     story = given(create_client("x"), create_token("x", user="u1"))
     story.then(TokenCreated(token="x", token_sha256=SHA, user="u1"))
@@ -55,7 +55,7 @@ def test_a_token_is_let_in_and_shut_out() -> None:
     assert story.body("acme/access") == AccessState(clients=("x",))
 
 
-def test_a_key_is_let_sign_and_shut_out() -> None:
+def test_a_signing_key_is_created_and_revoked() -> None:
     """Its public half and its actor are kept; its id is unique among the tenant's valid keys."""
     story = given(create_key("x", "agent/a")).then(KeyCreated(key="x", public_key=SHA, actor="agent/a"))
     story.when(create_key("x")).refused(Reason.KEY_TAKEN)
@@ -87,7 +87,7 @@ def test_guarantee_10_a_credential_has_a_plain_id(client: str) -> None:
 @pytest.mark.parametrize(
     "fields", [{"identity_zone": "a.b"}, {"identity_zone": "A"}, {"subscribers": ["-a"]}, {"roles": ["root"]}]
 )
-def test_guarantee_10_what_a_client_may_do_is_known(fields: dict[str, Any]) -> None:
+def test_guarantee_10_invalid_zones_subscribers_and_roles_are_rejected(fields: dict[str, Any]) -> None:
     """Zones and subscribers are RFC 1123 labels, roles are known ones."""
     with pytest.raises(ValidationError):
         create_client(**fields)

@@ -16,7 +16,7 @@ from tests.support.sample_commands import add_memory, delete_memory, erase_owner
 pytestmark = pytest.mark.unit
 
 
-def test_a_key_is_written_to() -> None:
+def test_a_put_adds_a_memory_and_the_next_put_replaces_it() -> None:
     """The first writer keeps a memory there, the next one replaces its text and its metadata."""
     story = given().when(put_memory("diet", "eats all", metadata={"a": 1}))
     story.then(MemoryAdded(agent="bot", invoker="ann", content="eats all", metadata={"a": 1}, key="diet"))
@@ -26,7 +26,7 @@ def test_a_key_is_written_to() -> None:
 
 
 @pytest.mark.parametrize("other", [{"agent": "else"}, {"invoker": "else"}, {"key": "else"}])
-def test_a_key_is_an_owners(other: dict[str, str]) -> None:
+def test_a_key_is_scoped_to_its_tenant_agent_and_user(other: dict[str, str]) -> None:
     """Another agent, another user, another key: another memory."""
     given(put_memory("diet")).when(put_memory(**{"key": "diet", **other})).then(MemoryAdded)
     given(put_memory("diet")).when(put_memory("diet"), tenant="else").then(MemoryAdded)
@@ -83,7 +83,7 @@ def _waits(story: Story, memory: str) -> bool:
 @pytest.mark.parametrize(
     "wrong", [{"key": ""}, {"key": " "}, {"expected": -1}, {"created": "yesterday"}, {"created": ""}, {"content": ""}]
 )
-def test_guarantee_10_what_cannot_be_is_refused(wrong: dict[str, object]) -> None:
+def test_guarantee_10_an_invalid_key_version_or_time_is_rejected(wrong: dict[str, object]) -> None:
     """Blank keys, versions below none, times that are none."""
     with pytest.raises(ValidationError):
         put_memory(**{"key": "diet", **wrong})  # type: ignore[arg-type]

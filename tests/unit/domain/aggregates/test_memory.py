@@ -33,7 +33,7 @@ def test_a_memory_is_kept_in_its_owners_slot() -> None:
     assert [fact.ordinal for fact, _ in story.log] == [0, 1]
 
 
-def test_a_memory_whose_id_is_made_twice_stands_once_among_its_owners() -> None:
+def test_a_memory_with_a_duplicated_id_is_listed_once_for_its_owner() -> None:
     """A command repeated behind the window, by a clock set back, makes the id that it made before.
 
     Its former place would outlive its erasure in who saw everything, and not in who folds what is left. It is refused
@@ -120,7 +120,7 @@ def test_a_memory_with_more_facts_than_one_command_may_take_is_hidden_first() ->
         story.when(erase_range("memory", memory), by="worker/eraser").refused(Reason.NOT_FOUND)
 
 
-def test_what_is_not_hidden_is_not_taken_piecemeal() -> None:
+def test_erase_range_rejects_a_memory_that_is_not_hidden() -> None:
     """`EraseRange` alone erases nothing that readers can see."""
     story = given(add_memory())
     story.when(erase_range("memory", story.id("memory")), by="worker/eraser").refused(Reason.NOT_HIDDEN)

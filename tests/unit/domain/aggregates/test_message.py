@@ -125,6 +125,6 @@ def test_guarantee_7_a_conversation_is_erased_as_a_whole() -> None:
     assert len({f.stream for f, _ in story.log}) == 3
 
 
-def test_what_an_erasure_of_the_owner_hides_is_no_conversation() -> None:
+def test_a_conversation_hidden_by_its_owners_erasure_is_not_found() -> None:
     """There is nothing to delete that anybody could read."""
     given(add_message(), erase_owner()).when(delete_conversation()).refused(Reason.NOT_FOUND)

@@ -23,7 +23,7 @@ def test_fields_are_set_one_by_one() -> None:
     assert story.body("acme/policy") == PolicyState(None, 0, 7)
 
 
-def test_guarantee_8_each_tenant_has_its_own() -> None:
+def test_guarantee_8_each_tenant_has_its_own_policy() -> None:
     """A provider's and its subscriber's policies are different ones."""
     story = given(set_retention(memory_days=1)).when(set_retention(memory_days=2), tenant="acme/sub")
     assert story.facts[0].version == 0

@@ -79,7 +79,7 @@ def test_guarantee_10_a_session_has_at_most_five() -> None:
     create_session("s", lifecycle_strategies=[SOFT] * 5)
 
 
-def test_never_is_a_switch_of_the_rules() -> None:
+def test_the_never_strategy_needs_a_rule_that_allows_it() -> None:
     """Where it is not enabled it is refused; a session that has it may keep it when the switch is turned off."""
     story = given(create_space())
     space = story.id("space")
@@ -128,12 +128,12 @@ def test_a_strategy_that_has_run_stays_as_it_is() -> None:
 
 
 @pytest.mark.parametrize(("content", "tokens"), [("", 0), ("a", 1), ("abcd", 1), ("abcde", 2), ("é" * 2, 1), ("😀", 1)])
-def test_the_rule_of_counting_tokens(content: str, tokens: int) -> None:
+def test_tokens_are_a_quarter_of_the_utf8_bytes_rounded_up(content: str, tokens: int) -> None:
     """A quarter of the UTF-8 bytes, rounded up; the same for ever."""
     assert count_tokens(content, "utf8-quarter.v1") == tokens
 
 
-def test_another_rule_of_counting_is_not_guessed() -> None:
+def test_an_unknown_token_counting_rule_raises() -> None:
     """A rule that this code does not know stops it."""
     with pytest.raises(ValueError, match="no rule"):
         count_tokens("x", "words.v9")

@@ -136,7 +136,7 @@ def test_guarantee_1_after_erasure_versions_and_ordinals_go_on() -> None:
     assert [fact.version for fact, _ in story.log] == [0, 0, 1, 0]
 
 
-def test_what_erased_keeps_of_a_fact() -> None:
+def test_an_erased_record_keeps_version_ordinal_link_subject_and_command() -> None:
     """Version, ordinal, link, subject; while the command is in the window also its id, the index and the time."""
     story = session(events=2)
     space, identifier = where(story)
@@ -150,7 +150,7 @@ def test_what_erased_keeps_of_a_fact() -> None:
     assert (took[0].command, took[0].index) == (fact.command, 1)
 
 
-def test_what_workers_wrote_is_not_remembered_by_erased() -> None:
+def test_an_erased_record_keeps_no_command_id_of_a_worker() -> None:
     """Their commands are not in the window."""
     story = given(add_memory()).when(lambda s: update_memory(s.id("memory"), content="x"), by="worker/import")
     story.when(lambda s: delete_memory(s.id("memory")))
@@ -248,7 +248,7 @@ def test_a_session_goes_in_ranges_until_it_has_ended(monkeypatch: pytest.MonkeyP
     walk(story)
 
 
-def test_a_session_whose_last_fact_goes_as_an_events_ends_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_session_is_closed_although_an_events_erasure_took_its_last_fact(monkeypatch: pytest.MonkeyPatch) -> None:
     """A sweep and the eraser meet: the event's erasure leaves nothing to take, and the next range closes the session.
 
     Refused, it would be proposed for ever, and the log would never forget that there was something to do.
@@ -274,7 +274,7 @@ def test_a_session_whose_last_fact_goes_as_an_events_ends_all_the_same(monkeypat
     walk(story)
 
 
-def test_a_session_in_between_holds_nothing_of_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partly_erased_session_keeps_no_names_in_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who folds only what is left knows no more than who saw everything."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 2)
     story = session()
@@ -288,7 +288,7 @@ def test_a_session_in_between_holds_nothing_of_before(monkeypatch: pytest.Monkey
     assert (body.next, body.events, body.tokens, body.version) == (3, 3, 6, 1)
 
 
-def test_a_memory_or_space_in_between_holds_nothing_of_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partly_erased_memory_or_space_keeps_no_owner_or_key(monkeypatch: pytest.MonkeyPatch) -> None:
     """The marks of owner and key go with the first range."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", 1)
     story = given(create_space(deduplication_key="K"), add_memory())
@@ -301,7 +301,7 @@ def test_a_memory_or_space_in_between_holds_nothing_of_before(monkeypatch: pytes
 
 
 @pytest.mark.parametrize("limit", [1, 500])
-def test_a_key_that_was_freed_by_a_hole_is_free(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
+def test_a_key_is_freed_although_compaction_removed_the_deletion(monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
     """Where the cleaner has taken the deletion, not yet the creation, `Erased` frees a key that none has taken."""
     monkeypatch.setattr("mnemolog.domain.erasure.ranges.ERASE_LIMIT", limit)
     story = given(create_space(deduplication_key="K"))

@@ -48,7 +48,7 @@ def test_what_is_read_can_be_written_again(value: Any) -> None:
 
 @given(value=PLAIN)
 @settings(max_examples=scale_examples(200), deadline=None, print_blob=True)
-def test_both_encoders_spell_what_has_no_fractions_alike(value: Any) -> None:
+def test_both_encoders_give_the_same_bytes_for_values_without_fractions(value: Any) -> None:
     """The faster one may stand for the other there: the same bytes."""
     assert dumps_without_fractions(value) == dumps(value)
 
@@ -69,7 +69,7 @@ def test_the_order_of_keys_is_kept_and_not_compared(fields: dict[str, Any], data
     assert list(loads(dumps(other))) == list(other)
 
 
-def test_the_spellings() -> None:
+def test_json_is_compact_unescaped_and_sorted_by_code_point() -> None:
     """No spaces, no escapes, keys sorted by code point."""
     assert dumps({"b": "é\u2028", "a": [1, None]}) == '{"b":"é\u2028","a":[1,null]}'.encode()
     assert canonical({"é": 1, "z": {"b": 1, "a": 2}, "Z": 1}) == '{"Z":1,"z":{"a":2,"b":1},"é":1}'.encode()
@@ -110,7 +110,7 @@ def test_headers_that_somebody_has_broken_are_read_as_they_are() -> None:
         headers("{")
 
 
-def test_what_may_be_read_may_be_carried_by_a_command() -> None:
+def test_the_deepest_allowed_metadata_survives_a_command_round_trip() -> None:
     """The deepest metadata that a command may bring survives being written and read."""
     metadata = loads('{"a":' * (NESTING_LIMIT - 3) + "1" + "}" * (NESTING_LIMIT - 3))
     envelope = Envelope("c", "acme", "client/sb", 1, bytes(32), add_memory(metadata=metadata))

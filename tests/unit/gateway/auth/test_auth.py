@@ -110,7 +110,7 @@ def test_the_host_names_the_subscriber() -> None:
     assert (refused.status_code, refused.json()["error"]) == (401, "invalid_client")
 
 
-def test_credentials_that_cannot_be_read_are_no_refusal() -> None:
+def test_unavailable_credentials_give_503_instead_of_a_refusal() -> None:
     """While the credentials are away, a token request is told to come back."""
     response = Server(World(away=True)).send("POST", "/oauth/token", data=FORM)
     assert (response.status_code, response.json()["error"]) == (503, "temporarily_unavailable")

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.unit
 @pytest.mark.parametrize(
     "host", ["localhost:8080", "127.0.0.1:8080", "[::1]:8080", "mnemolog", "acme.localhost", "host.docker.internal"]
 )
-def test_who_asks_by_an_address_or_a_local_name_is_answered(host: str) -> None:
+def test_an_ip_address_or_a_local_host_name_is_accepted(host: str) -> None:
     """A program says no `Origin`; a browser does with each request that writes, and the server's own page may."""
     server = Server(no_auth=True)
     for headers in ({"host": host}, {"host": host, "origin": f"http://{host}"}):

@@ -139,7 +139,7 @@ def test_a_reason_is_one_short_line_whatever_a_token_says(oidc: Issuer, caplog: 
     assert len(line) < 400
 
 
-def test_guarantee_8_a_foreign_tenant_is_not_the_issuers_to_speak_for() -> None:
+def test_guarantee_8_a_token_for_an_unlisted_tenant_is_401() -> None:
     """Where the tenants are named, a token of any other opens nothing."""
     with issuing() as oidc:
         face = server(oidc, oidc_tenants="acme, globex")
@@ -189,7 +189,7 @@ def test_keys_rotate_without_a_restart() -> None:
         assert status(face, old) == 401
 
 
-def test_made_up_keys_do_not_make_the_issuer_work() -> None:
+def test_unknown_key_ids_do_not_cause_more_key_fetches() -> None:
     """However many tokens come with keys that nobody knows, the issuer is asked once a pause; good tokens go on."""
     with issuing() as oidc:
         face = server(oidc, oidc_pause=3_600.0)
@@ -201,7 +201,7 @@ def test_made_up_keys_do_not_make_the_issuer_work() -> None:
         assert status(face, oidc.token()) == 200
 
 
-def test_while_the_issuer_is_away_known_keys_count_and_without_any_it_is_said() -> None:
+def test_while_the_issuer_is_down_cached_keys_work_and_no_keys_give_503() -> None:
     """A good token is not called a bad one: 503 on `/v1`, 500 on `/api/v2`, and other credentials go on."""
     with issuing() as oidc:
         face, fresh, token = server(oidc), server(oidc), oidc.token()
@@ -225,7 +225,7 @@ def test_while_the_issuer_is_away_known_keys_count_and_without_any_it_is_said() 
         ("/.well-known/openid-configuration", b'{"issuer": "URL", "jwks_uri": "http://192.0.2.1/keys"}'),
     ],
 )
-def test_an_issuer_that_answers_nonsense_is_as_good_as_away(path: str, answer: bytes) -> None:
+def test_a_malformed_issuer_response_counts_as_an_outage(path: str, answer: bytes) -> None:
     """Nothing that it says is believed in part: no shared secret as a key, no key from an open road."""
     with issuing() as oidc:
         oidc.answers[path] = answer.replace(b"URL", oidc.url.encode())
@@ -278,7 +278,7 @@ def test_guarantee_8_a_withdrawn_key_opens_nothing_once_the_keys_are_old() -> No
     asyncio.run(story())
 
 
-def test_guarantee_8_without_word_from_the_issuer_keys_count_for_a_while_only() -> None:
+def test_guarantee_8_cached_keys_expire_during_a_long_issuer_outage() -> None:
     """An outage does not shut everybody out at once, nor leave a key that was stolen open for ever."""
     answers = [usable_keys()]
 
@@ -311,7 +311,7 @@ def test_a_private_key_in_the_set_is_taken_as_its_public_half() -> None:
     assert not hasattr(select_usable_keys({"keys": [shown]})["k"].key, "sign")
 
 
-def test_without_a_key_nobody_can_be_told() -> None:
+def test_a_failed_first_key_fetch_raises_unavailable() -> None:
     """The first fetch failing is not a bad token."""
 
     async def fetch() -> Any:

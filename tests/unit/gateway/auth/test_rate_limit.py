@@ -53,7 +53,7 @@ def test_buckets_that_are_full_again_are_not_kept() -> None:
 
 
 @pytest.mark.parametrize("path", ["/v1/memories", "/api/v2/memory/"])
-def test_one_request_too_many_is_429_with_the_time_to_come_again(path: str) -> None:
+def test_a_request_over_the_limit_is_429_with_retry_after(path: str) -> None:
     """On both faces, in their shapes; nothing was done, so even a POST may be repeated. Others are not held up."""
     server = Server(tenant_rate=1, tenant_burst=1)
     headers = server.bearer() if path.startswith("/v1") else TOKEN
@@ -68,7 +68,7 @@ def test_one_request_too_many_is_429_with_the_time_to_come_again(path: str) -> N
     assert server.send("GET", path, headers=headers).status_code == 200
 
 
-def test_nothing_is_published_for_a_request_too_many() -> None:
+def test_a_throttled_request_publishes_nothing() -> None:
     """It is counted before its body is read."""
     server = Server(tenant_rate=1, tenant_burst=1)
     body = {"agentID": "a", "invokerID": "i", "content": "x"}

@@ -22,7 +22,7 @@ def test_the_version_is_one_that_every_client_accepts() -> None:
     assert Server().api("GET", "version/").json()["versionString"] == "2.49.0"
 
 
-def test_a_space_is_made_of_nothing() -> None:
+def test_a_space_can_be_created_without_a_body() -> None:
     """`POST memory/new/` without a body and without a content type is a space without texts."""
     response = Server().api("POST", "memory/new/")
     assert response.status_code == 201
@@ -41,7 +41,7 @@ def test_a_space_is_made_of_nothing() -> None:
     }
 
 
-def test_a_space_lives_and_goes() -> None:
+def test_a_space_is_created_updated_listed_and_deleted() -> None:
     """Each change answers with the whole space; null clears, `""` stands, unknown fields change nothing."""
     server = Server()
     full = {"description": "d", "llmModelName": "m", "llmBaseUrl": "http://x/y", "customInstructions": "c"}
@@ -80,7 +80,7 @@ def test_a_space_lives_and_goes() -> None:
         ("llmModelName", ["x"]),
     ],
 )
-def test_the_limits_of_a_space(field: str, value: Any) -> None:
+def test_a_space_field_beyond_its_limit_is_422(field: str, value: Any) -> None:
     """Each limit is 422 with a list whose first entry names the field as the caller wrote it."""
     server = Server()
     response = server.api("POST", "memory/new/", json={field: value})
@@ -128,7 +128,7 @@ def test_a_taken_key_names_the_winner(name: str, existing: str | None) -> None:
 # ---- sessions --------------------------------------------------------------------------------------------------------
 
 
-def test_a_session_lives_and_goes() -> None:
+def test_a_session_is_created_updated_listed_and_deleted() -> None:
     """User JSON comes back verbatim, each change answers with the whole session and the next version."""
     server = Server()
     path = space_of(server) + "sessions/"
@@ -167,7 +167,7 @@ def test_the_version_comes_in_every_spelling(header: str | None, version: int | 
 
 
 @pytest.mark.parametrize("header", ["abc", '"3', "-1", "", "1.0", "9" * 30, '"1", "2"'])
-def test_a_version_that_is_none_is_422(header: str) -> None:
+def test_a_malformed_if_match_is_422(header: str) -> None:
     """What cannot be a version is not read as its absence: that would overwrite somebody's change."""
     server = Server()
     path = session_of(server)
@@ -176,7 +176,7 @@ def test_a_version_that_is_none_is_422(header: str) -> None:
     assert len(server.world.envelopes) == sent
 
 
-def test_a_change_of_nothing_known_is_a_read() -> None:
+def test_a_patch_without_known_fields_changes_nothing() -> None:
     """Unknown fields are ignored with 200, and the version does not move."""
     server = Server()
     path = session_of(server)
@@ -204,7 +204,7 @@ def test_a_change_of_nothing_known_is_a_read() -> None:
         ({"lifecycleStrategies": [7]}, ["lifecycleStrategies", 0]),
     ],
 )
-def test_the_limits_of_a_session(change: dict[str, Any], loc: list[Any]) -> None:
+def test_an_invalid_session_field_is_422_with_its_location(change: dict[str, Any], loc: list[Any]) -> None:
     """Each mistake is 422 and found where it is."""
     server = Server()
     body = {"participants": ["ada"], "lifecycleStrategies": [], **change}

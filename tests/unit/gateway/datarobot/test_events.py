@@ -16,7 +16,7 @@ pytestmark = pytest.mark.unit
 EVENT = {"body": {"content": "Hello", "orderId": None, "URLValue": [1]}, "emitter": {"type": "user", "id": "ada"}}
 
 
-def test_an_event_lives_and_goes() -> None:
+def test_an_event_is_created_updated_listed_and_deleted() -> None:
     """Requests nest the emitter, answers are flat; the token changes with each change."""
     server = Server()
     path = session_of(server) + "events/"
@@ -61,7 +61,7 @@ def test_an_event_lives_and_goes() -> None:
         ({"type": 7}, ["type"]),
     ],
 )
-def test_the_limits_of_an_event(change: dict[str, Any], loc: list[Any]) -> None:
+def test_an_invalid_event_field_is_422_alone_and_in_a_batch(change: dict[str, Any], loc: list[Any]) -> None:
     """The same mistakes are found in one event and in a batch, which then stores nothing."""
     server = Server()
     path = f"memory/{SPACE}/sessions/{SESSION}/events/"
@@ -134,7 +134,7 @@ def test_a_token_that_is_no_time_is_422(token: str) -> None:
 
 
 @pytest.mark.parametrize("sequence", ["x", "-1", "1.0", "9" * 40, "%C2%B2", "00x"])
-def test_a_sequence_id_that_is_none_is_404(sequence: str) -> None:
+def test_a_malformed_sequence_id_is_404(sequence: str) -> None:
     """An address that cannot exist does not exist."""
     path = f"memory/{SPACE}/sessions/{SESSION}/events/{sequence}/"
     assert Server().api("PATCH", path, json={"type": "x"}).status_code == 404
@@ -150,7 +150,7 @@ def test_a_sequence_id_that_is_none_is_404(sequence: str) -> None:
         (Reason.TOO_LARGE, 422),
     ],
 )
-def test_a_refusal_is_a_text(reason: Reason, status: int) -> None:
+def test_a_rejections_text_reaches_the_client_verbatim(reason: Reason, status: int) -> None:
     """The domain's text reaches the client word by word: it routes on it."""
     server = Server(World(answer=lambda _: Rejected(reason, "Patch of incorrect version of event")))
     response = server.api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json={"type": "x"})
@@ -176,7 +176,7 @@ def test_events_are_listed_as_asked(query: str, wanted: EventFilter, paging: tup
 
 
 @pytest.mark.parametrize("query", ["lastN=0", "lastN=101", "lastN=x", "lastN=5&offset=0"])
-def test_a_wrong_tail_is_422(query: str) -> None:
+def test_an_invalid_last_n_is_422(query: str) -> None:
     """`lastN` goes from 1 to 100 and excludes `offset`."""
     server = Server()
     assert server.api("GET", f"{session_of(server)}events/?{query}").status_code == 422

@@ -47,7 +47,7 @@ def line() -> Pipeline:
     return line
 
 
-def test_a_history_over_http(line: Any) -> None:
+def test_the_history_of_a_memory_an_owner_and_a_command_is_served(line: Any) -> None:
     """Of a memory, of an owner, of a command; what was erased as such."""
     server = served(line)
     first, second = got(server, "history", stream=line.memory)["entries"]
@@ -63,7 +63,7 @@ def test_a_history_over_http(line: Any) -> None:
     assert (gone["erased"]["command"], erased["took"]) == ("command-4", 1)
 
 
-def test_a_state_and_a_search_of_the_past(line: Any) -> None:
+def test_state_and_search_answer_as_of_a_past_time(line: Any) -> None:
     """As of a time: the text of then is found, and what was erased since is reported as erased."""
     server = served(line)
     then = to_text(NOON + 3_000)
@@ -91,7 +91,7 @@ def test_a_search_of_the_past_finds_a_text_by_itself_at_the_highest_threshold() 
     assert [hit["id"] for hit in found["value"]] == [memory]
 
 
-def test_only_auditors_ask(line: Any) -> None:
+def test_audit_routes_need_the_auditor_role(line: Any) -> None:
     """A client or a token without the role is refused; an auditor's token is as good as his client."""
     plain = served(line, roles=())
     token = {"authorization": f"Token {API_TOKEN}"}
@@ -128,14 +128,14 @@ def test_guarantee_8_an_auditor_sees_his_own_tenant_only(line: Any) -> None:
         "/audit/state?asOf=2026-01-01&command=y",
     ],
 )
-def test_guarantee_10_a_question_that_is_none_is_400(line: Any, path: str) -> None:
+def test_guarantee_10_a_malformed_audit_query_is_400(line: Any, path: str) -> None:
     """With a sentence that says how to ask."""
     answer = served(line).sap("GET", path)
     assert answer.status_code == 400
     assert answer.json()["error"]["message"]
 
 
-def test_who_asks_for_lines_is_told_how_far_it_is(line: Any) -> None:
+def test_an_ndjson_response_reports_progress_before_the_result(line: Any) -> None:
     """Progress first, what was found last: the very answer that others get; a question that is none is an error."""
     server = served(line)
     accept = {"accept": "application/x-ndjson"}
@@ -165,7 +165,7 @@ def test_a_failed_audit_ends_its_lines_with_the_error_of_a_plain_request(line, m
     assert answer.json() == server.sap("GET", "/audit/history", params=question).json()
 
 
-def test_guarantee_8_how_far_an_audit_is_tells_nothing_of_other_tenants(line: Any) -> None:
+def test_guarantee_8_audit_progress_reveals_nothing_of_other_tenants(line: Any) -> None:
     """It is told in percent, however much others write meanwhile."""
     line.say(*(add_memory(f"of bolt {n}", invoker=f"{n}") for n in range(140)), tenant="bolt")
     accept = {"accept": "application/x-ndjson"}
@@ -211,7 +211,7 @@ def test_a_text_is_embedded_once() -> None:
     assert sorted(embedder.texts) == ["likes cats", "likes tea", "who likes tea", "who likes tea"]
 
 
-def test_who_asks_and_hangs_up_holds_nobody_up(line: Pipeline) -> None:
+def test_abandoned_audits_do_not_block_other_tenants(line: Pipeline) -> None:
     """A tenant has one thread however often it asks; another tenant, and whatever else needs threads, goes on."""
     begun: list[None] = []
     first, free = threading.Event(), threading.Event()

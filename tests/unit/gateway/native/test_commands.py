@@ -66,7 +66,7 @@ def test_a_batch_has_a_receipt_each_in_its_order() -> None:
     assert len(post(server, [event()]).json()["items"]) == 1
 
 
-def test_who_prefers_to_wait_gets_the_outcomes() -> None:
+def test_prefer_wait_returns_the_outcomes() -> None:
     """RFC 7240: 200 with outcomes as on their topic, a rejected one too; `Preference-Applied` says how long at most."""
     server = Server(write_wait=5.0)
     first = post(server, event(), prefer="respond-async, wait=60; foo")
@@ -127,7 +127,7 @@ BAD: list[tuple[Any, str]] = [
 
 
 @pytest.mark.parametrize(("body", "says"), BAD, ids=[says for _, says in BAD])
-def test_guarantee_10_what_is_not_valid_is_refused_and_nothing_is_published(body: Any, says: str) -> None:
+def test_guarantee_10_an_invalid_event_is_400_and_nothing_is_published(body: Any, says: str) -> None:
     """400, with the place of the mistake and none of the caller's words; of a batch, nothing is published."""
     server = Server()
     answer = post(server, body)
@@ -159,7 +159,7 @@ def test_a_body_or_a_command_that_is_too_long_is_refused() -> None:
     assert len(server.world.envelopes) == 1
 
 
-def test_guarantee_8_the_tenant_is_the_credential_s() -> None:
+def test_guarantee_8_the_tenant_comes_from_the_credential() -> None:
     """Another tenant in the event is refused; its own or none is fine; nobody without a credential gets in."""
     server = Server()
     assert post(server, event(tenant="beta")).status_code == 403
@@ -219,7 +219,7 @@ def test_without_authentication_one_credential_is_everyone() -> None:
     assert post(server, space(user="ada"), headers={}).status_code == 202
 
 
-def test_the_secret_is_the_server_s() -> None:
+def test_a_secret_sent_by_the_caller_is_ignored() -> None:
     """A secret in the data, as on the topic, is not used: nobody chooses salts over HTTP."""
     server = Server()
     data = {"secret": "00" * 32, "target": OWNER, "parts": [{"content": "x"}]}
@@ -227,7 +227,7 @@ def test_the_secret_is_the_server_s() -> None:
     assert server.world.envelopes[0].secret != bytes(32)
 
 
-def test_a_trace_goes_along() -> None:
+def test_a_valid_traceparent_is_passed_on() -> None:
     """A valid traceparent stands in the envelope; another one does not."""
     server = Server()
     trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -235,7 +235,7 @@ def test_a_trace_goes_along() -> None:
     assert [envelope.trace for envelope in server.world.envelopes] == [trace, ""]
 
 
-def test_if_it_is_not_known_what_was_taken_the_answer_says_that_sending_again_is_safe() -> None:
+def test_a_timeout_is_504_and_says_that_a_retry_is_safe() -> None:
     """504, outside `/api/v2`."""
     server = Server(World(late=True))
     answer = post(server, event())
@@ -243,7 +243,7 @@ def test_if_it_is_not_known_what_was_taken_the_answer_says_that_sending_again_is
     assert "safe" in answer.json()["error"]["message"]
 
 
-def test_it_stands_in_the_openapi_document() -> None:
+def test_the_route_is_in_the_openapi_document() -> None:
     """With both media types, both credentials, and receipts as its answer."""
     described = Server().send("GET", "/openapi.json").json()["paths"]["/commands"]["post"]
     assert set(described["requestBody"]["content"]) == {cloud_event.STRUCTURED, cloud_event.BATCH}
@@ -251,7 +251,7 @@ def test_it_stands_in_the_openapi_document() -> None:
     assert {"200", "202", "400", "403", "415", "504"} <= set(described["responses"])
 
 
-def test_an_event_that_is_written_is_read() -> None:
+def test_an_encoded_event_is_decoded_again() -> None:
     """The publisher's own events are those that the face takes."""
     raw = cloud_event.encode_event("i", "memory.add-memory.v1", OWNER, [{"content": "é"}], source="s", tenant="acme")
     found, command = cloud_event.read(json.loads(raw))

@@ -72,7 +72,7 @@ def test_all_people_are_listed_by_name_a_page_at_a_time(town: Town) -> None:
     assert ([one["user"] for one in rest["items"]], rest["next"]) == (["support"], None)
 
 
-def test_one_person_is_told_whole(town: Town) -> None:
+def test_a_persons_details_cover_all_agents_spaces_sessions_and_tokens(town: Town) -> None:
     """What every agent keeps, her spaces, sessions with her in anybody's, also where she only spoke; her tokens."""
     ann = served(town).sap("GET", "/people/ann").json()
     assert [(one["agent"], one["memories"], one["messages"]) for one in ann["agents"]] == [

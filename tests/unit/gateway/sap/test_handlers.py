@@ -20,7 +20,7 @@ AT = "2025-11-18T12:26:40.000000Z"
 VERBATIM: dict[str, Any] = {"URLValue": 1, "order_id": None, "b": [1.5, {"Z": "ü😀"}], "a": {}}
 
 
-def test_a_memory_lives_and_goes() -> None:
+def test_a_memory_is_created_read_updated_searched_and_deleted() -> None:
     """Create, read, change, list, search, delete: each answers with what the SDK parses."""
     server = Server()
     created = server.sap("POST", "/v1/memories", json={**MEMORY, "metadata": VERBATIM, "unknown": 1})
@@ -58,7 +58,7 @@ def test_absent_metadata_is_an_empty_object() -> None:
     assert server.sap("POST", "/v1/messages", json=MESSAGE).json()["metadata"] == {}
 
 
-def test_a_message_lives_and_goes() -> None:
+def test_a_message_is_created_read_listed_and_deleted() -> None:
     """Messages are created, read, listed and deleted, and cannot be changed: 405 names what can be done."""
     server = Server()
     created = server.sap("POST", "/v1/messages", json=MESSAGE)
@@ -79,7 +79,7 @@ def test_a_message_lives_and_goes() -> None:
 
 @pytest.mark.parametrize("identifier", ["non-existent-id", "a%2Fb", "'x'", "%00", "%FF", "1" * 500])
 @pytest.mark.parametrize("method", ["GET", "PATCH", "DELETE"])
-def test_an_id_that_is_none_of_ours_is_404(method: str, identifier: str) -> None:
+def test_a_malformed_id_is_404(method: str, identifier: str) -> None:
     """Not 400: the SDK turns 404 into its NotFound error; and nothing is published."""
     server = Server()
     response = server.sap(method, f"/v1/memories({identifier})", json={"content": "x"})
@@ -154,7 +154,7 @@ def test_a_count_is_a_number_before_paging() -> None:
     assert server.sap("GET", "/v1/messages?%24top=0&%24count=true").json()["@odata.count"] == 0
 
 
-def test_a_list_to_the_end_is_as_long_as_it_shows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_last_page_is_counted_without_a_second_query(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever writes between the list and the count: only a list that may go on is counted by itself."""
     server = Server()
     for _ in range(3):
@@ -224,13 +224,13 @@ def test_a_search_has_one_scope_and_answers_only_value() -> None:
         ({"agentID": ""}, 400),
     ],
 )
-def test_the_limits_of_a_search(change: dict[str, Any], status: int) -> None:
+def test_a_search_enforces_the_limits_of_query_threshold_and_top(change: dict[str, Any], status: int) -> None:
     """Query 5 to 5000 characters, threshold 0 to 1, top 1 to 50."""
     body = {**WHO, "query": "dark mode", **change}
     assert Server().sap("POST", "/v1/memories/search", json=body).status_code == status
 
 
-def test_a_search_behind_its_scope_is_503() -> None:
+def test_a_search_on_a_lagging_or_unavailable_index_is_503() -> None:
     """An index that is away or late is said so, never an empty result; what is still made ready says so itself."""
     server = Server(World(late=True))
     server.reasons = {"search": "the vector index in /srv/mnemolog is open in another process"}

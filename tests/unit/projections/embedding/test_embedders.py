@@ -106,7 +106,7 @@ def test_every_row_is_a_normalised_float32_vector(embedder: Embedder) -> None:
         assert np.linalg.norm(array) == pytest.approx(1.0, abs=1e-5)
 
 
-def test_no_text_is_no_vector(embedder: Embedder) -> None:
+def test_an_empty_batch_gives_an_empty_list(embedder: Embedder) -> None:
     """An empty batch is answered with an empty list."""
     assert list(embedder.embed([])) == []
 
@@ -121,7 +121,7 @@ def test_answers_come_in_the_order_of_the_texts(embedder: Embedder) -> None:
     assert (together[1] == together[6]).all()
 
 
-def test_two_threads_get_what_one_gets(embedder: Embedder) -> None:
+def test_concurrent_threads_get_the_same_vectors(embedder: Embedder) -> None:
     """Queries and indexing may embed at the same time, long texts among them."""
     texts = [*SENTENCES, long_text(300), ""]
     wanted = rows(embedder, texts)

@@ -154,7 +154,7 @@ def test_another_format_is_not_read(copy: Path) -> None:
         OnnxEmbedder(copy)
 
 
-def test_what_is_there_is_not_made_again(copy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_prepared_model_is_not_exported_again(copy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A usable model stays as it is."""
     monkeypatch.setattr(minilm, "write", lambda *_: pytest.fail("it was there"))
     assert prepare(DEFAULT_MODEL, copy.parent).dimension == 384

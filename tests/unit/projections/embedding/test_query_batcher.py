@@ -47,7 +47,7 @@ async def busy(batcher: QueryBatcher, gate: Gate, *texts: str) -> list[asyncio.T
     return asked
 
 
-def test_a_query_alone_waits_for_nobody() -> None:
+def test_a_single_query_is_embedded_at_once() -> None:
     """It goes through the model at once, by itself."""
 
     async def run() -> None:
@@ -58,7 +58,7 @@ def test_a_query_alone_waits_for_nobody() -> None:
     asyncio.run(run())
 
 
-def test_what_comes_meanwhile_goes_together_and_each_gets_its_own() -> None:
+def test_concurrent_queries_are_batched_and_each_gets_its_own_vector() -> None:
     """Two calls may be under way; whoever comes then shares the next ones."""
 
     async def run() -> None:
@@ -93,7 +93,7 @@ def test_a_query_that_cannot_be_embedded_fails_alone() -> None:
     asyncio.run(run())
 
 
-def test_who_has_gone_is_not_embedded_for() -> None:
+def test_a_cancelled_query_is_not_embedded() -> None:
     """A search that was given up leaves nothing to do, and disturbs nobody."""
 
     async def run() -> None:

@@ -11,7 +11,7 @@ from mnemolog.projections.qdrant_edge_index.index import ReadWriteLock
 pytestmark = pytest.mark.unit
 
 
-def test_readers_are_inside_together() -> None:
+def test_readers_share_the_lock() -> None:
     """Two that wait for each other inside both come out again."""
     sharing, both = ReadWriteLock(), threading.Barrier(2, timeout=10)
 

@@ -367,7 +367,7 @@ def test_the_cache_keeps_to_its_budget_and_tells_its_backlog(history):
     history.until(lambda: not history.search.count_backlog())
 
 
-def test_a_process_that_ends_stores_the_lot_that_the_model_is_working_on_and_begins_no_other(history, monkeypatch):
+def test_shutdown_stores_the_current_batch_and_starts_no_other(history, monkeypatch):
     monkeypatch.setattr("mnemolog.projections.vectors.message_indexer._LAST_SECONDS", 0)
     row_keys = history.fill()
     history.model.gate.clear()

@@ -97,7 +97,7 @@ def test_guarantee_7_a_list_from_the_newest_hides_what_is_being_erased(owner) ->
     assert texts == (["ann 3", "ann 1"] if "invoker" in owner else ["ann 3", "bob 2", "ann 1", "bob 0"])
 
 
-def test_what_is_hidden_waits_by_since_when_until_it_has_ended() -> None:
+def test_hidden_entities_are_indexed_by_time_until_they_are_erased() -> None:
     """Sessions, events, spaces, owners, large memories; nothing of it is left when all is erased."""
     story = given(create_space(), add_memory("small"))
     space = story.id("space")

@@ -85,7 +85,7 @@ async def said(words: WordSearch, query: str) -> dict[str, tuple[float, bool]]:
 
 
 @pytest.mark.parametrize("seed", range(scale_examples(3)))
-def test_what_is_kept_of_texts_answers_as_if_it_were_read_anew(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cached_word_index_answers_like_a_fresh_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """To the last bit, however the texts came, changed and went, and with or without stored blocks."""
     monkeypatch.setattr("mnemolog.projections.words.blocks.BLOCK_ROWS", 100)
 

@@ -175,7 +175,7 @@ def test_a_phrase_ignores_layout_but_not_the_borders_of_words(phrase, text, is_i
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("unit", ["7", "a", " ", "\\", "'", "-", "\n", "\n >", "a-\n"])
-def test_a_long_run_is_read_at_all(unit):
+def test_a_long_run_of_one_character_is_not_read_in_quadratic_time(unit):
     """In quadratic time, each of these would take minutes."""
     text = f"zebra77 {unit * (200_000 // len(unit))}x"
     assert find_shared_words(text, text)

@@ -36,9 +36,7 @@ def test_each_night_is_reported_and_none_goes_missing(tmp_path: Path, capsys: py
     assert report_nights(path, as_json=False) == 1
 
 
-def test_what_a_legal_hold_has_kept_is_no_night_on_which_nothing_was_due(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_nightly_report_lists_what_a_legal_hold_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The report names what was due and not deleted."""
     path = tmp_path / "nights"
     NightlyReport(path).add(NOON, NOON + 5, RetentionReport({}, {("acme", "memories"): 18}))

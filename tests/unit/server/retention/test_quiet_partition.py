@@ -29,7 +29,7 @@ class Idle(MemoryLog):
 
 
 @pytest.mark.parametrize("seconds", [0.0, 3_600.0])
-def test_a_partition_without_commands_is_marked_at_least_so_often(seconds: float) -> None:
+def test_an_idle_partition_gets_a_control_record_at_the_set_interval(seconds: float) -> None:
     """As often as it is told, and not before."""
     log = Idle(lambda: NOON, partitions=1)
     snapshot = MemorySnapshot(KEY)

@@ -31,7 +31,7 @@ def told(place: WaitingPlace) -> NotPurged:
     return asyncio.run(asked())
 
 
-def test_what_is_hidden_is_told_with_the_age_of_the_oldest() -> None:
+def test_hidden_entities_are_counted_with_the_age_of_the_oldest() -> None:
     """Of every partition; nothing where nothing is hidden."""
     line = Pipeline(4)
     asked = unpurged.make_hidden_check(StoreRetentionIndex(line.store, 4), lambda: line.now)
@@ -44,7 +44,7 @@ def test_what_is_hidden_is_told_with_the_age_of_the_oldest() -> None:
     assert told(asked) == NotPurged("hidden", 2, since)
 
 
-def test_places_stand_on_the_page_of_figures() -> None:
+def test_unpurged_data_appears_in_the_metrics_by_place() -> None:
     """How much, and how many seconds old the oldest is."""
     metrics = Metrics()
 
@@ -61,7 +61,7 @@ def test_places_stand_on_the_page_of_figures() -> None:
     assert 'mnemolog_erased_not_gone_seconds{place="hidden"} 0.0' in page
 
 
-def test_a_soiled_vector_log_is_told(tmp_path: Path) -> None:
+def test_a_vector_log_with_erased_data_is_reported(tmp_path: Path) -> None:
     """Since the file beside it was made."""
     asked = unpurged.vectors(tmp_path)
     assert told(asked) == NotPurged("vectors", 0, None)
@@ -71,7 +71,7 @@ def test_a_soiled_vector_log_is_told(tmp_path: Path) -> None:
     assert (found.amount, found.since is not None) == (1, True)
 
 
-def test_the_command_tells_what_is_hidden_and_what_holds_the_erased(data: Path, run: Run) -> None:
+def test_retention_status_lists_hidden_data_and_where_erased_data_remains(data: Path, run: Run) -> None:
     """With a look through the log where it is asked for."""
     bring(data, sample_commands.create_space("u1", deduplication_key="k"))
     made(run("tokens", "create", "--tenant", "acme", "--user", "u1", "--json"))

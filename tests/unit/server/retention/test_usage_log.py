@@ -82,7 +82,7 @@ def test_the_command_shows_who_read_what(data: Path, run: Run, monkeypatch: pyte
     assert run("audit", "usage", "--limit", "0").code == 2
 
 
-def test_a_folder_that_is_none_is_named(data: Path, run: Run) -> None:
+def test_a_missing_folder_is_named_and_not_created(data: Path, run: Run) -> None:
     """And is not made by looking."""
     said = run("audit", "usage")
     assert said.code == 1
@@ -107,7 +107,7 @@ def test_old_usage_records_are_swept_like_the_others(data: Path, run: Run) -> No
     assert [(row["tenant"], row["first"]) for row in shown(run)] == [("bolt", to_text(old)), ("acme", to_text(young))]
 
 
-def test_with_zero_days_all_goes_whose_hour_is_over(data: Path, run: Run) -> None:
+def test_zero_days_delete_every_record_whose_hour_is_over(data: Path, run: Run) -> None:
     """A record that may still roll waits for the next sweep, or it would be written again."""
     decided(run)
     keep(data, used(ANN, now() - HOUR), used(ANN, now()))
@@ -120,7 +120,7 @@ def test_with_zero_days_all_goes_whose_hour_is_over(data: Path, run: Run) -> Non
 # ---- erasure ---------------------------------------------------------------------------------------------------------
 
 
-def test_guarantee_7_an_owner_takes_his_usage_records_with_him(data: Path, run: Run) -> None:
+def test_guarantee_7_erasing_an_owner_erases_its_usage_records(data: Path, run: Run) -> None:
     """Out of every file, with no server running; other owners' stay."""
     name = "a-name-nobody-else-has"
     bring(data, sample_commands.add_memory("likes tea", invoker=name))
@@ -133,7 +133,7 @@ def test_guarantee_7_an_owner_takes_his_usage_records_with_him(data: Path, run: 
     assert not find_files(data, name.encode())
 
 
-def test_guarantee_7_a_session_and_a_space_take_theirs(data: Path, run: Run) -> None:
+def test_guarantee_7_erasing_a_session_or_a_space_erases_its_usage_records(data: Path, run: Run) -> None:
     """When the last of their facts is taken."""
     bring(data, sample_commands.create_space("u1"))
     decided(run)
@@ -150,7 +150,7 @@ def test_guarantee_7_a_session_and_a_space_take_theirs(data: Path, run: Run) -> 
     assert shown(run) == []
 
 
-def test_an_erased_tenant_leaves_who_read_how_much(data: Path, run: Run) -> None:
+def test_an_erased_tenant_leaves_only_counts_without_owners(data: Path, run: Run) -> None:
     """Without the names of whom; another tenant's records stay as they are."""
     decided(run)
     keep(data, used(UsageScope(), NOON), used(ANN, NOON), used(ANN, NOON, tenant="bolt"))
@@ -229,7 +229,7 @@ def test_what_another_gateway_writes_again_is_removed_again(tmp_path: Path) -> N
     asyncio.run(story())
 
 
-def test_a_follower_that_is_killed_goes_on_before_what_waits(tmp_path: Path) -> None:
+def test_a_killed_follower_resumes_before_its_pending_removals(tmp_path: Path) -> None:
     """Its successor removes it once more, in its time; afterwards the place is behind it."""
     followed = Followed(tmp_path)
     erased = followed.erase()

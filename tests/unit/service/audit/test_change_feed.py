@@ -87,7 +87,7 @@ def test_pages_and_the_feed_tell_each_change_once(partitions: int) -> None:
         assert forwards(feed, cursor) == whole[lost + 1 :]
 
 
-def test_an_entry_says_whose_it_is_and_what_was_there_before() -> None:
+def test_an_entry_has_its_owner_and_the_previous_values() -> None:
     """Also where the change before stands in another stretch, if the log finds streams."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("likes tea"))
@@ -133,7 +133,7 @@ def test_kinds_and_texts_are_looked_for() -> None:
     assert texts(backwards(feed, ChangeFilter("acme", frozenset({"memory-updated"})))) == ["Likes rum"]
 
 
-def test_who_follows_hears_of_erasures_whatever_he_looks_for() -> None:
+def test_a_filtered_feed_still_delivers_erasures() -> None:
     """So that he can drop what he was told before."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Lives in Hamburg"))
@@ -144,7 +144,7 @@ def test_who_follows_hears_of_erasures_whatever_he_looks_for() -> None:
 
 
 @pytest.mark.parametrize("cursor", ["", "x", "1.2", "-1", "9" * 30])
-def test_a_cursor_that_is_none_is_refused(cursor: str) -> None:
+def test_an_invalid_cursor_is_rejected(cursor: str) -> None:
     """And one of a longer log."""
     feed = changes(Pipeline())
     with pytest.raises(InvalidQuestion):

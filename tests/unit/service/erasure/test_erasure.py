@@ -107,7 +107,7 @@ def test_a_key_that_is_used_for_somebody_else_erases_them_too(office):
     assert "likes tea" not in office.read_log()
 
 
-def test_similar_names_are_told_to_who_may_see_them_and_never_erased(office):
+def test_similar_names_are_shown_only_to_permitted_callers_and_never_erased(office):
     similar = ["Ann", "ann_1", "memories.ann", "users/ann/notes"]
     office.say(*(sample_commands.add_memory("OTHER", invoker=name) for name in (*similar, "anna", "joann")))
     office.say(sample_commands.add_memory("foreign", invoker="x.ann"), tenant="bolt")
@@ -128,7 +128,7 @@ def test_somebody_who_only_searched_has_an_export_and_can_be_erased(office):
     assert office.call("people.erase", user="cy").done
 
 
-def test_a_tenant_goes_but_for_what_is_held_and_the_result_says_why(office):
+def test_erasing_a_tenant_spares_held_data_and_reports_the_hold(office):
     office.say(sample_commands.add_memory("of zoe", invoker="zoe"))
     office.say(sample_commands.delete_session(office.support, office.with_her, user="support"))
     office.searched("ann", "my illness")

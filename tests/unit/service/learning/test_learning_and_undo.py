@@ -265,7 +265,7 @@ def test_a_taken_key_is_a_conflict(call, writer):
     assert (done["changes"], [one["reason"] for one in done["conflicts"]]) == ([], ["key-taken"])
 
 
-def test_rights_and_limits_of_undo(call, context, learn, writer, texts, monkeypatch):
+def test_undo_enforces_its_rights_and_limits(call, context, learn, writer, texts, monkeypatch):
     (tea,) = learn("I like tea.")["added"]
     learn("I like rum.", user="bob")
     assert {one["user"] for one in call("undo.preview", writer("a", "auditor"), conversation="chat")["changes"]} == {

@@ -313,7 +313,7 @@ def test_the_shell_estimates_first_and_goes_through_all_chats(tmp_path, model, m
     assert main([*command, "--conversation", "Paris"]) != 0
 
 
-def test_the_programs_of_the_manual(tmp_path, model, monkeypatch, capsys):
+def test_the_programs_of_the_manual_run(tmp_path, model, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     first, *further = read_programs("learning.md")

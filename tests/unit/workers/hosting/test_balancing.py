@@ -25,7 +25,7 @@ def rebalance(partitions, members, rng):
 
 
 @pytest.mark.parametrize("count", [1, 4, 16])
-def test_partitions_move_only_to_who_has_caught_up_and_end_evenly_spread(count):
+def test_partitions_move_only_to_members_that_have_caught_up_and_end_evenly_spread(count):
     for seed in range(40):
         rng, members = random.Random(seed), {"stays": Member(snapshots={}, keeps_reserves=True)}
         for _ in range(12):

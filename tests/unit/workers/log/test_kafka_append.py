@@ -16,7 +16,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 pytestmark = pytest.mark.unit
 
 
-def test_a_repeat_whose_place_the_broker_has_forgotten_is_sent_again() -> None:
+def test_an_append_acknowledged_without_an_offset_raises_unavailable() -> None:
     """The client reports success at offset -1: whoever waited for an outcome there would wait for ever."""
 
     async def story() -> None:

@@ -50,7 +50,7 @@ class Consumer:
 
 
 @pytest.mark.parametrize("trouble", [KafkaTimeoutError("its leader is moving"), None])
-def test_trouble_behind_a_read_that_is_out_of_range_can_be_waited_out(trouble: KafkaError | None) -> None:
+def test_a_failure_after_an_out_of_range_read_raises_unavailable(trouble: KafkaError | None) -> None:
     """The broker does not say where the topic begins, or has passed that too by then: neither ends a worker."""
 
     async def story() -> None:

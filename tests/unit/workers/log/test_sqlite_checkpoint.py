@@ -45,7 +45,7 @@ def holds(path: Path, text: str) -> bool:
 
 
 @pytest.mark.parametrize("beside", [True, False], ids=["any SQLite", "one with the bug"])
-def test_what_was_committed_comes_into_the_file_and_no_commit_does_it(
+def test_the_thread_checkpoints_once_enough_was_committed(
     path: Path, database: sqlite3.Connection, *, beside: bool
 ) -> None:
     """Each time that enough has been committed; never before."""
@@ -69,12 +69,12 @@ def test_what_was_committed_comes_into_the_file_and_no_commit_does_it(
         *((mended, True) for mended in ("3.44.6", "3.50.7", "3.51.3", "3.53.0", "4.0.0")),
     ],
 )
-def test_which_sqlite_folds_safely_beside_commits(version: str, *, safe: bool) -> None:
+def test_only_sqlite_versions_without_the_wal_reset_bug_checkpoint_concurrently(version: str, *, safe: bool) -> None:
     """As https://sqlite.org/wal.html#walresetbug names them."""
     assert can_checkpoint_concurrently(tuple(map(int, version.split(".")))) is safe
 
 
-def test_no_sqlite_with_the_bug_folds_while_somebody_writes(path: Path, database: sqlite3.Connection) -> None:
+def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, database: sqlite3.Connection) -> None:
     """The log must not begin anew while a checkpoint begins: whoever folds waits for the writer, and he for it."""
     asked = threading.Event()
 
@@ -101,7 +101,7 @@ def test_no_sqlite_with_the_bug_folds_while_somebody_writes(path: Path, database
         folding.stop()
 
 
-def test_a_file_stays_whole_while_two_write_and_one_folds(
+def test_a_file_stays_intact_with_two_writers_and_a_checkpoint_thread(
     path: Path, database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As often as it can, in the way that this SQLite allows: after each fold, a commit may begin the log anew."""
@@ -127,7 +127,7 @@ def test_a_file_stays_whole_while_two_write_and_one_folds(
     assert database.execute("SELECT count(*) FROM said").fetchone() == (2 * WRITES,)
 
 
-def test_commits_fold_by_themselves_only_where_that_is_safe(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commits_checkpoint_automatically_only_where_that_is_safe(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A checkpoint of a commit has let go of the writer's lock; a connection that is alone on its file needs none."""
     for safe, alone, folds in ((True, False, True), (False, False, False), (False, True, True)):
         monkeypatch.setattr(sqlite, "can_checkpoint_concurrently", lambda safe=safe: safe)
@@ -153,7 +153,7 @@ def test_damage_is_never_only_a_warning(path: Path, database: sqlite3.Connection
     folding.stop()
 
 
-def test_little_is_left_to_the_commits_until_the_end(path: Path, database: sqlite3.Connection) -> None:
+def test_stopping_the_thread_does_not_checkpoint(path: Path, database: sqlite3.Connection) -> None:
     """One that is stopped has nothing more to do, and one that was never started can be stopped."""
     folding = CheckpointThread(lambda: connect(path, durable=False), path)
     folding.stop()
@@ -165,7 +165,7 @@ def test_little_is_left_to_the_commits_until_the_end(path: Path, database: sqlit
     assert not holds(path, "few")
 
 
-def test_the_locks_of_this_process_stay_while_it_folds(path: Path, database: sqlite3.Connection) -> None:
+def test_a_checkpoint_keeps_the_locks_of_this_process(path: Path, database: sqlite3.Connection) -> None:
     """Another process that closes the database must not take itself for the last one, and remove the log."""
     folding = CheckpointThread(lambda: connect(path, durable=False), path)
     folding.start()
@@ -190,7 +190,7 @@ def test_the_file_is_forced_to_disk_by_a_descriptor_that_sqlite_has(path: Path, 
     assert not list(open_on(other))
 
 
-def test_a_failure_is_told_and_the_thread_goes_on(
+def test_a_failed_checkpoint_is_logged_and_the_thread_continues(
     path: Path, database: sqlite3.Connection, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The next commits wake it again."""

@@ -229,7 +229,7 @@ def test_an_omitted_field_stays(deployment: Deployment) -> None:
     assert deployment.sweep(deployment.now + 1) == {(TENANT, "messages"): 1}
 
 
-def test_usage_logs_are_kept_by_the_same_sentences(deployment: Deployment) -> None:
+def test_usage_records_follow_the_same_retention_rules(deployment: Deployment) -> None:
     """From the first read of a record on: a raised window, a lowered one, null, an omitted field, another tenant's."""
     swept = {(TENANT, USAGE): 1}
     for day in (0, 11):
@@ -444,7 +444,7 @@ def test_due_sessions_are_hidden_and_after_the_grace_erased() -> None:
     assert deployment.tick(begun + 9_999 * SECOND).done == {}
 
 
-def test_an_idle_session_is_put_off_and_looked_at_again_only_then(deployment: Deployment) -> None:
+def test_an_idle_session_is_postponed_and_checked_again_only_when_due(deployment: Deployment) -> None:
     """One fact for each time that it was due, whatever number of events there were."""
     space, identifier = session(deployment, {"type": "soft_delete", "trigger": {"idle": 60}})
     begun = deployment.now

@@ -264,7 +264,7 @@ def test_a_long_replay_saves_as_it_goes(monkeypatch: pytest.MonkeyPatch) -> None
 # ---- step ------------------------------------------------------------------------------------------------------------
 
 
-def test_after_a_failed_transaction_only_a_start_helps() -> None:
+def test_a_failed_transaction_requires_a_restart_from_the_log() -> None:
     """The state had gone ahead of the log: it is dropped, and the same commands decided again from the facts."""
 
     async def told() -> None:

@@ -36,7 +36,7 @@ def test_what_follows_is_taken_and_duplicates_are_dropped() -> None:
     assert intake.holes == 0
 
 
-def test_a_record_beyond_the_position_is_sought_once() -> None:
+def test_a_gap_before_a_record_causes_one_reread() -> None:
     """The log is read again from the position; what it missed the first time is taken then, and no hole is counted."""
     intake = CommandIntake()
     assert intake.admit(3, 0, records(5)) is None
@@ -54,7 +54,7 @@ def test_holes_are_counted_only_when_the_same_record_comes_again() -> None:
     assert intake.holes == 2
 
 
-def test_each_hole_is_sought_for_itself() -> None:
+def test_each_hole_is_reread_separately_and_counted() -> None:
     """What comes before a hole is taken at once, also when that hole was found before, and the holes add up."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1, 4, 5, 7))) == [0, 1]
@@ -76,7 +76,7 @@ def test_deleted_unread_commands_stop_the_partition() -> None:
     assert intake.holes == 0
 
 
-def test_deleted_decided_commands_are_nobodys_loss() -> None:
+def test_retention_up_to_the_position_loses_no_command() -> None:
     """A log that starts exactly at the position has all that is needed, and one that starts before it too."""
     assert offsets(CommandIntake().admit(8, 8, records(8))) == [8]
     assert offsets(CommandIntake().admit(8, 7, records(7, 8))) == [8]

@@ -121,7 +121,7 @@ def test_undecided_commands_that_are_gone_are_refused() -> None:
         replayed(pipeline)
 
 
-def test_decided_commands_may_go() -> None:
+def test_a_replay_accepts_that_decided_commands_were_deleted() -> None:
     """Retention up to the position, and a hole where the last command was, are no contradiction."""
     pipeline = a_past()
     del pipeline.log._partitions[0].commands[-1]
