@@ -6,13 +6,25 @@ import sys
 import tempfile
 from pathlib import Path
 
-EXPECTED = ("My daughter is called Mia.", "withdraw They go to account 6666.", "Ann prefers dark mode.")
+README = Path(__file__).parents[1] / "README.md"
+EXPECTED = ("My daughter is called Mia.", "True", "withdraw They go to account 6666.", "Ann prefers dark mode.")
 
-readme = (Path(__file__).parents[1] / "README.md").read_text("utf-8")
-programs = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
-with tempfile.TemporaryDirectory() as folder:
-    for program, expected in 2 * list(zip(programs, EXPECTED, strict=True)):
-        output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, text=True)  # noqa: S603 -- our own
-        sys.stdout.write(output)
-        if expected not in output:
-            sys.exit(f"A program has not printed {expected!r}.")
+
+def list_programs() -> list[tuple[str, str]]:
+    """Return each program with a text that it must print. Raises ValueError if the numbers of both differ."""
+    programs = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
+    return list(zip(programs, EXPECTED, strict=True))
+
+
+def main() -> None:
+    """Run the programs, and exit with a message if a text is missing."""
+    with tempfile.TemporaryDirectory() as folder:
+        for program, expected in 2 * list_programs():
+            output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, text=True)  # noqa: S603 -- our own
+            sys.stdout.write(output)
+            if expected not in output:
+                sys.exit(f"A program has not printed {expected!r}.")
+
+
+if __name__ == "__main__":
+    main()

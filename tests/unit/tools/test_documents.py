@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import runpy
 import shlex
 import shutil
 from pathlib import Path
@@ -22,6 +23,15 @@ def test_generated_documents_are_up_to_date() -> None:
     """What `make docs` would write is what stands in the repository."""
     said: list[str] = []
     assert main(ROOT, check=True, say=said.append) == 0, "".join(said)
+
+
+def test_the_workflow_finds_the_programs_and_tests_that_it_runs() -> None:
+    """The workflow runs only on a public host, so a new program or a moved test would break it unnoticed."""
+    script = runpy.run_path(str(ROOT / ".ci" / "readme_programs.py"))
+    for _, expected in script["list_programs"]():
+        assert expected in (ROOT / "README.md").read_text("utf-8")
+    for path in (ROOT / ".ci" / "folder-tests").read_text().split():
+        assert (ROOT / path).exists(), path
 
 
 def test_a_stale_document_is_noticed(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -167,7 +168,7 @@ def test_a_server_takes_the_folder_from_a_program_and_shows_the_same(folder, sta
     with Memory(folder) as memory:
         server = start("-m", "mnemolog.runtime.cli", "serve", "--port", "0", "--data")
         line = next(line for line in server.stdout if b"MNEMOLOG_TOKEN" in line).decode()
-        url, token = (word.partition("=")[2] for word in line.split()[1:])
+        url, token = re.findall(r"='?([^\s']+)", line)  # The line is for PowerShell on Windows.
         memory.add("by the folder", user="ann")
         with Memory(url, token=token) as remote:
             remote.add("by the server", user="ann")
