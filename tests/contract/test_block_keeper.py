@@ -196,7 +196,7 @@ def test_owners_and_partitions_take_turns(runner, views):
     runner.run(scenario())
 
 
-def test_the_next_keeper_finishes_what_a_dead_one_has_begun(runner, views, monkeypatch):
+def test_the_next_keeper_finishes_the_work_of_one_that_died(runner, views, monkeypatch):
     begun = threading.Event()
     dead = threading.Event()
 

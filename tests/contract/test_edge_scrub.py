@@ -71,7 +71,7 @@ def test_a_scrub_fills_only_small_files(tmp_path):
     assert 0 < sum(path.stat().st_size for path in tmp_path.rglob("wal/*")) < 2 << 20
 
 
-def test_nothing_is_written_where_nothing_was_erased(tmp_path: Path) -> None:
+def test_a_scrub_runs_only_after_an_erasure_and_at_most_every_ten_seconds(tmp_path: Path) -> None:
     """And not more often than every ten seconds."""
     made = reopened(tmp_path)
     apply(made, [point(1), point(2)])

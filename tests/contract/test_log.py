@@ -534,7 +534,7 @@ async def test_two_log_handles_see_each_others_commits(topics: Topics) -> None:
     assert await topics.outcome(here, "a") == OutcomeRecord("a", b"1")
 
 
-def test_partitions_know_nothing_of_each_other() -> None:
+def test_partitions_are_independent() -> None:
     """Offsets, positions, fences and outcomes are each partition's own."""
 
     async def told() -> None:
@@ -593,7 +593,7 @@ async def test_offsets_are_not_given_again_when_the_last_rows_have_gone(tmp_path
 
 
 @story
-async def test_a_page_costs_what_it_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_page_is_read_by_primary_key_without_sorting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A page of facts, commands or outcomes is read along the order that it stands in: what follows is not sorted."""
     asked: list[str] = []
 
@@ -703,7 +703,7 @@ async def test_retention_keeps_the_newest_command_and_no_old_outcome(tmp_path: P
 
 
 @story
-async def test_retention_costs_what_it_takes_and_not_what_it_leaves(tmp_path: Path) -> None:
+async def test_retention_cost_does_not_grow_with_the_commands_that_stay(tmp_path: Path) -> None:
     """Every write waits for it: where nothing is due, the first command and the first outcome are all that is read."""
     log = SqliteLog(tmp_path / "m.db", Clock())
     await log.take(0)

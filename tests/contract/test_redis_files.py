@@ -118,7 +118,7 @@ def test_guarantee_7_a_snapshot_from_before_the_last_start_is_written_anew(serve
     run(server, story)
 
 
-def test_what_is_dropped_during_a_rewrite_waits_for_the_next(server: RedisServer) -> None:
+def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer) -> None:
     """Since that rewrite began."""
 
     async def story(held: Held) -> None:
@@ -178,7 +178,7 @@ def test_a_redis_that_forbids_rewrites_is_reported(server: RedisServer) -> None:
         forbidding.remove()
 
 
-def test_a_redis_that_is_away_is_unavailable(server: RedisServer) -> None:
+def test_a_drop_raises_unavailable_while_redis_is_down(server: RedisServer) -> None:
     """To whoever drops: what could not be told is not dropped."""
 
     async def story(held: Held) -> None:

@@ -93,7 +93,7 @@ def test_guarantee_5_views_that_went_back_are_refused(loss, start_redis, tmp_pat
     asyncio.run(run())
 
 
-def test_earlier_views_go_once_they_stand_still_behind_the_log(start_redis):
+def test_earlier_views_are_deleted_once_they_stall_behind_the_log(start_redis):
     server, now = start_redis(), 0.0
     old = {"mnemolog:live": "2", "mnemolog:2:{p0}:r:ann": "x", "mnemolog:2:{p1}:at": "1", "other:2:{p0}:at": "1"}
 

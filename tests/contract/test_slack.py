@@ -76,7 +76,7 @@ def kept(tmp_path: Path) -> Iterator[Kept]:
 
 
 @pytest.mark.parametrize("page", [1_024, 4_096, 65_536])
-def test_guarantee_7_what_moved_rows_have_left_goes_when_the_file_is_written_anew(tmp_path: Path, page: int) -> None:
+def test_guarantee_7_a_rewrite_removes_the_stale_copies_of_moved_rows(tmp_path: Path, page: int) -> None:
     """For small and large pages, rows over many pages and an index: each text is there once, as before."""
     kept = Kept(tmp_path / "kept.db", page)
     before = kept.rows()

@@ -144,7 +144,7 @@ def test_every_stream_state_round_trips(reopen: Callable[[], Snapshot], body: Bo
     assert reopen().stream("acme/é/1") == Stream(StreamHead(8, bytes(32), 2), Ended())
 
 
-def test_every_kind_of_state_is_tried() -> None:
+def test_the_round_trip_test_covers_every_kind_of_state() -> None:
     """A new kind must be able to come back too."""
     assert {type(body) for body in BODIES} == set(Body.__args__)
 
@@ -288,7 +288,7 @@ def test_a_slots_acceptances_are_listed_newest_first(reopen: Callable[[], Snapsh
         assert reopen().acceptance(1, f"c{ordinal}") == acceptance(ordinal)
 
 
-def test_tables_that_other_code_has_made_are_made_anew(database: sqlite3.Connection) -> None:
+def test_tables_of_another_layout_are_recreated(database: sqlite3.Connection) -> None:
     """A folder of an earlier release has columns in another order, and its rows are no ground to decide on."""
     database.execute("CREATE TABLE state_window (command TEXT, row BLOB, ordinal INTEGER, slot INTEGER)")
     database.execute("INSERT INTO state_window VALUES ('c', x'', 7, 1)")
@@ -472,7 +472,7 @@ def test_a_cached_empty_owner_is_invalidated_by_a_new_row(reopen: Callable[[], S
     assert list(state.list_owned(mine, 9)) == []
 
 
-def test_what_is_owned_comes_back_in_the_order_of_its_ordinals(reopen: Callable[[], Snapshot]) -> None:
+def test_owned_rows_are_listed_in_ordinal_order(reopen: Callable[[], Snapshot]) -> None:
     """Of one owner, the first ones, without what has been removed since."""
     mine, other = b"m" * 16, b"o" * 16
     rows = {(mine, n): Owned(n, f"acme/memory/{n}", str(n)) for n in (9, 2, 5, 7)}

@@ -109,7 +109,7 @@ async def test_a_batch_beyond_the_stored_checkpoint_is_behind_and_changes_nothin
 
 
 @story
-async def test_views_that_were_discarded_are_as_if_lost(store: Store) -> None:
+async def test_discarded_views_have_no_checkpoint_and_no_rows(store: Store) -> None:
     """There is no checkpoint, only a first batch is taken, and nothing of before is beside it."""
     await store.apply(0, 0, [op for n in range(9) for op in (Put(f"k{n}", {}), Rank(f"k{n}", "f", "i", n))], at(5))
     await store.discard(0)
@@ -201,7 +201,7 @@ async def test_a_page_comes_by_score_and_key_in_both_directions(store: Store) ->
 
 
 @story
-async def test_a_page_begins_behind_a_place(store: Store) -> None:
+async def test_a_page_begins_after_its_cursor(store: Store) -> None:
     """In the order that is asked for, also where that place has been left; `skip`, `limit` and matches count on."""
     ranks = [(n // 2, f"k{n}") for n in range(8)]
     await write(store, *[op for s, key in ranks for op in (Put(key, {"n": key}), Rank(key, "f", "i", s))])
@@ -497,7 +497,7 @@ async def test_a_count_reads_one_row_however_large_the_index(tmp_path: Path) -> 
 
 
 @story
-async def test_a_store_opened_again_goes_on_where_it_stood(tmp_path: Path) -> None:
+async def test_a_reopened_store_keeps_its_rows_and_checkpoint(tmp_path: Path) -> None:
     """Rows, places, sizes and checkpoint are the file's."""
     store = sqlite_store(tmp_path)
     await write(store, Put("a", {"n": 1}), Rank("a", "f", "i", 1))

@@ -69,7 +69,7 @@ def run(opened: Opened, work: Callable[[Usage], Awaitable[T]]) -> T:
     return asyncio.run(whole())
 
 
-def test_what_is_written_is_read_and_the_newest_wins(opened: Opened) -> None:
+def test_records_survive_reopening_and_the_newest_of_a_key_wins(opened: Opened) -> None:
     """Under one key; in the order of time, also after the log was opened anew."""
     first, second = used(1), used(2, UsageScope(), calls=2)
     second = replace(second, queries=("what does Ann like ☕",))
@@ -117,7 +117,7 @@ def test_records_are_filtered_by_tenant_owner_stream_actor_and_time(opened: Open
     run(opened, ask)
 
 
-def test_what_is_removed_is_gone(opened: Opened) -> None:
+def test_remove_deletes_only_the_selected_records_and_is_idempotent(opened: Opened) -> None:
     """However much it is, and nothing else; removing it again removes nothing."""
 
     async def remove(usage: Usage) -> None:
@@ -241,7 +241,7 @@ def test_damaged_pages_of_the_embedded_file_raise_corrupt(tmp_path: Path) -> Non
     asyncio.run(usage.close())
 
 
-def test_a_record_of_another_kind_is_passed_over_on_kafka(kafka: object) -> None:
+def test_foreign_records_are_skipped_on_kafka(kafka: object) -> None:
     """The marks that keep quiet partitions cleaned, and what a stranger wrote."""
     topics = kafka.topics(2)  # type: ignore[attr-defined]
 

@@ -112,7 +112,7 @@ async def test_a_loss_is_not_hidden_by_a_batch_that_was_under_way(shared: qdrant
 
 
 @told
-async def test_a_collection_that_is_lost_is_made_anew_with_its_alias(shared: qdrants.OwnLoop) -> None:
+async def test_a_lost_collection_is_recreated_with_its_alias(shared: qdrants.OwnLoop) -> None:
     """Whoever writes hears of it; the next look says that there is nothing, and the next batch makes it again."""
     made = another(shared)
     await made.apply(0, [point(1)], [], 5)
@@ -245,7 +245,7 @@ def test_vectors_on_disk_give_the_same_hits(kind: str, is_moved: bool) -> None:
 
 
 @story
-async def test_a_server_that_is_away_is_unavailable() -> None:
+async def test_an_unreachable_server_raises_unavailable() -> None:
     """For every request, as one error that says so."""
     away = QdrantVectors(connect(f"http://127.0.0.1:{free_port()}"), Collection("test", MODEL, DIMENSION))
     for request in (

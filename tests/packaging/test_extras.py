@@ -105,7 +105,9 @@ def test_an_extra_works_alone(extra: str, installed: Callable[[str], Path], tmp_
 
 
 @pytest.mark.parametrize("framework", ["anthropic", "google-adk", "langchain", "langgraph", "openai-agents", "strands"])
-def test_a_framework_keeps_its_memories_here(framework: str, installed: Callable[[str], Path], tmp_path: Path) -> None:
+def test_each_adapters_tests_pass_with_only_its_extra_installed(
+    framework: str, installed: Callable[[str], Path], tmp_path: Path
+) -> None:
     """Its tests, which development's own environment skips, pass where it is installed."""
     python = installed(f"embedded,{framework}") / "python"
     pip(python, "install", "pytest", "pytest-timeout")

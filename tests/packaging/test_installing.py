@@ -92,7 +92,7 @@ def test_the_command_runs(python: Path) -> None:
     assert run(python.parent / "mnemolog", "--version").startswith("mnemolog ")
 
 
-def test_a_project_with_such_modules_of_its_own_keeps_them(python: Path, tmp_path: Path) -> None:
+def test_a_projects_own_modules_of_the_same_names_are_not_shadowed(python: Path, tmp_path: Path) -> None:
     """With its folder on the path, its modules are found, and ours are still whole."""
     for name in ("producers", "projections", "workers"):
         (tmp_path / f"{name}.py").write_text("MINE = 1\n")

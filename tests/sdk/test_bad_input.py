@@ -330,7 +330,7 @@ def test_guarantee_10_a_query_that_cannot_be_read_is_400(target: Target, query: 
         assert target.http.get(f"{path}?{query}").status_code == 400, query
 
 
-def test_queries_beyond_any_number_are_read(target: Target) -> None:
+def test_huge_paging_numbers_are_accepted(target: Target) -> None:
     """Numbers that no integer type holds are numbers all the same."""
     for query in ("$top=" + "9" * 500, "$skip=" + "9" * 500, "$top=" + str(2**63), "$skip=" + str(2**63), "$top=007"):
         assert target.http.get(f"/v1/memories?{query}").status_code == 200, query

@@ -181,7 +181,7 @@ def _memory(content: str = "once") -> dict[str, str]:
     return {"agentID": "a", "invokerID": "i", "content": content}
 
 
-def test_guarantee_3_a_repeated_write_returns_the_first_acceptance(v1: Http) -> None:
+def test_guarantee_3_a_retried_write_returns_the_first_acceptance(v1: Http) -> None:
     """With one Idempotency-Key a POST makes one memory, however often it comes; another key makes another."""
     key = {"Idempotency-Key": "k1"}
     first = v1.post("/v1/memories", _memory(), headers=key)
@@ -194,7 +194,7 @@ def test_guarantee_3_a_repeated_write_returns_the_first_acceptance(v1: Http) -> 
     assert v1.get("/v1/memories?$top=0&$count=true").json()["@odata.count"] == 3
 
 
-def test_guarantee_3_concurrent_repeats_make_one(v1: Http) -> None:
+def test_guarantee_3_concurrent_retries_make_one_memory(v1: Http) -> None:
     """Eight equal requests with one key at the same time make one memory, and all get it."""
     answers = _at_once(lambda _: v1.post("/v1/memories", _memory(), headers={"Idempotency-Key": "k"}))
     assert {answer.status_code for answer in answers} == {201}
@@ -225,7 +225,7 @@ def test_guarantee_3_a_retried_deletion_is_204(v1: Http, v2: Http) -> None:
         assert v2.delete(f"/memory/{space}/", headers={"Idempotency-Key": "d"}).status_code == 204
 
 
-def test_guarantee_3_repeated_appends_and_updates_change_nothing_more(v2: Http) -> None:
+def test_guarantee_3_retried_appends_and_updates_change_nothing_more(v2: Http) -> None:
     """Repeats of events, batches and session updates keep their numbers, tokens and versions."""
     sessions = f"/memory/{v2.post('/memory/new/').json()['memorySpaceId']}/sessions/"
     session = f"{sessions}{v2.post(sessions, {'participants': ['ann']}).json()['id']}/"

@@ -128,7 +128,7 @@ def test_principals_and_overview_cover_only_the_callers_tenant(
     assert {one["name"] for one in overview["checks"]} >= {"log", "search"}
 
 
-def test_a_token_that_only_writes_is_seen_to_be_used(officer: Http, small_server: Server, tenant: str) -> None:
+def test_a_write_updates_the_last_use_of_its_token(officer: Http, small_server: Server, tenant: str) -> None:
     """Its last use is that of any request; a credential that nobody has used has none."""
     writer, idle = (small_server.operate("tokens", "create", "--tenant", tenant) for _ in range(2))
     with Http(small_server.url, bearer(writer["token"])) as http:

@@ -33,7 +33,7 @@ def bearer(server: Server, tenant: str) -> tuple[str, str, str]:
     return client.id, client.secret, answer.json()["access_token"]
 
 
-def test_guarantee_5_what_a_publisher_was_told_reads_show(server: Server, tenant: str) -> None:
+def test_guarantee_5_a_read_at_an_outcomes_position_sees_the_write(server: Server, tenant: str) -> None:
     """Sessions, events, memories: with the outcome's position, a read sees them; counts are whole."""
     client_id, secret, token = bearer(server, tenant)
     user = server.token(tenant, "ann")

@@ -156,7 +156,7 @@ def test_without_a_valid_token_every_answer_is_401_with_a_body(server: Server, h
             assert "www-authenticate" in answer.headers
 
 
-def test_each_token_opens_every_face(server: Server, tenant: str) -> None:
+def test_oauth_and_api_tokens_work_on_both_apis(server: Server, tenant: str) -> None:
     """One of /oauth/token and an API token; schemes are read in any case."""
     oauth, api = token_of(server, server.client(tenant)), server.token(tenant)
     with Http(server.url, {}) as http:
@@ -260,7 +260,7 @@ def test_a_label_opens_a_tenant_only_for_clients_with_a_zone(server: Server, ten
         _subscriber(sap_clients, server, limited, "other").count_memories()
 
 
-def test_the_host_decides_for_whom_a_token_is(server: Server, tenant: str) -> None:
+def test_the_host_selects_the_tokens_tenant(server: Server, tenant: str) -> None:
     """The zone, an IP and a single label are the provider, any other label is a subscriber of this provider."""
     credentials = server.client(tenant, "--identityzone", ZONE)
     with Http(server.url, bearer(token_of(server, credentials, "acme.example.com"))) as acme:

@@ -35,7 +35,7 @@ def list_contents(turn):
     return [message["content"] for message in turn.dialogue]
 
 
-def test_a_repeated_turn_has_its_own_answer_though_turns_overlap(talk):
+def test_a_retried_turn_has_its_own_answer_though_turns_overlap(talk):
     france, spain = (talk.begin_turn(name, idempotency_key=name) for name in ("France?", "Spain?"))
     madrid = spain.finish("Madrid.")
     assert talk.begin_turn("France?", idempotency_key="France?").answer is None

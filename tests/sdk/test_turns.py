@@ -50,7 +50,7 @@ def test_a_turn_gives_the_model_context_recent_messages_and_question_and_records
     assert [message["content"] for message in talk.begin_turn("Bye", recent=1).messages[-2:]] == ["Mia.", "Bye"]
 
 
-def test_a_repeated_turn_gets_the_same_prompt_and_keeps_its_first_answer(memory):
+def test_a_retried_turn_gets_the_same_prompt_and_keeps_its_first_answer(memory):
     talk = memory.conversation("chat", user="ann")
     talk.begin_turn("Hello").finish("Hi!")
     first = talk.begin_turn("Which tea?", recent=2, idempotency_key="request 7")

@@ -64,7 +64,7 @@ class Remembers:
         with pytest.raises(Invalid, match="given"):
             talk.add("assistant", "A pony.", given=context.text)
 
-    def test_guarantee_5_what_was_added_is_found(self, memory: Any, user: str) -> None:
+    def test_guarantee_5_an_added_memory_is_found_by_id_list_and_search(self, memory: Any, user: str) -> None:
         """By its id, in the list, by its words; with all that was said, and when."""
         before = datetime.now(UTC) - timedelta(minutes=1)
         entry = memory.add("Ann prefers dark mode.", user=user, metadata={"topic": "ui", "b": [1, None]})
@@ -106,7 +106,7 @@ class Remembers:
             memory.add("c", user=user, key="k", expected=0)
         assert memory.get(entry.id).text == "b"
 
-    def test_an_update_changes_what_it_names(self, memory: Any, user: str) -> None:
+    def test_an_update_changes_only_the_given_fields(self, memory: Any, user: str) -> None:
         """Text and metadata each on its own; nothing to change is a mistake."""
         entry = memory.add("a", user=user, metadata={"x": 1})
         assert memory.update(entry.id, text="b").metadata == {"x": 1}
@@ -115,7 +115,7 @@ class Remembers:
         with pytest.raises(Invalid):
             memory.update(entry.id)
 
-    def test_guarantee_7_what_was_deleted_is_gone(self, memory: Any, user: str) -> None:
+    def test_guarantee_7_a_deleted_memory_is_gone_from_every_read(self, memory: Any, user: str) -> None:
         """From every way to it."""
         entry = memory.add("a secret", user=user)
         memory.delete(entry.id)
@@ -191,7 +191,7 @@ class Remembers:
         assert memory.add_many([], user=user) == []
         assert len(memory.list(user=user, limit=200)) == 131
 
-    def test_a_conflict_among_many_concerns_one(self, memory: Any, user: str) -> None:
+    def test_one_conflict_in_a_batch_does_not_stop_the_other_memories(self, memory: Any, user: str) -> None:
         """It is raised, and the others are kept. Of two with the same key, the later one counts."""
         memory.add("likes tea", user=user, key="drink")
         some = [{"text": "a"}, {"text": "likes gin", "key": "drink", "expected": 0}, {"text": "b", "key": "k"}]

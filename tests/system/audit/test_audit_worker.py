@@ -79,7 +79,7 @@ def test_the_audit_worker_signs_what_is_written(
     capsys.readouterr()
 
 
-def test_on_kafka_it_closes_its_clients_before_it_ends(start, kafka, tmp_path):
+def test_the_audit_worker_stops_without_errors_on_kafka(start, kafka, tmp_path):
     cluster, said = kafka.topics(2), tmp_path / "worker.log"
     asyncio.run(lived(cluster, tmp_path / "state", owners=6))
     worker = start(

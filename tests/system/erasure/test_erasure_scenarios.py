@@ -128,7 +128,7 @@ def test_guarantee_7_a_killed_erasure_resumes_and_spares_newer_data(site, entry)
 
 
 @every_way
-def test_guarantee_7_what_was_published_before_goes_however_late_it_is_decided(site, entry):
+def test_guarantee_7_an_erasure_covers_earlier_commands_however_late_they_are_decided(site, entry):
     ann = Person(site)
     agent = next(one for one in map(str, range(99)) if (slot_of(TENANT, one, ann.name) - slot_of(TENANT)) % 4)
     with site.lag(sample_commands.add_memory(f"{ann.secret} late", agent=agent, invoker=ann.name)) as blocked:

@@ -196,9 +196,7 @@ def test_a_file_with_damaged_pages_is_never_silently_short(data: Path, kept: Kep
 
 @pytest.mark.parametrize("damage", [cut_in_half, lambda file: file.write_bytes(b"?" * 100), Path.unlink],
                          ids=["half", "other", "gone"])  # fmt: skip
-def test_a_vector_folder_that_is_half_there_is_filled_again(
-    data: Path, kept: Kept, damage: Callable[[Path], None]
-) -> None:
+def test_a_partly_damaged_vector_folder_is_refilled(data: Path, kept: Kept, damage: Callable[[Path], None]) -> None:
     """Each second of its files cut, overwritten or gone: search finds all again, from the log."""
     files = sorted(path for path in (data / "vectors").rglob("*") if path.is_file() and path.stat().st_size)
     assert files

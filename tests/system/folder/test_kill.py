@@ -417,7 +417,7 @@ def together(work: Callable[[int], None]) -> None:
         thread.join()
 
 
-def test_guarantee_5_what_a_write_has_answered_every_read_list_count_and_search_sees(shared: Serving) -> None:
+def test_guarantee_5_an_acknowledged_write_is_seen_by_every_read_list_count_and_search(shared: Serving) -> None:
     """Eight callers, each with an owner of his own, read at once what they have just written."""
     shared.process.wait_ready()
     api, keeper = shared.datarobot(), shared.sap()

@@ -207,7 +207,7 @@ def test_eight_agents_lose_nothing_while_the_holder_is_killed(sandbox):
     assert list_texts(sandbox) == expected
 
 
-def test_a_lingering_holder_gives_way(sandbox):
+def test_a_lingering_holder_releases_the_folder_to_a_command_that_needs_it(sandbox):
     def rebuild():
         sandbox.mnemolog("projections", "rebuild", "--data", sandbox.folder)
 
@@ -241,7 +241,7 @@ def test_a_server_takes_over_and_can_be_named(sandbox):
     until(lambda: not sandbox.list_processes())
 
 
-def test_only_hooks_linger_unasked(sandbox):
+def test_only_hooks_linger_by_default(sandbox):
     sandbox.mnemolog("add", RULE, "--data", sandbox.folder)
     assert RULE in read_context(sandbox.hook(prompt("chat", QUESTION), MNEMOLOG_LINGER="0"))
     assert not sandbox.list_processes()

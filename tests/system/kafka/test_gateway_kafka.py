@@ -198,7 +198,7 @@ def test_of_two_concurrent_bodies_with_one_key_one_is_accepted_and_one_is_422(ca
         assert shown == ("left" if accepted is left else "right")
 
 
-def test_credentials_that_are_revoked_are_out_on_every_gateway_at_once(deployment: Deployment, tenant: str) -> None:
+def test_a_revoked_credential_is_rejected_by_every_gateway_at_once(deployment: Deployment, tenant: str) -> None:
     """Operators' commands go the way of every command."""
     made = deployment.operate("tokens", "create", "--tenant", tenant, "--user", "ann")
     assert made["id"] in {row["id"] for row in deployment.operate("tokens", "list")}
@@ -251,7 +251,7 @@ def test_a_write_that_is_not_projected_in_time_is_504_and_can_be_retried(
     assert [row["id"] for row in caller.one.get("/v1/memories").json()["value"]] == [again.json()["id"]]
 
 
-def test_gateways_outlive_their_servers(deployment: Deployment, caller: Caller) -> None:
+def test_gateways_recover_after_redis_and_kafka_restart(deployment: Deployment, caller: Caller) -> None:
     """Redis killed and started again, then Kafka: writes go on by themselves on both gateways, none is lost."""
     before = [caller.add("before", on=on).json()["id"] for on in (caller.one, caller.other)]
     deployment.redis.restart()

@@ -445,7 +445,7 @@ async def test_a_warm_restart_reads_only_the_tail(sequencers: Sequencers, tmp_pa
         assert isinstance(again.result, Accepted)
 
 
-def test_views_are_soon_known_to_be_up_to_date(kafka: Kafka, tmp_path: Path) -> None:
+def test_the_projector_passes_the_last_transaction_marker_without_waiting(kafka: Kafka, tmp_path: Path) -> None:
     """A read at the end may wait for more, but not before the last transaction's marker is passed."""
     cluster, store = kafka.topics(1), MemoryStore()
 

@@ -28,7 +28,7 @@ def prefix() -> str:
     return f"t{uuid.uuid4().hex[:8]}."
 
 
-def test_what_create_makes_is_as_declared(kafka: Kafka, prefix: str) -> None:
+def test_the_check_passes_once_the_topics_are_made(kafka: Kafka, prefix: str) -> None:
     """Before, check names every topic; after, none; made again, nothing happens."""
     code, said = kafka.command("check", partitions=2, prefix=prefix)
     assert (code, said.count("is missing")) == (1, len(TOPICS))

@@ -200,7 +200,7 @@ def test_guarantee_2_a_broker_restart_in_the_middle_loses_and_doubles_nothing(br
     assert [body["body"]["content"] for body in contents] == [f"number {n}" for n in range(number)]
 
 
-def test_after_an_outage_that_was_too_long_a_publisher_goes_on(broker: Broker) -> None:
+def test_a_publisher_recovers_after_a_delivery_timeout(broker: Broker) -> None:
     """What waited is named, the newest too, and nobody waits for ever; what is published later is taken."""
     cluster = Kafka(broker.servers, broker).topics(1)
     assert broker.pid

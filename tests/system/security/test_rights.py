@@ -120,7 +120,7 @@ def roles(secured: Secured, tmp_path: Path) -> Iterator[Roles]:
         yield Roles(secured, cluster, tmp_path, stack)
 
 
-def test_the_rules_of_the_page_are_enough(roles: Roles) -> None:
+def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
     """Commands are decided and heard, views made, retention runs, and a large erasure comes to its end."""
     logs = [
         roles.start(role, "worker", role) for role in ("sequencer", "projector", "retention", "extraction", "router")
@@ -195,7 +195,7 @@ async def texts(cluster: Cluster) -> int:
     return sum(value is not None and b"text " in value for value in newest.values())
 
 
-def test_without_a_rule_nobody_gets_in(roles: Roles) -> None:
+def test_a_publisher_without_an_acl_is_rejected(roles: Roles) -> None:
     """The broker of this test does not let in whoever has none: else the other test would say nothing."""
     with pytest.raises((NotAllowed, TopicMissing), match="ACL"):
         Publisher(

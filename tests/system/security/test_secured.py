@@ -95,7 +95,7 @@ def test_an_option_that_no_client_knows_is_refused(cluster: Cluster) -> None:
 
 
 @pytest.mark.usefixtures("surrounded")
-def test_the_operators_commands_get_in(
+def test_the_operators_commands_log_in_with_the_variables_alone(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`topics check`, `publish`, `outcomes tail` and `projections status`, by the variables alone."""

@@ -166,7 +166,7 @@ def test_guarantee_10_a_body_behind_an_offer_of_http_2_is_read(
     assert json.dumps(text).encode() in answered
 
 
-def test_a_filter_may_take_a_long_address(server: ServerProcess, api: Api) -> None:
+def test_a_filter_may_make_the_url_longer_than_64_kib(server: ServerProcess, api: Api) -> None:
     """Names of 4,096 characters, each percent-encoded in nine: longer than the parser's own 64 KiB."""
     agent, invoker = "記" * 4_096, "憶" * 4_096
     kept = api("POST", "/v1/memories", {"agentID": agent, "invokerID": invoker, "content": "a long name"})
@@ -175,7 +175,7 @@ def test_a_filter_may_take_a_long_address(server: ServerProcess, api: Api) -> No
     assert [row["id"] for row in found.body["value"]] == [kept.body["id"]]
 
 
-def test_guarantee_10_what_is_no_http_is_refused_and_the_server_goes_on(server: ServerProcess, api: Api) -> None:
+def test_guarantee_10_invalid_http_is_rejected_and_the_server_goes_on(server: ServerProcess, api: Api) -> None:
     """Bytes of another protocol, a head without end, a length that is none: an error or a closed connection."""
     for sent in (
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",

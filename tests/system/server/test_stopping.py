@@ -50,7 +50,9 @@ def interrupted(folder: Path, times: int, model: str, **settings: str) -> tuple[
 
 
 @pytest.mark.parametrize("settings", [{}, AWAY, AWAY | QDRANT], ids=["embedded", "kafka", "qdrant"])
-def test_a_server_that_loads_its_model_is_interrupted(tmp_path: Path, endless: str, settings: dict[str, str]) -> None:
+def test_an_interrupt_ends_a_server_that_is_loading_its_model(
+    tmp_path: Path, endless: str, settings: dict[str, str]
+) -> None:
     """It does not wait for the model, and nothing is wrong with that."""
     code, said = interrupted(tmp_path, 1, endless, **settings)
     assert code == 130

@@ -185,7 +185,7 @@ def test_guarantee_9_a_vectors_worker_killed_under_load_loses_nothing(
 
 
 @pytest.mark.usefixtures("pair")
-def test_without_qdrant_writes_and_reads_go_on_and_search_says_so(deployment: Deployment) -> None:
+def test_without_qdrant_writes_and_reads_go_on_and_search_is_503(deployment: Deployment) -> None:
     """`kill -9` of the server: search is 503 and catches up by itself when it is back; readiness stays."""
     before = deployment.add("away", "before")
     deployment.qdrant.kill()

@@ -92,7 +92,7 @@ def test_a_failure_that_may_quote_a_caller_is_logged_without_its_message(tmp_pat
 
 
 @pytest.mark.parametrize("asked", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_the_process_in_good_order(tmp_path: Path, asked: signal.Signals) -> None:
+def test_a_signal_ends_the_process_cleanly_after_the_handover(tmp_path: Path, asked: signal.Signals) -> None:
     """Who stops a worker on purpose sees 0, after everything is handed over."""
     process = started(tmp_path, "Working")
     begun(process)

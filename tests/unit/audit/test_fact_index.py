@@ -38,7 +38,7 @@ async def everything(log: Facts) -> list[FactRecord]:
     return [record async for page in pages(log, 0) for record in page]
 
 
-def test_a_slot_is_read_whole_and_alone(tmp_path: Path) -> None:
+def test_a_slots_reader_returns_all_of_its_facts_and_no_others(tmp_path: Path) -> None:
     """Before and after more is written and erased; credentials, whose streams have no id, count, too."""
 
     async def story() -> None:

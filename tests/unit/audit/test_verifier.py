@@ -157,7 +157,7 @@ def test_a_receipt_for_one_entry_does_not_prove_the_whole_stream_erased(proofs: 
         verifier.check_receipt(KEY.sign_document({**one, "entry": "message/another"}), KEY.public, [])
 
 
-def test_a_receipt_from_before_there_were_entries_holds(proofs: Proofs) -> None:
+def test_an_older_receipt_without_an_entry_still_verifies(proofs: Proofs) -> None:
     """The first receipts name none: they are about the whole stream, of which all must be erased."""
     for one in proofs.receipts:
         first = KEY.sign_document(
@@ -307,7 +307,7 @@ def test_a_head_with_fewer_or_changed_facts_is_rejected(tmp_path: Path) -> None:
             verifier.check_heads([first, new_head(KEY, "b", slots, first)], KEY.public)
 
 
-def test_the_verifier_is_one_file(proofs: Proofs, tmp_path: Path) -> None:
+def test_the_verifier_runs_as_a_single_file_without_mnemolog(proofs: Proofs, tmp_path: Path) -> None:
     """Copied somewhere else, it runs, and loads nothing of mnemolog."""
     copied = shutil.copy(verifier.__file__, tmp_path / "verify.py")
     program = "import runpy, sys; sys.argv = ['verify', *sys.argv[2:]]; sys.path[:] = [p for p in sys.path if p]\n"

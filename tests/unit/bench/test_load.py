@@ -26,7 +26,7 @@ def heard(growth: float) -> LoadReport:
     return found
 
 
-def test_figures_tell_latency_by_kind_and_quarter_and_memory_by_process() -> None:
+def test_the_report_has_latency_by_kind_and_quarter_and_memory_by_process() -> None:
     """Percentiles are of what was heard; a flat process is told to be flat; a server may grow with what it keeps."""
     figures = heard(0).figures(400)
     assert (figures["requests"], figures["requests per second"], figures["errors"]) == (400, 1.0, 0)
@@ -37,7 +37,7 @@ def test_figures_tell_latency_by_kind_and_quarter_and_memory_by_process() -> Non
     assert "400 requests" in text(figures)
 
 
-def test_a_process_that_grows_and_an_error_are_called_wrong() -> None:
+def test_memory_growth_and_errors_are_reported_as_problems() -> None:
     """Five percent more in the last quarter than in the second is too much; so is one error."""
     growing = heard(0.15 * MIB)
     growing.errors.append("add memory: 500")
@@ -57,7 +57,7 @@ def test_the_plot_is_a_picture_with_a_line_for_each_process() -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="memory is read from /proc")
-def test_memory_is_of_descendants_only() -> None:
+def test_memory_is_measured_for_descendant_processes_only() -> None:
     """Looked at from its parent, this process is there, by its name; a process without children has none of it."""
     assert resident(os.getppid())
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:  # noqa: S607 -- it has no children, as this one may

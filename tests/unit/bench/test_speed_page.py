@@ -14,7 +14,7 @@ from bench.systems import OURS
 pytestmark = pytest.mark.unit
 
 
-def test_the_tables_are_those_of_the_data():
+def test_the_pages_tables_match_the_recorded_results():
     page, results = PAGE.read_text("utf-8"), json.loads(RESULTS.read_bytes())
     assert format_peers(results, "cpu") in page
     assert update_tables(page, results) == page

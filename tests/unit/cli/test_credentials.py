@@ -56,7 +56,7 @@ def test_guarantee_7_no_name_of_a_person_stands_with_a_token(run: Run, data: Pat
 
 
 @pytest.mark.parametrize("kind", ["clients", "tokens"])
-def test_a_credential_may_end(kind: str, run: Run) -> None:
+def test_a_credential_can_be_given_an_expiry(kind: str, run: Run) -> None:
     """After days or at a time, which the list tells; what has passed or is no time is refused."""
     for when in ("90d", "2999-01-01T00:00:00Z"):
         assert run(kind, "create", "--tenant", "acme", "--expires", when).code == 0
@@ -66,7 +66,7 @@ def test_a_credential_may_end(kind: str, run: Run) -> None:
         assert (refused.code, "--expires" in refused.err) == (2, True)
 
 
-def test_a_secret_is_told_after_the_commands_that_wait_in_the_folder(run: Run, data: Path) -> None:
+def test_a_secret_is_printed_although_commands_wait_in_the_folder(run: Run, data: Path) -> None:
     """Those are decided while the folder is opened, so they do not count against the wait for a write."""
     begin(data)
     for number in range(20):
@@ -113,7 +113,7 @@ def test_lists_never_show_secrets(kind: str, options: tuple[str, ...], secret: s
     assert run(kind, "revoke", one["id"]).code == 1
 
 
-def test_what_is_not_there_cannot_be_revoked(run: Run, data: Path) -> None:
+def test_revoking_an_unknown_credential_fails(run: Run, data: Path) -> None:
     """An unknown id is named; one that two tenants have needs the tenant; another tenant's does not count."""
     begin(data)
     said = run("clients", "revoke", "nobody")
@@ -138,7 +138,7 @@ def test_a_duplicate_client_id_is_rejected(run: Run) -> None:
 
 
 @pytest.mark.parametrize("kind", ["clients", "tokens"])
-def test_a_secret_may_go_into_a_file_for_its_owner_alone(kind: str, run: Run, data: Path, tmp_path: Path) -> None:
+def test_a_secret_can_be_written_to_a_private_file(kind: str, run: Run, data: Path, tmp_path: Path) -> None:
     """Nothing of it is printed; a file that is there is left as it is, and nobody is let in for it."""
     begin(data)
     file = tmp_path / "secret.json"

@@ -140,7 +140,7 @@ def test_the_home_folder_is_found_in_every_option(run: Run, tmp_path: Path, monk
 
 
 @pytest.mark.parametrize(("as_json", "printed"), [(False, b"? caf\xe9"), (True, "\U0001f44d café".encode())])
-def test_a_terminal_that_is_not_utf_8_shows_what_it_can(
+def test_a_terminal_without_utf_8_gets_replacement_characters_but_json_stays_utf_8(
     as_json: bool, printed: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """JSON is UTF-8 whatever the terminal is: a program reads it."""

@@ -43,7 +43,9 @@ def test_an_export_that_has_grown_adds_what_is_new(tmp_path: Path, capsys: pytes
     assert {message.created.year for message in messages} == {2024}
 
 
-def test_memories_are_known_again(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_second_import_updates_changed_memories_and_doubles_none(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """One that says something else now is replaced, with its history."""
     file, data = tmp_path / "mem0.json", tmp_path / "data"
     for text, new in (("likes tea", 2), ("likes coffee", 1), ("likes coffee", 0)):

@@ -138,7 +138,7 @@ def test_who_looks_at_a_person_on_the_command_line_is_in_the_usage_log(run: Run,
     assert NAME not in run("audit", "usage", *ACME).out
 
 
-def test_whoever_checks_a_person_s_receipt_reads_how_much_went(
+def test_a_persons_receipt_shows_the_record_count_and_the_unsearched_places(
     run: Run, data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Not only the one fact that named the person; and which places nobody could search."""

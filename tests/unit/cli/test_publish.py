@@ -58,7 +58,7 @@ def test_guarantee_3_the_same_file_twice_changes_nothing(run: Run, tmp_path: Pat
     assert (report["accepted"], report["repeated"]) == (2, 1)
 
 
-def test_guarantee_3_known_lines_are_repeated_wherever_they_stand(run: Run, tmp_path: Path) -> None:
+def test_guarantee_3_known_lines_are_deduplicated_in_any_order(run: Run, tmp_path: Path) -> None:
     """A line added on top, another form of the same file: what was there is repeated, also what was there twice."""
     file = lines(tmp_path / "in.jsonl", memory("one"), memory("two"), memory("two"))
     assert published(run, file)[0]["accepted"] == 3
@@ -85,7 +85,7 @@ def test_a_file_of_a_code_page_is_read_if_it_is_named(run: Run, tmp_path: Path) 
 @pytest.mark.parametrize(
     "raw", ['{"id": "x", "secret": "TOP-SECRET", "tenant": "Müller"}'.encode("latin-1"), b'"TOP-SECRET"']
 )
-def test_no_message_shows_what_a_file_of_secrets_holds(raw: bytes, run: Run, tmp_path: Path) -> None:
+def test_no_error_shows_the_content_of_a_secrets_file(raw: bytes, run: Run, tmp_path: Path) -> None:
     """Whatever is wrong with it: the message goes to logs and tickets."""
     file = tmp_path / "client.json"
     file.write_bytes(raw)
@@ -121,7 +121,7 @@ def test_publishing_resumes_from_a_given_line(run: Run, tmp_path: Path) -> None:
     assert (report["accepted"], report["repeated"]) == (1, 1)
 
 
-def test_standard_input_is_a_file_too(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dash_reads_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """`-` reads it; the report for people is a sentence."""
 
     class Stdin:
@@ -148,7 +148,7 @@ def test_a_wrong_command_line_exits_with_2(arguments: list[str], says: str, run:
     assert (said.code, says in said.err) == (2, True), said.err
 
 
-def test_a_server_that_is_away_ends_the_run_with_1(run: Run, tmp_path: Path) -> None:
+def test_a_bad_server_address_exits_with_1_and_says_how_to_resume(run: Run, tmp_path: Path) -> None:
     """Kafka that nobody runs: a sentence, no traceback."""
     file = lines(tmp_path / "in.jsonl", memory())
     said = run("publish", str(file), "--to", "http://", "--tenant", "acme")
@@ -158,7 +158,7 @@ def test_a_server_that_is_away_ends_the_run_with_1(run: Run, tmp_path: Path) -> 
 
 
 @pytest.mark.timeout(30)
-def test_a_server_that_is_not_there_is_not_waited_for(run: Run, tmp_path: Path) -> None:
+def test_an_unreachable_server_fails_at_once(run: Run, tmp_path: Path) -> None:
     """A mistyped address, or a server that was not started: the run ends at once, and says what to look at."""
     said = run("publish", str(lines(tmp_path / "in.jsonl", memory())), "--to", "http://127.0.0.1:1")
     assert said.code == 1

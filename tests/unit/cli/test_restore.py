@@ -392,7 +392,7 @@ def test_the_backup_of_an_altered_fact_fails_but_is_written(run: Run, data: Path
     assert list_texts("repaired") == ["Ann likes tea.", "Ann owes 100."]
 
 
-def test_a_backup_that_was_opened_as_a_folder_is_told_from_a_damaged_one(run: Run, data: Path) -> None:
+def test_a_backup_that_was_opened_as_a_folder_is_not_reported_as_damaged(run: Run, data: Path) -> None:
     with Memory(data) as memory:
         memory.add("Ann likes tea.", user="ann")
     assert run("backup", "backup").code == 0

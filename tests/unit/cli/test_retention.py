@@ -144,7 +144,7 @@ def test_guarantee_7_a_tenant_is_erased_with_what_was_soft_deleted(
     assert run("retention", "status").out.startswith("nothing")
 
 
-def test_something_is_erased_by_its_id(filled: Path, run: Run) -> None:
+def test_a_session_or_a_space_is_erased_by_its_id(filled: Path, run: Run) -> None:
     """A session, a space; what is not there is refused with exit code 1."""
     streams = [decode_fact(record).stream for record in facts(filled) if record.value is not None]
     session, space = (next(s for s in streams if f"/{kind}/" in s).rpartition("/")[2] for kind in ("session", "space"))

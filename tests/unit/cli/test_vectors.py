@@ -91,7 +91,7 @@ def test_another_model_takes_over_at_the_next_start(
     assert "current model already" in run("vectors", "migrate", "--model", DEFAULT_MODEL).out
 
 
-def test_a_server_goes_on_with_the_old_one_meanwhile(
+def test_an_open_index_keeps_serving_during_a_migration(
     run: Run, data: Path, ids: list[str], exported_models: Path
 ) -> None:
     """An index that is open is neither read nor replaced; the new one is compared with the texts alone."""

@@ -32,7 +32,7 @@ def test_a_misspelt_field_is_refused_before_anything_is_sent() -> None:
         list(requests.add_many([{"text": "x"}] * 150 + [{"txt": "y"}], "ann", "assistant"))
 
 
-def test_guarantee_3_a_repeated_request_adds_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guarantee_3_a_retried_request_adds_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It gives the same answer, refusals included."""
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     with Memory(tmp_path / "data") as memory:

@@ -62,7 +62,7 @@ def test_a_conversation_without_a_name_keeps_the_one_it_is_given() -> None:
     assert len(understood([{"messages": one}] * 2, "file").talks) == 2
 
 
-def test_memories_of_mem0_are_understood() -> None:
+def test_memories_of_mem0_are_parsed_with_their_ids_as_keys() -> None:
     """With the id under which they are known again."""
     row = {"id": "m-1", "memory": "likes tea", "user_id": "ann", "metadata": {"a": 1}, "created_at": AT, "score": 1}
     (known,) = understood([{"results": [row]}], "file").memories

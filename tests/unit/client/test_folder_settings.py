@@ -284,7 +284,7 @@ def test_a_suspended_holder_drops_a_call_that_was_given_up(folder, start):
         assert len(memory.list(user="ann")) == 1
 
 
-def test_a_write_whose_answer_was_lost_is_stored_once_when_it_is_repeated(folder, monkeypatch):
+def test_a_write_whose_answer_was_lost_is_stored_once_when_it_is_retried(folder, monkeypatch):
     call = lease.FolderLease.call
 
     def lose_answer(*arguments):

@@ -229,7 +229,7 @@ def test_server_variables_have_no_effect_on_a_folder(tmp_path: Path, monkeypatch
         assert len([memory.add(f"{n}", user="ann") for n in range(9)]) == 9
 
 
-def test_the_import_is_light() -> None:
+def test_importing_the_client_loads_no_heavy_library() -> None:
     """An agent that speaks to a server loads none of what a server is made of."""
     heavy = "pydantic starlette uvicorn kafka numpy torch onnxruntime cryptography sqlite3 asyncio.events"
     text = f"import sys; from mnemolog import Memory; print([m for m in {heavy.split()[:-1]} if m in sys.modules])"

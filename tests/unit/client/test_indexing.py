@@ -53,7 +53,7 @@ def test_both_clients_wait_for_the_index(folder):
     assert (asyncio.run(wait()), count_vectors(folder)) == (70, 281)
 
 
-def test_the_wait_ends_if_the_model_stays_away(folder, monkeypatch, caplog):
+def test_wait_indexed_times_out_if_the_model_stays_unavailable(folder, monkeypatch, caplog):
     def refuse(*_):
         message = "the model is away"
         raise Unready(message)
@@ -66,7 +66,7 @@ def test_the_wait_ends_if_the_model_stays_away(folder, monkeypatch, caplog):
     assert "the model is away" in caplog.text
 
 
-def test_the_caller_learns_why_the_model_is_away(folder, monkeypatch):
+def test_the_error_of_wait_indexed_has_the_models_failure(folder, monkeypatch):
     async def refuse(*_):
         message = "the endpoint answers with the status 503"
         raise Unready(message)

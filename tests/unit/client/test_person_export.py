@@ -245,7 +245,7 @@ def test_count_and_iterate_cover_all_pages(memory, monkeypatch):
     assert memory.count() == 0
 
 
-def test_given_tells_a_record_from_a_guess(memory):
+def test_given_distinguishes_a_record_from_a_guess(memory):
     entry = memory.add("Ann likes tea.", user="ann")
     talk = memory.conversation("chat", user="ann")
     talk.add("user", "Does Ann like tea?")

@@ -88,7 +88,7 @@ def test_polling_stops_when_the_last_waiter_leaves() -> None:
     played(story)
 
 
-def test_a_store_that_is_away_is_waited_for() -> None:
+def test_an_unavailable_store_is_retried() -> None:
     """Whoever waits knows how long he will."""
 
     async def story(store: Watched, visible: CheckpointPoller) -> None:

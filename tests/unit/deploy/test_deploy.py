@@ -182,7 +182,7 @@ def test_service_dependencies_exist_and_match_their_conditions() -> None:
             assert service["cap_drop"] == ["ALL"]
 
 
-def test_what_must_stay_lies_in_named_volumes() -> None:
+def test_persistent_data_is_in_named_volumes() -> None:
     """And every named volume is declared and used."""
     used = {volume.split(":")[0] for one in SERVICES.values() for volume in one.get("volumes", ())}
     assert {volume for volume in used if not volume.startswith((".", "/"))} == {*COMPOSE["volumes"]}
@@ -322,7 +322,7 @@ def test_each_image_is_built_by_one_service():
     assert sorted(built) == sorted({service["image"] for service in OURS.values()})
 
 
-def test_the_network_is_closed_but_for_what_is_needed() -> None:
+def test_network_policies_deny_all_but_the_needed_traffic() -> None:
     """By default nothing; then the gateway's port, the pages of all workers, and the servers of the settings."""
     policies = of_kind("NetworkPolicy")
     assert policies["nothing"]["spec"] == {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}
@@ -378,7 +378,7 @@ GIVEN = {"instance", "job"}
 
 
 @pytest.mark.parametrize("name", EXPRESSIONS)
-def test_boards_and_alerts_ask_for_figures_that_exist(name: str) -> None:
+def test_dashboards_and_alerts_use_only_metrics_that_exist(name: str) -> None:
     """Every metric that an expression names is shown by the code, and every label that it selects or sums by."""
     known = figures()
     expression = EXPRESSIONS[name]
@@ -392,7 +392,7 @@ def test_boards_and_alerts_ask_for_figures_that_exist(name: str) -> None:
         assert set(inside.split(", ")) <= labels
 
 
-def test_every_figure_that_an_operator_needs_is_on_the_board() -> None:
+def test_every_metric_is_on_the_dashboard_or_in_an_alert() -> None:
     """Whatever the code shows of itself stands on the board: a figure that nobody looks at is none."""
     shown = " ".join(EXPRESSIONS.values())
     ours = {re.sub(r"_(bucket|count|sum)$", "", name) for name in figures() if name.startswith("mnemolog_")}

@@ -147,7 +147,7 @@ def _nested(levels: int) -> Any:
         (_nested(10_000), r"'deep\.deep.*levels"),
     ],
 )
-def test_guarantee_10_a_condition_that_says_nothing_clear_is_refused(where: Any, named: str) -> None:
+def test_guarantee_10_a_malformed_condition_is_rejected(where: Any, named: str) -> None:
     """The message names the key, and what may stand there."""
     with pytest.raises(ValueError, match=named):
         parse(where)

@@ -22,7 +22,7 @@ def test_a_fact_and_its_fields_are_declared(kind: type[Payload]) -> None:
 
 
 @EVERY_FACT
-def test_what_outlives_an_erasure_is_about_no_person(kind: type[Payload]) -> None:
+def test_a_fact_that_outlives_an_erasure_has_no_personal_field(kind: type[Payload]) -> None:
     """A fact that stays for ever has no personal field; one that erases stays, and is repeated after a restore."""
     custody = CUSTODY[kind]
     assert not (custody.erasure is OnErasure.KEEP and custody.personal)

@@ -268,7 +268,7 @@ def test_two_erasures_of_an_owner_both_end(monkeypatch: pytest.MonkeyPatch) -> N
     assert story.body(story.stream("memory")) == Ended()
 
 
-def test_guarantee_3_a_repeated_erasure_of_an_owner_is_recognised() -> None:
+def test_guarantee_3_a_retried_erasure_of_an_owner_is_recognised() -> None:
     """While it goes on and when it has ended."""
     story = owner()
     first = story.when(erase_owner(), key="k").facts
@@ -280,7 +280,7 @@ def test_guarantee_3_a_repeated_erasure_of_an_owner_is_recognised() -> None:
 # ---- hiding again ----------------------------------------------------------------------------------------------------
 
 
-def test_what_a_restored_log_shows_again_is_hidden_by_its_id_alone() -> None:
+def test_hide_needs_only_an_id_and_rejects_hidden_entities() -> None:
     """`Hide` needs no user; what is hidden already, by itself or with its space, is not there to be hidden."""
     story = given(create_space("u1"))
     story.when(lambda s: create_session(s.id("space"), "u1"))

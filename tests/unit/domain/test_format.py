@@ -191,6 +191,6 @@ def test_foreign_ids_are_not_parsed(text: str) -> None:
 
 
 @given(st.binary(max_size=64), st.binary(max_size=200))
-def test_our_hmac_is_hmac(key: bytes, message: bytes) -> None:
+def test_our_hmac_equals_that_of_the_standard_library(key: bytes, message: bytes) -> None:
     """Written out for speed, it gives what the standard library gives."""
     assert hmac_sha256(key, message) == hmac.digest(key, message, "sha256")

@@ -119,7 +119,7 @@ COMMAND_FACTORIES: dict[str, CommandFactory] = {
 
 
 @pytest.mark.parametrize("make_command", COMMAND_FACTORIES.values(), ids=COMMAND_FACTORIES.keys())
-def test_guarantee_3_a_repeat_gets_the_first_acceptance(make_command: CommandFactory) -> None:
+def test_guarantee_3_a_retry_gets_the_first_acceptance(make_command: CommandFactory) -> None:
     """Whatever was accepted: the same again gets stream, version, subject, time of each fact, and changes nothing."""
     story = everything()
     command = make_command(story)
@@ -268,7 +268,7 @@ def slot_of_memory(tenant: str, agent: str) -> int:
     return slot_of(tenant, agent, "ann")
 
 
-def test_guarantee_3_an_erasure_of_what_is_being_erased_is_repeated() -> None:
+def test_guarantee_3_a_retry_is_recognised_while_its_erasure_is_in_progress() -> None:
     """Of a space whose own facts are taken only sessions are left: what came of taking these is known again."""
     story = everything()
     space = story.id("space")
@@ -291,7 +291,7 @@ def test_guarantee_3_an_erased_part_is_not_compared() -> None:
         story.when(add_memory(content), key="K").repeated(first)
 
 
-def test_guarantee_3_an_erased_event_does_not_answer_for_its_session() -> None:
+def test_guarantee_3_an_erased_events_key_cannot_be_reused_to_erase_its_session() -> None:
     """Nothing of the event is left to be compared, but that it was one: the session's erasure is another request."""
     story = everything()
     space, session = story.id("space"), story.id("session")
@@ -324,7 +324,7 @@ def test_the_window_forgets_salt_and_digest_with_the_fact() -> None:
     assert [(f.salt, f.digest, f.of) for f in acceptance.facts] == [(b"", b"", 0)]
 
 
-def test_guarantee_3_a_repeated_delete_is_answered_although_nothing_is_there() -> None:
+def test_guarantee_3_a_retried_delete_gets_the_first_acceptance() -> None:
     """The first acceptance, not a missing memory."""
     story = given(add_memory())
     command = delete_memory(story.id("memory"))
@@ -422,7 +422,7 @@ def test_guarantee_3_an_id_accepted_anew_stands_for_its_new_facts_only(saving: b
     story.when(append_events(space, session, event("f")), key="K").refused(Reason.KEY_REUSED)
 
 
-def test_guarantee_3_erasing_what_an_id_did_before_does_not_touch_what_it_did_since() -> None:
+def test_guarantee_3_erasing_an_ids_older_facts_leaves_its_newer_acceptance() -> None:
     """The newer acceptance is still compared, and `Erased` does not bring back the older one."""
     story = given(rules=Rules(window_size=1))
     story.when(add_memory("old"), key="K").then(MemoryAdded)
@@ -450,7 +450,7 @@ def test_an_id_accepted_anew_takes_one_place(saving: bool) -> None:
     story.when(add_memory("x"), key="B", at=NOON + 230).repeated(first)
 
 
-def test_what_left_the_window_stays_out_when_the_clock_is_set_back() -> None:
+def test_an_expired_key_stays_expired_when_the_clock_is_set_back() -> None:
     """Time never falls within a slot, so an older acceptance cannot look younger than a newer one."""
     story = given(rules=Rules(window_time=100))
     story.when(add_memory("x"), key="K", at=NOON)

@@ -116,13 +116,13 @@ def test_every_command_has_a_route() -> None:
 
 
 @pytest.mark.parametrize("command", BY_OWNER, ids=lambda c: c.TYPE)
-def test_new_memories_and_messages_go_by_their_owner(command: Command) -> None:
+def test_new_memories_and_messages_are_routed_by_their_owner(command: Command) -> None:
     """Tenant, agent and invoker."""
     assert slot_of_command("acme", "c", command) == slot_of("acme", "bot", "ann")
 
 
 @pytest.mark.parametrize("command", BY_TENANT, ids=lambda c: c.TYPE)
-def test_policy_and_credentials_go_by_their_tenant(command: Command) -> None:
+def test_policy_and_credentials_are_routed_by_their_tenant(command: Command) -> None:
     """The tenant alone."""
     assert slot_of_command("acme", "c", command) == slot_of("acme")
 
@@ -133,7 +133,7 @@ def test_a_command_on_an_existing_entity_is_routed_by_its_id(command: Command) -
     assert slot_of_command("acme", "c", command) == slot_of_command("evil", "d", command) == 7
 
 
-def test_a_new_space_goes_by_its_key_or_its_command() -> None:
+def test_a_new_space_is_routed_by_its_key_or_its_command_id() -> None:
     """So one writer decides the key, and a retry of a command lands in the same place."""
     assert slot_of_command("acme", "c", create_space(deduplication_key="K")) == slot_of("acme", "u1", "K")
     assert slot_of_command("acme", "c", create_space()) == slot_of("acme", "u1", "c")

@@ -172,7 +172,7 @@ def test_guarantee_2_a_batch_of_commands_is_one_transaction() -> None:
     assert (done.position, done.last) == (Position(0, 3), "command-2")
 
 
-def test_a_command_sees_what_the_one_before_it_left() -> None:
+def test_a_command_sees_the_effects_of_earlier_ones_in_its_batch() -> None:
     """Within one batch too: of two spaces with one key the second is refused."""
     partition = Partition()
     first, second = results(partition.run(create_space(deduplication_key="K"), create_space(deduplication_key="K")))
@@ -309,7 +309,7 @@ def test_offsets_with_holes_are_kept_as_sources() -> None:
     assert done.position == Position(0, 10)
 
 
-def test_nothing_to_decide_leaves_nothing() -> None:
+def test_an_empty_batch_leaves_only_the_position() -> None:
     """An empty batch says the position, and no more."""
     done = Partition().run()
     assert (done.position, done.last, done.facts, done.outcomes, done.control) == (Position(0, 0), "", (), (), True)

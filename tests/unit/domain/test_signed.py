@@ -109,7 +109,9 @@ def endless() -> str:
 
 
 @pytest.mark.parametrize(("record", "text"), WRONG.values(), ids=WRONG.keys())
-def test_guarantee_8_what_is_not_proven_is_refused(record: Callable[[], CommandRecord], text: str) -> None:
+def test_guarantee_8_each_failed_signature_check_rejects_the_command(
+    record: Callable[[], CommandRecord], text: str
+) -> None:
     """One check fails at a time, and the outcome says which; it holds none of the caller's text."""
     detail = refused(record())
     assert text in detail
@@ -194,7 +196,7 @@ def test_guarantee_8_a_granted_key_makes_no_credential(command: Command) -> None
     assert isinstance(decided(signed(said(command, actor="operator/cli"))), list)
 
 
-def test_guarantee_3_a_repeat_is_signed_anew_and_gets_the_first_acceptance() -> None:
+def test_guarantee_3_a_retry_with_a_new_signature_gets_the_first_acceptance() -> None:
     """The time of signing is no part of what is compared; an unsigned repeat is refused."""
     state = State(MemorySnapshot(KEY))
 

@@ -47,7 +47,7 @@ def test_a_code_page_is_refused_with_its_place_and_read_when_it_is_named() -> No
         (b"[" * 100_000, "nested too deep"),
     ],
 )
-def test_what_is_no_json_is_told_by_its_cause_without_a_word_of_it(raw: bytes, says: str) -> None:
+def test_invalid_json_is_reported_by_its_cause_without_quoting_it(raw: bytes, says: str) -> None:
     """The file may hold a secret."""
     with pytest.raises(Malformed, match=says) as refused:
         json_of(raw)
@@ -55,7 +55,7 @@ def test_what_is_no_json_is_told_by_its_cause_without_a_word_of_it(raw: bytes, s
     assert refused.value.__cause__ is None
 
 
-def test_whatever_the_bytes_are_there_is_a_text_or_a_reason() -> None:
+def test_random_bytes_give_lines_or_raise_malformed() -> None:
     """Seeded: bytes of every kind, in blocks of every length."""
     chance = random.Random(23)
     refused = 0

@@ -78,7 +78,7 @@ def test_an_erased_id_is_not_made_again() -> None:
     story.when(add_memory("x"), at=at, key="again").refused(Reason.INVALID)
 
 
-def test_what_was_decided_before_this_rule_is_decided_as_it_was() -> None:
+def test_the_earlier_rules_still_accept_a_duplicate_id() -> None:
     """The same command log under the same rules gives the same facts, for ever."""
     story = doubled(given(rules=BEFORE), add_memory("x"), add_memory("y")).then(MemoryAdded)
     assert [(fact.stream, fact.version) for fact, _ in story.log] == [(story.stream("memory"), n) for n in (0, 1)]
@@ -102,7 +102,7 @@ TWIN = next(f"bot-{n}" for n in range(100_000) if slot_of("acme", f"bot-{n}", "a
     ],
     ids=["sessions", "memories", "groups", "messages of two owners"],
 )
-def test_guarantee_7_what_was_doubled_goes_and_the_eraser_ends(
+def test_guarantee_7_streams_with_duplicate_ids_are_erased_and_the_eraser_ends(
     one: Callable[[Story], Command], other: Callable[[Story], Command]
 ) -> None:
     """Nothing is left of it, and no erasure that takes nothing is written again and again."""

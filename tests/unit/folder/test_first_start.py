@@ -79,7 +79,7 @@ def test_a_folder_filled_by_a_program_gets_one_first_token(
     core.stop()
 
 
-def test_a_person_gets_a_line_that_works_as_it_is_printed(
+def test_the_printed_first_command_works_as_it_is(
     data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At a terminal; it keeps a first memory and finds it."""
@@ -108,7 +108,7 @@ def test_no_first_token_is_made_with_no_auth_an_issuer_or_the_opt_out(data: Path
         assert not needs_first_token(settings, folder)
 
 
-def test_what_is_printed_names_the_server_that_runs(data: Path, run: Run) -> None:
+def test_the_printed_line_has_the_address_of_the_running_server(data: Path, run: Run) -> None:
     """A client's line to paste has its address; without a server, and on a new folder, that is said."""
     new = run("clients", "create", "--tenant", "acme")
     assert new.code == 0

@@ -19,7 +19,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.unit
 
 
-def test_a_quiet_server_rests_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_server_sleeps_until_a_command_wakes_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By itself it would look an hour later here."""
     monkeypatch.setattr(log_loop, "_IDLE_WAIT_SECONDS", 3_600.0)
     folder, rounds = FolderFiles(tmp_path), 0

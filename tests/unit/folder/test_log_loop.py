@@ -67,7 +67,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     started.core.stop()
 
 
-def test_guarantee_7_a_small_file_is_written_anew_soon_after_an_erasure(server: Server) -> None:
+def test_guarantee_7_a_small_file_is_rewritten_soon_after_an_erasure(server: Server) -> None:
     """Nobody notices that, so nothing waits for the night."""
     until(lambda: not server.copies())
     server.submit(sample_commands.delete_memory(server.submit(sample_commands.add_memory("a secret"))))

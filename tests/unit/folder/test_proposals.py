@@ -70,9 +70,7 @@ def test_a_users_command_overtakes_waiting_proposals(core: LogLoop) -> None:
         core.stop()
 
 
-def test_proposals_have_their_share_while_users_write_all_the_time(
-    core: LogLoop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_proposals_are_not_starved_by_constant_user_writes(core: LogLoop, monkeypatch: pytest.MonkeyPatch) -> None:
     """A few in each round, or what is due would be put off for ever."""
     monkeypatch.setattr(pending_commands, "_BATCH_COMMANDS", 20)
 

@@ -115,7 +115,7 @@ def test_guarantee_7_a_command_exports_previews_and_erases_across_frameworks(fol
     assert search_files(folder, [b"unassigned"])
 
 
-def test_guarantee_7_what_a_reader_keeps_in_the_files_is_told_and_goes_later(folder, run, monkeypatch, tmp_path):
+def test_guarantee_7_erased_data_that_a_reader_pins_is_reported_and_removed_later(folder, run, monkeypatch, tmp_path):
     monkeypatch.setattr(scrubbing, "_RELEASE_TIMEOUT_SECONDS", 0)
     monkeypatch.setattr(person_erasure, "THINGS", 0)  # as with more than a receipt can list
     key, receipt = tmp_path / "key", tmp_path / "receipt"

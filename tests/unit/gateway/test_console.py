@@ -160,7 +160,7 @@ def test_a_write_that_is_not_json_is_415() -> None:
     assert answer.status_code == 415
 
 
-def test_what_is_not_valid_is_refused_in_words() -> None:
+def test_an_invalid_sign_in_is_refused_with_a_reason() -> None:
     """A wrong secret, a link that was used, and a body that names nothing."""
     codes = {"code": "acme"}
     server = Server(console=True, once=lambda code: codes.pop(code, None))

@@ -298,7 +298,7 @@ def test_every_route_is_in_the_document_and_every_entry_is_a_route() -> None:
     assert described == served
 
 
-def test_the_document_is_whole() -> None:
+def test_the_openapi_document_has_valid_references_ids_and_parameters() -> None:
     """References lead somewhere, operations have names of their own, parameters are those of the path."""
     document = Server().send("GET", "/openapi.json").json()
     text = json.dumps(document)

@@ -66,7 +66,7 @@ def inside(answer: httpx.Response) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("methods", [["client_secret_post"], ["client_secret_basic"]])
-def test_who_signs_in_has_the_rights_of_the_access_token(oidc: Issuer, methods: list[str]) -> None:
+def test_a_sign_in_gets_the_rights_of_the_access_token(oidc: Issuer, methods: list[str]) -> None:
     """As on all other routes, however the client names itself."""
     oidc.methods = methods
     oidc.granted = {"roles": ["mnemolog.auditor", "mnemolog.program"]}
@@ -221,7 +221,7 @@ def test_the_log_names_the_address_and_the_setting_to_correct(oidc: Issuer, capl
     assert "'invalid_client' ('invalid_client'); compare MNEMOLOG_OIDC_CLIENT and" in caplog.text
 
 
-def test_who_signs_out_learns_where_to_sign_out_at_the_issuer(oidc: Issuer) -> None:
+def test_signing_out_returns_the_issuers_logout_url(oidc: Issuer) -> None:
     """If it has such a page; the session here is over in any case."""
     face, away = server(oidc), server(oidc)
     headers = inside(entered(face, oidc))

@@ -84,7 +84,7 @@ def test_requests_rejected_by_the_readiness_gate_are_counted() -> None:
     assert [how[1:3] for how in seen.answers] == [("unmatched", 503), ("/health/live", 200), ("/metrics", 200)]
 
 
-def test_an_app_that_breaks_has_answered_500() -> None:
+def test_an_exception_without_a_response_is_counted_as_500() -> None:
     """Also where no answer was sent at all."""
 
     async def broken(*_: object) -> None:
@@ -154,7 +154,7 @@ def test_guarantee_8_metrics_need_the_metrics_token_and_not_a_tenants_credential
     assert opened.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
 
 
-def test_without_a_token_the_figures_are_closed() -> None:
+def test_metrics_are_401_without_a_metrics_token() -> None:
     """And the answer says which setting opens them; without authentication they are as open as all else."""
     server = Server(figures=figures)
     for headers in ({}, bearer(""), bearer("x")):

@@ -65,7 +65,7 @@ def test_the_last_use_of_a_credential_is_written_once_a_minute() -> None:
     assert recorder.take_uses(every=True) == []
 
 
-def test_reads_of_one_kind_are_one_record_that_rolls() -> None:
+def test_reads_of_one_kind_accumulate_in_one_record() -> None:
     """Its counts rise under one key, whose slot is the scope's; another actor, action or scope has one of its own."""
     clock = Clock()
     recorder = a_recorder(clock)
@@ -232,7 +232,7 @@ def test_usage_needs_the_auditor_role() -> None:
     assert kept.recorder.recorded == 0
 
 
-def test_what_answers_with_contents_is_counted_whatever_its_method() -> None:
+def test_any_response_with_contents_counts_as_a_read() -> None:
     """A change that changes nothing shows a space or session whole; previews tell how much there is."""
     recorder = a_recorder()
     server = Server(World(), recorder=recorder)

@@ -19,7 +19,7 @@ MEMORY = {"agentID": "planner", "invokerID": "ada", "content": "c"}
 SLOT = slot_of("acme", "planner", "ada")
 
 
-def test_a_write_names_its_command_and_its_place() -> None:
+def test_a_write_returns_its_command_id_and_position_in_headers() -> None:
     """The headers are on acceptances and on refusals, and the command is what was sent."""
     server = Server()
     accepted = server.sap("POST", "/v1/memories", json=MEMORY)
@@ -96,7 +96,7 @@ def test_unavailable_views_give_an_error_that_says_to_retry() -> None:
 # ---- positions -------------------------------------------------------------------------------------------------------
 
 
-def test_a_read_waits_until_the_views_have_come() -> None:
+def test_a_read_waits_until_the_views_reach_its_position() -> None:
     """The position is asked for until it is reached, then the read is answered."""
     server = Server(World(reached_after=3))
     headers = {"mnemolog-position": "17/0:42"}

@@ -139,7 +139,7 @@ def test_an_agent_recalls_through_the_programs_open_memory(memory):
     assert list_texts(memory, "one") == [QUESTION, "To Oslo."]
 
 
-def test_what_is_neither_a_memory_nor_a_place_is_refused():
+def test_a_memory_argument_of_another_type_is_rejected():
     with pytest.raises(Invalid, match="a dict is no folder or URL"):
         MnemologMiddleware({"path": "./memory"}, user="ann")
 

@@ -62,7 +62,7 @@ def test_items_come_back_exactly_as_they_were_given(session: MnemologSession, tm
     ]
 
 
-def test_what_tools_say_is_readable_in_every_language(session: MnemologSession, tmp_path: Path) -> None:
+def test_tool_output_is_stored_readably_in_every_script(session: MnemologSession, tmp_path: Path) -> None:
     """And takes no more space than its letters: an item has a greatest length."""
     order = {"type": "function_call_output", "call_id": "c", "output": "Заказ в пути, bis spa\u0308ter\0\u2028"}
     long = {**order, "output": "订单" * 100_000}
@@ -72,7 +72,7 @@ def test_what_tools_say_is_readable_in_every_language(session: MnemologSession, 
         assert "Заказ в пути" in memory.conversation("ticket/4711", user="ann").messages()[0].text
 
 
-def test_what_is_taken_back_is_the_newest(session: MnemologSession) -> None:
+def test_pop_item_removes_the_newest_item(session: MnemologSession) -> None:
     """Item by item until there is none; an emptied session can be used again."""
     asyncio.run(session.add_items(ITEMS[:2]))
     assert [asyncio.run(session.pop_item()) for _ in range(3)] == [ITEMS[1], ITEMS[0], None]

@@ -53,7 +53,7 @@ def test_kafkas_connection_retries_are_logged_only_at_debug_level(level: str, li
 
 
 @pytest.mark.parametrize(("terminal", "lines"), [(False, 3), (True, 1)])
-def test_a_terminal_shows_once_what_is_printed_there(
+def test_a_terminal_does_not_log_again_what_was_printed(
     terminal: bool, lines: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server's start is printed for people; a log that is collected has all of it."""
@@ -123,7 +123,7 @@ def test_an_exceptions_message_is_left_out_of_the_log(formatter: logging.Formatt
 
 
 @pytest.mark.parametrize("formatter", [JsonFormatter(), Text("%(message)s")], ids=["json", "text"])
-def test_errors_of_ours_and_of_the_system_say_what_is_wrong(formatter: logging.Formatter) -> None:
+def test_our_own_and_system_errors_are_logged_with_their_message(formatter: logging.Formatter) -> None:
     """Their texts repeat nothing that a caller wrote."""
     assert "Redis is away" in logged(formatter, Unavailable("Redis is away"))
     assert "No space left" in logged(formatter, OSError(28, "No space left"))

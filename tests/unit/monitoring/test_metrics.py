@@ -77,7 +77,7 @@ def test_an_unknown_command_type_never_becomes_a_label(kind: str) -> None:
     assert re.fullmatch(r"[a-z-]+\.[a-z-]+\.v[0-9]+|unknown", kind_of(CommandRecord("", {"ce_type": kind}, None)))
 
 
-def test_the_page_shows_how_each_partition_stands() -> None:
+def test_metrics_show_the_state_and_lag_of_each_partition() -> None:
     """In its share, at work or not, how many records behind, how long behind; erasures that go on."""
 
     async def end(partition: int) -> int:

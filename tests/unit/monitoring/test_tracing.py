@@ -77,7 +77,7 @@ def test_an_unsupported_exporter_is_rejected_by_name(environment: dict[str, str]
         create_tracing("gateway", environment)
 
 
-def test_a_request_continues_the_caller_s_trace(watch: Instrumentation, spans: InMemorySpanExporter) -> None:
+def test_a_request_continues_the_callers_trace(watch: Instrumentation, spans: InMemorySpanExporter) -> None:
     """Its span is a child of the caller's, named by the route; what it causes carries the span's own traceparent."""
     request = watch.start_request(CALLER, traced=True)
     request.record_response("POST", "/v1/memories", 201, "the-command")
@@ -95,7 +95,7 @@ def test_a_request_continues_the_caller_s_trace(watch: Instrumentation, spans: I
 
 
 @pytest.mark.parametrize("brought", ["", "00-" + "0" * 32 + "-b7ad6b7169203331-01", SECRET])
-def test_without_a_caller_s_trace_a_request_begins_one(
+def test_a_request_without_a_valid_traceparent_starts_a_trace(
     watch: Instrumentation, spans: InMemorySpanExporter, brought: str
 ) -> None:
     """What is no traceparent counts as none."""

@@ -110,7 +110,7 @@ def test_a_topic_that_has_lost_its_end_is_read_from_its_beginning(monkeypatch: p
     assert Shortened.stands == [7, 2]
 
 
-def test_a_partition_of_outcomes_without_a_leader_keeps_nobody_from_publishing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leaderless_outcome_partition_does_not_block_publishing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever asks for an outcome later stands where the topic was when the publisher was opened."""
     monkeypatch.setattr(kafka_outcomes, "KafkaConsumer", Shortened)
     monkeypatch.setattr(Shortened, "stands", [])

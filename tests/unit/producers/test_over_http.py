@@ -136,7 +136,7 @@ def test_one_command_is_sent_structured_and_several_as_a_batch(fake: Fake) -> No
     assert fake.requests[0][2][0]["tenant"] == "acme"
 
 
-def test_what_was_not_answered_is_sent_again_with_the_same_ids(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_request_is_retried_with_the_same_ids(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
     """A closed connection, 500, 503 and 504, 429: a repeat is safe, so it is repeated."""
     monkeypatch.setattr(over_http, "_FIRST_BACKOFF_SECONDS", 0.001)
     fake.script = [hang_up, refuse(500), refuse(503), refuse(504), refuse(429)]
@@ -148,7 +148,7 @@ def test_what_was_not_answered_is_sent_again_with_the_same_ids(fake: Fake, monke
 
 
 def test_an_unreachable_server_raises_at_once() -> None:
-    """Before anything is published: patience is for a server that has been reached, and is away for a while."""
+    """Before anything is published: retries are for a server that was reached and is down for a while."""
     with pytest.raises(Away, match=r"http://127.0.0.1:1 does not answer: .*look whether it runs"):
         Publisher("http://127.0.0.1:1")
 
@@ -169,7 +169,7 @@ def test_a_long_retry_is_logged_once_per_request(
 
 
 def test_after_the_retry_timeout_the_receipt_and_the_flush_raise(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After its patience, the receipt raises, and so does the next flush."""
+    """The error says that the command may have been taken all the same."""
     monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503, "away")] * 4
     with Publisher(fake.url) as agent:
@@ -181,10 +181,8 @@ def test_after_the_retry_timeout_the_receipt_and_the_flush_raise(fake: Fake, mon
         assert error.value.receipts == (lost,)
 
 
-def test_what_waits_behind_a_command_that_was_given_up_is_given_up_with_it(
-    fake: Fake, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Patience is counted once for all that is queued, not for each batch; what comes later has its own."""
+def test_the_retry_timeout_also_fails_the_commands_queued_behind(fake: Fake, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The timeout counts once for all that is queued, not for each batch; what comes later has its own."""
     monkeypatch.setattr(over_http, "_RETRY_TIMEOUT_SECONDS", 0.0)
     fake.script = [refuse(503)]
     with Publisher(fake.url) as agent:
@@ -280,7 +278,7 @@ def test_a_foreign_servers_response_fails_the_commands(fake: Fake, answer: Any) 
         assert isinstance(agent.outcome(add(agent)).result, Accepted)
 
 
-def test_an_outcome_that_came_late_is_asked_for_again(fake: Fake) -> None:
+def test_a_missing_outcome_is_fetched_by_sending_the_command_again(fake: Fake) -> None:
     """202 without one: the receipt is there, and whoever waits sends the command again; the repeat's outcome is its."""
     fake.script = [lambda e: (202, fake.item(e[0], outcome=False))] * 2
     with Publisher(fake.url) as agent:
@@ -291,7 +289,7 @@ def test_an_outcome_that_came_late_is_asked_for_again(fake: Fake) -> None:
     assert fake.published() == [["k"]] * 3
 
 
-def test_who_waits_for_an_outcome_does_not_flood_the_server(fake: Fake) -> None:
+def test_waiting_for_an_outcome_backs_off(fake: Fake) -> None:
     """Each repeat is one more command in the log: the pauses between them grow."""
     fake.script = [lambda e: (202, fake.item(e[0], outcome=False))] * 100
     with Publisher(fake.url) as agent:
@@ -322,7 +320,7 @@ def test_each_command_goes_with_the_credential_that_opens_it(fake: Fake) -> None
     assert (asked["authorization"][:6], form) == ("Basic ", "grant_type=client_credentials")
 
 
-def test_a_token_that_has_run_out_is_fetched_anew(fake: Fake) -> None:
+def test_an_expired_token_is_refreshed(fake: Fake) -> None:
     """401 with a fetched token: once more with a fresh one."""
     fake.script = [refuse(401)]
     with Publisher(fake.url, client_id="me", client_secret="pw") as agent:

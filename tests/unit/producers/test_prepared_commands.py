@@ -65,7 +65,7 @@ def test_every_command_is_written_as_the_log_reads_it(path: Path) -> None:
         ({"type": ADD, "target": OWNER, "parts": [{"content": "x"}], "key": "  "}, "not blank"),
     ],
 )
-def test_guarantee_10_what_is_not_valid_is_refused_before_it_leaves(document: object, says: str) -> None:
+def test_guarantee_10_an_invalid_command_is_rejected_before_it_is_sent(document: object, says: str) -> None:
     """The error says where the mistake is, and repeats no text of the caller's."""
     with pytest.raises(Invalid) as refused:
         parsed(document)
@@ -73,7 +73,7 @@ def test_guarantee_10_what_is_not_valid_is_refused_before_it_leaves(document: ob
     assert "secret text" not in str(refused.value)
 
 
-def test_what_cannot_exist_is_refused_before_it_leaves() -> None:
+def test_an_impossible_id_is_rejected_before_it_is_sent() -> None:
     """An id that is none of ours, and two ids of different slots, name nothing."""
     here, there = (make_id(1_795_000_000_000_000, slot, bytes(32), 0) for slot in (7, 8))
     kind = COMMANDS["session.delete-session.v1"]

@@ -180,7 +180,7 @@ def test_outcomes_come_in_the_order_of_the_receipts_and_late_ones_are_named() ->
     assert list(error.value.known) == [receipts[0]]
 
 
-def test_what_could_not_be_published_is_never_swallowed() -> None:
+def test_flush_and_close_raise_unpublished_commands_once() -> None:
     """`flush` and the end of `with` raise it, once, with the reason; the connection is closed all the same."""
     transport = Memory()
     away = Away("it may be in the log all the same; publishing it under the same keys is safe")

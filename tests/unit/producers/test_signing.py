@@ -74,7 +74,7 @@ def answered() -> None:
             thread.join()
 
 
-def test_what_is_signed_holds_for_as_long_as_a_publisher_lives() -> None:
+def test_the_grant_is_renewed_for_as_long_as_a_publisher_lives() -> None:
     """The grant is renewed at half of its time, once a half: no command of a week is refused."""
     office = Office()
     signer = office.signer()
@@ -101,7 +101,7 @@ def test_while_the_server_is_away_the_grant_counts_until_its_end() -> None:
     assert not said(signer, office.now)
 
 
-def test_nobody_waits_for_a_server_that_hangs_while_the_grant_holds() -> None:
+def test_a_hanging_renewal_does_not_block_signing_while_the_grant_is_valid() -> None:
     """Whoever signs after its end does, for as long as the server needs."""
     office = Office()
     office.opened.clear()
@@ -117,7 +117,7 @@ def test_nobody_waits_for_a_server_that_hangs_while_the_grant_holds() -> None:
     answered()
 
 
-def test_without_a_server_the_end_of_the_grant_is_told() -> None:
+def test_an_expired_grant_without_a_server_names_the_renew_command() -> None:
     """With what to do."""
     office = Office(now=NOON + DAY)
     signer = Signer(KeyFile(document()), clock=lambda: office.now)
@@ -163,7 +163,7 @@ def test_a_publisher_that_signs_is_the_actor_of_its_key() -> None:
             spoken_as(signer, tenant, actor)
 
 
-def test_over_http_nobody_signs(tmp_path: Path) -> None:
+def test_a_signing_key_is_rejected_over_http(tmp_path: Path) -> None:
     """There the server does, and a key would be a mistake."""
     file = tmp_path / "key.json"
     file.write_text(json.dumps(document()))
@@ -171,6 +171,6 @@ def test_over_http_nobody_signs(tmp_path: Path) -> None:
         Publisher("http://127.0.0.1:1", token="t", signing=file)
 
 
-def test_keys_of_tests_are_those_of_the_file() -> None:
+def test_a_key_file_gives_the_key_of_its_seed() -> None:
     """The seed in the file is the key that grants name."""
     assert KeyFile(document()).key.public == AGENT.public

@@ -202,7 +202,7 @@ def test_a_store_that_was_lost_or_restored_is_filled_again(kept: int, new: int) 
 
 @pytest.mark.parametrize("new", [0, 1, 5])
 @pytest.mark.parametrize("restarted", [False, True])
-def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_filled_anew(new: int, *, restarted: bool) -> None:
+def test_guarantee_6_views_of_facts_that_the_log_has_lost_are_rebuilt(new: int, *, restarted: bool) -> None:
     """Whether the log still ends below the checkpoint or has grown past it with other facts; none of these is skipped.
 
     A projector that goes on looks before that, one that begins may come later.
@@ -241,7 +241,9 @@ def test_the_checkpoint_does_not_advance_when_the_store_was_lost() -> None:
 
 
 @pytest.mark.parametrize("when", [1, 2, 3])
-def test_what_was_prepared_ahead_is_as_if_it_was_read_anew(when: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_prefetched_batch_loses_and_doubles_nothing_when_the_store_fails(
+    when: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A store that fails, or that is lost, while the next batch is ready: no fact is left out, none applied twice."""
     monkeypatch.setattr("mnemolog.projections.projector.BATCH", 3)
     pipeline = Pipeline()

@@ -181,7 +181,7 @@ async def test_guarantee_5_a_search_waits_for_the_last_change_of_its_own_scope()
 
 
 @told
-async def test_guarantee_5_an_index_that_is_lost_during_a_search_is_not_believed() -> None:
+async def test_guarantee_5_a_search_fails_if_its_index_is_lost_meanwhile() -> None:
     """It had come far enough before; what it answered afterwards is short, and is refused."""
     bench = Bench()
     await bench.add(1)
@@ -373,7 +373,7 @@ async def test_an_index_lost_before_its_first_checkpoint_is_refilled() -> None:
 
 
 @told
-async def test_an_index_ahead_of_a_log_that_lost_its_end_begins_anew() -> None:
+async def test_an_index_ahead_of_a_truncated_log_is_rebuilt() -> None:
     """A new indexer reads what is there now from its start, and leaves out nothing that comes at the same offsets."""
     plant = Plant()
     story = given()
@@ -424,7 +424,7 @@ class Counting(Directions):
 
 @told
 async def test_while_others_want_the_cores_few_texts_are_embedded_at_a_time() -> None:
-    """It is asked before each lot; texts of similar length go together, and none is left out."""
+    """It is asked before each batch; texts of similar length go together, and none is left out."""
     plant, story = Plant(embedder=Counting()), given()
     for n in range(150):
         plant.log.tell(story.when(sample_commands.add_memory(f"{n} {'x' * (n % 3)}")))

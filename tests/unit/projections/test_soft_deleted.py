@@ -120,7 +120,7 @@ def test_restored_older_views_hide_the_session_once_they_catch_up(scene: Scene) 
     assert scene.list_hidden(projected(scene, scene.views))
 
 
-def test_a_projector_that_was_thought_dead_changes_nothing(scene: Scene) -> None:
+def test_a_zombie_projector_changes_nothing(scene: Scene) -> None:
     """It applies the facts from before once more, and is told that they are there."""
     scene.line.project()
     asyncio.run(scene.zombie.step())

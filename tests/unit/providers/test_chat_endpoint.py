@@ -84,7 +84,7 @@ def test_retry_after_is_obeyed_here_if_short_and_else_by_the_caller(model, read)
 
 
 @pytest.mark.parametrize("message", ["unknown model", "flagged: I have a rare disease", "wrong key sk-secret"])
-def test_the_reason_is_told_but_neither_text_nor_key(model, read, message):
+def test_an_error_has_the_reason_but_neither_text_nor_key(model, read, message):
     refuse(model, bool, {"code": "denied", "param": "model", "message": message}, 403)
     with pytest.raises(ModelUnavailable, match="403, code: denied, param: model") as error:
         read("I have a rare disease.")
@@ -135,7 +135,7 @@ def test_a_draft_in_the_reasoning_is_not_taken_as_the_answer(model, read):
         read()
 
 
-def test_a_model_that_thinks_gets_more_tokens(model, read):
+def test_a_reasoning_model_gets_more_tokens(model, read):
     model.says = lambda one: models.said(one, *((GOOD,) if one.body["max_tokens"] > 4_000 else (None, "length")))
     assert read() == ["Likes tea."]
 

@@ -83,7 +83,7 @@ def test_a_wrong_key_is_named(endpoint):
 
 
 @pytest.mark.parametrize("body", [b"<html>", b'{"data": []}', b'{"data": [{"embedding": [1, 2]}]}', b'{"data": [1]}'])
-def test_what_is_no_vector_of_the_model_is_refused(endpoint, body):
+def test_a_response_without_a_valid_vector_is_rejected(endpoint, body):
     embedder = connect(endpoint)
     endpoint.body = body
     with pytest.raises(Unavailable, match="one vector"):
@@ -127,7 +127,7 @@ def test_vectors_without_numbers_are_taken_in_their_order(endpoint, indexes):
     assert np.allclose(embedder.embed(["tea", "rum"]), vectors, atol=1e-6)
 
 
-def test_a_request_beyond_the_whole_quota_is_divided_instead_of_repeated(endpoint):
+def test_a_request_beyond_the_whole_quota_is_split_instead_of_retried(endpoint):
     embedder = connect(endpoint)
 
     def judge(texts):

@@ -45,7 +45,7 @@ def test_a_search_error_reveals_no_server_path() -> None:
     assert "/srv/vectors" in loading.check_health()["search"]
 
 
-def test_a_query_waits_for_the_model_as_long_as_it_may() -> None:
+def test_a_query_waits_for_the_model_up_to_its_timeout() -> None:
     """One that comes early is answered once the model is there; one that may not wait is told that it is not."""
     may = threading.Event()
 

@@ -87,10 +87,10 @@ def test_a_server_without_the_model_names_the_command(no_files: None, cache: Pat
 
 
 @pytest.mark.timeout(60)
-def test_a_program_without_the_model_is_told_at_once(
+def test_a_program_without_the_model_fails_at_once(
     no_files: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However patient it is: no waiting brings the model. What it adds is kept."""
+    """Whatever its timeout is: no waiting brings the model. What it adds is kept."""
     monkeypatch.setenv("MNEMOLOG_MODELS", str(tmp_path / "models"))
     with Memory(tmp_path / "memory", patience=600) as memory:
         memory.add("Ann prefers dark mode.", user="ann")

@@ -33,7 +33,7 @@ def test_no_cors_header_is_sent_without_the_setting() -> None:
     assert "access-control-allow-origin" not in asked("", "GET").headers
 
 
-def test_a_page_that_is_named_may_ask_with_a_credential() -> None:
+def test_an_allowed_origin_may_send_a_credential() -> None:
     """Its browser asks first whether it may; others' pages are not named."""
     preflight = {"access_control_request_method": "PATCH", "access_control_request_headers": "authorization"}
     first = asked(f"{PAGE}/, http://localhost:3000", "OPTIONS", **preflight)

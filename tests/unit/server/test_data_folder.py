@@ -78,7 +78,7 @@ def test_the_lock_goes_with_its_process(tmp_path: Path) -> None:
     lock.release()
 
 
-def test_a_refused_server_is_told_what_to_do(tmp_path: Path) -> None:
+def test_a_second_server_gets_an_error_that_names_the_folder(tmp_path: Path) -> None:
     """The error names the folder and the option; the holder keeps the lock, and lets go at its end."""
     folder = FolderFiles(tmp_path)
     with SequencingLock(folder):
@@ -107,7 +107,7 @@ def test_the_token_key_is_private_and_stable(tmp_path: Path) -> None:
     assert [entry.name for entry in (tmp_path / "a").iterdir()] == ["token.key"]
 
 
-def test_a_key_is_never_cut_short(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_key_creation_leaves_no_partial_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that dies while it makes the key leaves none: the next one makes its own."""
 
     def dies(count: int) -> bytes:
@@ -137,7 +137,7 @@ def test_a_folder_that_cannot_be_created_is_named(tmp_path: Path) -> None:
             FolderFiles(path)
 
 
-def test_a_folder_that_is_written_to_is_not_taken_for_one_cut_short(
+def test_a_concurrent_write_is_not_mistaken_for_a_truncated_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What its server commits while it is measured lies in the write-ahead log, and not yet in the file."""
@@ -167,7 +167,7 @@ def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
             write()
 
 
-def test_what_is_no_database_is_named(tmp_path: Path) -> None:
+def test_an_invalid_database_file_is_named(tmp_path: Path) -> None:
     """A folder in its place is said to be unwritable, foreign bytes to be none of ours."""
     (tmp_path / "a" / "mnemolog.db").mkdir(parents=True)
     with pytest.raises(Unavailable, match=r"the data folder .* cannot be written"):

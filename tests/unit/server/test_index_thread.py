@@ -45,7 +45,7 @@ def never(*_: object) -> Any:
 def test_one_core_is_left_to_writers_while_they_write(
     monkeypatch: pytest.MonkeyPatch, here: int, beside_writers: int, alone: int
 ) -> None:
-    """A core embeds sixteen texts at a time; whether somebody has written since is asked before each lot."""
+    """A core embeds sixteen texts at a time; whether somebody has written since is asked before each batch."""
     monkeypatch.setattr(index_thread, "cores", lambda: here)
     projected = Watermark()
     some = IndexThread(never, LazyIndex(never, never), projected=projected)
@@ -221,7 +221,7 @@ def test_a_lost_index_resets_its_progress_until_it_is_refilled(
     assert found(some) == {left}
 
 
-def test_whatever_ends_the_indexing_of_a_partition_it_is_begun_again(
+def test_indexing_restarts_after_any_failure(
     run: Run, data: Path, begin: Callable[..., IndexThread], caplog: pytest.LogCaptureFixture
 ) -> None:
     """Also what is no Exception in Python, as a panic of the engine is; meanwhile readiness has the reason."""

@@ -131,7 +131,7 @@ WRONG: dict[str, models.Reply] = {
 
 
 @pytest.mark.parametrize("how", WRONG)
-def test_a_model_that_does_not_do_its_work_loses_and_doubles_nothing(story: Story, how: str) -> None:
+def test_a_failing_model_loses_and_doubles_nothing(story: Story, how: str) -> None:
     """The session waits, for longer than until the next look; another try finds everything."""
 
     async def told() -> None:
@@ -150,7 +150,7 @@ def test_a_model_that_does_not_do_its_work_loses_and_doubles_nothing(story: Stor
 
 
 @pytest.mark.parametrize("after", [1, 2, 3])
-def test_a_try_that_was_cut_short_is_replaced_by_the_next(story: Story, after: int) -> None:
+def test_an_interrupted_attempt_is_replaced_by_the_next(story: Story, after: int) -> None:
     """Although the model says something else the second time, and less."""
 
     async def told() -> None:

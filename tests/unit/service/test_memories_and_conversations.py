@@ -33,7 +33,7 @@ def test_a_past_search_shows_a_memory_as_the_present_one_did(call):
 
 
 @pytest.mark.parametrize("operation", ["memories.delete", "conversations.delete_message"])
-def test_a_persons_repeated_delete_gets_the_first_answer_and_tells_others_nothing(call, context, operation):
+def test_a_persons_retried_delete_gets_the_first_answer_and_tells_others_nothing(call, context, operation):
     thing = say(call, "a")[0] if "message" in operation else call("memories.add", user="ann", text="a")
     before, after = context("bob", "k"), context("bob", "k")
     while_there = refusal(call, operation, before, id=thing["id"])
@@ -46,7 +46,7 @@ def test_a_persons_repeated_delete_gets_the_first_answer_and_tells_others_nothin
     assert refusal(call, operation, context("ann", "other"), id=thing["id"])["status"] == 404
 
 
-def test_a_repeated_delete_of_a_conversation_spares_later_messages(call, context):
+def test_a_retried_delete_of_a_conversation_spares_later_messages(call, context):
     for _ in range(6):  # more than one command erases
         say(call, *["old"] * 200)
     call("conversations.delete", context(key="k"), **CHAT)

@@ -52,7 +52,7 @@ def test_a_night_is_local(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("at", "zone"), [("25:00", "UTC"), ("noon", "UTC"), ("02:00", "Mars/Base"), ("02:00", "../x")])
-def test_what_is_no_time_or_zone_is_refused(at: str, zone: str) -> None:
+def test_an_invalid_time_or_zone_is_rejected(at: str, zone: str) -> None:
     """When it is read, not at night."""
     with pytest.raises(ValueError, match="time"):
         NightlySchedule(at, zone)

@@ -31,7 +31,7 @@ def test_unset_options_keep_the_defaults() -> None:
     assert load({"port": None, "data": None}) == Settings()
 
 
-def test_options_weigh_more_than_variables_and_these_more_than_the_file(
+def test_options_override_variables_and_variables_override_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of them may be absent."""
@@ -159,7 +159,7 @@ def test_a_key_is_shown_nowhere() -> None:
         assert "5e5e" not in shown
 
 
-def test_every_mistake_is_told_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_errors_are_reported_together(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody starts five times to find five mistakes."""
     monkeypatch.setenv("MNEMOLOG_PORT", "many")
     monkeypatch.setenv("MNEMOLOG_PROT", "1")
@@ -320,7 +320,7 @@ def test_a_certificate_and_another_key_do_not_go_together(tmp_path: Path) -> Non
         ),
     ],
 )
-def test_an_issuer_that_cannot_be_believed_is_refused(options: dict[str, object], named: str) -> None:
+def test_unsafe_issuer_settings_are_rejected(options: dict[str, object], named: str) -> None:
     """Whose tokens would open what they should not."""
     with pytest.raises(BadConfiguration) as error:
         load(options)
@@ -371,7 +371,7 @@ def test_client_variables_are_not_rejected_as_unknown_settings(monkeypatch: pyte
         ("MNEMOLOG_TOKEN_KEY_FILE", "/hunter2/x+/y=="),
     ],
 )
-def test_no_complaint_repeats_a_secret(variable: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_error_quotes_a_secret(variable: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither a password in a URL nor a secret that stands where its file should; the variable is named."""
     monkeypatch.setenv(variable, value)
     with pytest.raises(BadConfiguration, match=variable) as error:

@@ -121,7 +121,7 @@ def test_no_file_is_left_of_a_type_that_is_gone() -> None:
         assert {path.stem for path in (ROOT / "docs/schemas" / folder).iterdir()} == set(declared)
 
 
-def test_the_asyncapi_document_leads_everywhere() -> None:
+def test_every_reference_of_the_asyncapi_document_resolves() -> None:
     """Every reference names something; every type is a message of its channel; operations name channels."""
     found = document("asyncapi.json")
     assert found["asyncapi"] == "3.0.0"

@@ -43,7 +43,7 @@ def test_the_site_builds_strictly(pages: Path) -> None:
     assert refused.returncode == 1
 
 
-def test_what_only_code_knows_has_a_page(pages: Path) -> None:
+def test_metrics_routes_and_schemas_have_generated_pages(pages: Path) -> None:
     """Figures, routes and schemas are listed from the code."""
     assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "metrics.md").read_text("utf-8")
     assert "| `POST /v1/memories` |" in (pages / "routes.md").read_text("utf-8")

@@ -52,7 +52,7 @@ sys.exit(stack.main([sys.argv[1]]))
 
 @pytest.mark.parametrize("when", ["launching", "starting", "running"])
 @pytest.mark.parametrize("told", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_stops_all_of_it(tmp_path: object, told: signal.Signals, when: str) -> None:
+def test_a_signal_stops_the_whole_stack(tmp_path: object, told: signal.Signals, when: str) -> None:
     """Also one that comes while it starts, or while one of its processes does."""
     command = [sys.executable, "-c", STACK, str(tmp_path), when]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

@@ -49,7 +49,7 @@ def test_a_cancellation_that_the_client_swallows_reaches_the_caller() -> None:
 
 
 def test_an_error_while_closing_is_ignored() -> None:
-    """What is let go may be broken already."""
+    """The client may be broken already."""
 
     async def close() -> None:
         raise OSError

@@ -99,7 +99,7 @@ def test_an_erased_event_stands_in_its_place() -> None:
     ]
 
 
-def test_credentials_are_compared_each_with_itself() -> None:
+def test_each_credential_is_diffed_only_against_its_own_history() -> None:
     """All of a tenant share one stream; no hash of a secret is shown."""
     story = given(create_client("a"), create_client("b", admin=False), revoke_client("a"), create_client("a"))
     entries = history([record for _, record in story.log])

@@ -104,7 +104,7 @@ def test_the_state_at_a_position_is_what_the_views_were_then(seed: int) -> None:
     asyncio.run(_at_every_moment(seed))
 
 
-def test_an_update_has_not_happened_before_it() -> None:
+def test_the_state_before_an_update_has_the_old_text() -> None:
     """By time and by position: the moment itself belongs to it."""
     line = Pipeline()
     memory = line.say(add_memory("likes tea"))

@@ -137,7 +137,7 @@ def test_an_interrupted_import_goes_on(tmp_path: Path, monkeypatch: pytest.Monke
     asyncio.run(told())
 
 
-def test_an_instance_that_holds_something_is_refused(tmp_path: Path) -> None:
+def test_an_import_into_a_log_that_is_not_empty_is_rejected(tmp_path: Path) -> None:
     """Facts or commands of its own, or another export's."""
 
     async def told() -> None:

@@ -45,7 +45,7 @@ def test_a_tenant_may_be_named_beside_an_id(run: Run, memory: str) -> None:
         assert not elsewhere.out
 
 
-def test_json_has_an_entry_a_line(run: Run, memory: str) -> None:
+def test_json_output_has_one_entry_per_line(run: Run, memory: str) -> None:
     """For programs: the same, with every value whole."""
     first, second = map(json.loads, run("audit", "show", memory, "--json").out.splitlines())
     assert (first["version"], second["version"]) == (0, 1)

@@ -27,7 +27,9 @@ def memory(run: Run, data: Path) -> str:
     return first
 
 
-def test_a_folder_moves_to_another(run: Run, data: Path, tmp_path: Path, memory: str) -> None:
+def test_an_export_is_imported_into_a_new_folder_that_verifies(
+    run: Run, data: Path, tmp_path: Path, memory: str
+) -> None:
     """The new one reads the same, verifies, and takes new commands; nothing erased travels along."""
     assert run("audit", "export", str(tmp_path / "out")).out == f"5 facts in {tmp_path / 'out'}\n"
     assert "a secret" not in (tmp_path / "out" / "facts.jsonl").read_text()

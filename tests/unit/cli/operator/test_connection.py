@@ -66,7 +66,7 @@ def test_a_command_alone_loads_no_model(data):
 
 
 @pytest.mark.parametrize("served", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_a_command_makes_way_and_goes_on_as_a_guest(data, served):
+def test_a_command_hands_the_folder_over_and_continues_as_a_guest(data, served):
     async def count_people(connection):
         return len((await connection.call("local", "people.page", {})).items)
 

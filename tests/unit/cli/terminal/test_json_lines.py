@@ -37,7 +37,7 @@ def read(text: str) -> list[Document]:
         lambda lines: "\n".join('"' + line.replace('"', '""') + '";;' for line in lines),
     ],
 )
-def test_the_same_objects_come_out_of_every_form(saved: Callable[[list[str]], str]) -> None:
+def test_every_file_layout_gives_the_same_objects(saved: Callable[[list[str]], str]) -> None:
     """Lines, arrays, objects over several lines, comments between them, the quotes of a spreadsheet."""
     assert [(one.value, one.why) for one in read(saved(LINES))] == [(value, "") for value in OBJECTS]
 
@@ -62,7 +62,7 @@ def test_an_invalid_line_is_reported_and_the_others_are_read() -> None:
     assert "line 3" in broken.why
 
 
-def test_a_mistake_in_an_array_is_told_once_and_refuses_all_of_it() -> None:
+def test_an_error_in_an_array_is_reported_once_and_rejects_the_whole_file() -> None:
     """Not once a line: what follows it cannot be read."""
     (one,) = read('[\n{"a": 1},\n{"a": \u201cb\u201d},\n{"a": 3}\n]')
     assert one.value is None
@@ -71,7 +71,7 @@ def test_a_mistake_in_an_array_is_told_once_and_refuses_all_of_it() -> None:
     assert "does not end" in read('[\n{"a": 1}')[0].why
 
 
-def test_whatever_a_file_holds_there_are_objects_or_reasons() -> None:
+def test_random_input_gives_only_objects_or_error_reasons() -> None:
     """Seeded: pieces of JSON in any order never end in anything else."""
     chance = random.Random(5)
     pieces = [*"[]{},:\n\"'#/\\ ", "null", "1e999", "NaN", '"a"', '{"a":1}', "\ud800", "[" * 300]

@@ -692,7 +692,7 @@ def test_geminis_log_of_prompts_doubles_nothing(read):
 
 
 @pytest.mark.parametrize("text", ["<think>Or 80?</think>\n8443", ":::thinking\nOr 80?\n:::\n8443"])
-def test_folded_thoughts_leave_answers_but_not_questions(read, text):
+def test_reasoning_blocks_are_stripped_from_answers_but_not_from_questions(read, text):
     tree = {"messagesTree": [librechat("a", "0", "Ann", text, librechat("b", "a", "Helper", text))]}
     flat = {"chat": {"messages": [{"role": role, "content": text} for role in ("user", "assistant")]}}
     assert list_texts(read([tree, flat])) == [text, "8443", text, "8443"]

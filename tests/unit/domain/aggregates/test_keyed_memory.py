@@ -43,7 +43,7 @@ def test_guarantee_4_of_writers_who_saw_the_same_version_one_wins() -> None:
     story.when(put_memory("music", "c", expected=1)).refused(Reason.VERSION_MISMATCH, "not there")
 
 
-def test_guarantee_4_changes_and_deletions_may_say_what_they_have_seen() -> None:
+def test_guarantee_4_updates_and_deletions_check_an_expected_version() -> None:
     """So may those who name a memory by its id, with a key or without."""
     story = given(add_memory())
     memory = story.id("memory")

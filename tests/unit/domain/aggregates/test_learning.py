@@ -57,7 +57,7 @@ def test_learning_replaces_only_learned_memories_and_reads_only_its_conversation
     story.when(sample_commands.learn(say(story, group="other"), "text")).refused(Reason.VERSION_MISMATCH)
 
 
-def test_each_command_can_be_repeated_and_its_key_serves_no_other():
+def test_each_command_is_idempotent_and_its_key_serves_no_other():
     story = given()
     old, messages = learn(story).subject, say(story, group="other")
     commands = [

@@ -60,7 +60,7 @@ def test_the_event_that_reaches_the_count_hides_the_session() -> None:
     story.when(append_events(*where(story))).refused(Reason.NOT_FOUND)
 
 
-def test_guarantee_3_an_append_that_hid_its_session_is_still_recognised_when_repeated() -> None:
+def test_guarantee_3_an_append_that_hid_its_session_is_still_recognised_when_retried() -> None:
     """What the strategy left behind came from no part of the command."""
     story = session(strategy("soft_delete", eventCount=1))
     first = story.when(append_events(*where(story)), key="k").facts
@@ -97,7 +97,7 @@ def test_a_timer_fires_at_its_deadline_and_not_before() -> None:
     story.when(execute(name, "soft_delete", due), at=due, by=WORKER).refused(Reason.NOT_FOUND)
 
 
-def test_an_idle_timer_is_put_off_to_the_last_event() -> None:
+def test_an_idle_timer_is_postponed_from_the_last_event() -> None:
     """It is not moved with every event: whoever looks finds the last one."""
     story = session(strategy("soft_delete", idle=60))
     name = story.id("session")

@@ -133,13 +133,13 @@ def test_erase_range_rejects_a_memory_that_is_not_hidden() -> None:
     ("agent", "invoker", "content"),
     [("", "b", "c"), (" ", "b", "c"), ("a", "\t", "c"), ("a" * 4_097, "b", "c"), ("a", "b", "")],
 )
-def test_guarantee_10_owner_and_content_are_given(agent: str, invoker: str, content: str) -> None:
+def test_guarantee_10_a_blank_owner_or_content_is_rejected(agent: str, invoker: str, content: str) -> None:
     """Blank or endless names and empty contents are refused before anything is decided."""
     with pytest.raises(ValidationError):
         add_memory(content, agent=agent, invoker=invoker)
 
 
-def test_guarantee_10_an_update_changes_something() -> None:
+def test_guarantee_10_an_empty_update_is_rejected() -> None:
     """An empty change is refused."""
     with pytest.raises(ValidationError, match="to change"):
         update_memory(NEVER_MADE)

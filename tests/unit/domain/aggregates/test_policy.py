@@ -14,7 +14,7 @@ from tests.support.sample_commands import set_retention
 pytestmark = pytest.mark.unit
 
 
-def test_fields_are_set_one_by_one() -> None:
+def test_absent_fields_stay_and_null_switches_a_field_off() -> None:
     """Absent stays, null switches off, 0 is a number; the tenant's policy is one stream in the tenant's slot."""
     story = given(set_retention(message_days=30, memory_days=0), set_retention(usage_log_days=7))
     story.when(set_retention(message_days=None)).then(RetentionSet(message_days=None))

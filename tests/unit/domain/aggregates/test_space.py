@@ -15,14 +15,14 @@ from tests.support.sample_commands import create_space, delete_space, erase_rang
 pytestmark = pytest.mark.unit
 
 
-def test_a_space_is_opened_where_its_key_is_decided() -> None:
+def test_a_space_is_created_in_the_slot_of_its_key() -> None:
     """Its slot is of tenant, user and key, so one writer decides the key, and a retry lands in the same place."""
     story = given(create_space(deduplication_key="K", description="d"))
     story.then(SpaceCreated(user="u1", description="d", deduplication_key="K"))
     assert slot_in(story.id("space")) == story.facts[0].slot == slot_of("acme", "u1", "K")
 
 
-def test_a_space_without_a_key_goes_by_its_command() -> None:
+def test_a_space_without_a_key_gets_its_slot_from_the_command_id() -> None:
     """A retry, which has the same command id, lands in the same place."""
     story = given().when(create_space(), key="a")
     assert story.facts[0].slot == slot_of("acme", "u1", "a-")
@@ -64,7 +64,7 @@ def test_guarantee_8_a_foreign_space_does_not_exist(user: str, tenant: str) -> N
         assert story.result == nobody
 
 
-def test_an_update_says_only_what_changes() -> None:
+def test_an_updates_fact_has_only_the_given_fields() -> None:
     """Null clears, absent stays: the fact tells them apart."""
     story = given(create_space(description="d", custom_instructions="i"))
     story.when(lambda s: update_space(s.id("space"), description=None)).then(SpaceUpdated(description=None))
@@ -99,7 +99,7 @@ def test_a_hidden_space_is_gone_for_decisions() -> None:
     ],
     ids=lambda fields: next(iter(fields), "nothing"),
 )
-def test_guarantee_10_a_change_has_its_limits(fields: dict[str, str]) -> None:
+def test_guarantee_10_an_empty_or_invalid_update_is_rejected(fields: dict[str, str]) -> None:
     """Nothing, too much, no URL, another key, an unknown field: refused before anything is decided."""
     with pytest.raises(ValidationError):
         update_space("s", **fields)

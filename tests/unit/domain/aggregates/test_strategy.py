@@ -62,7 +62,7 @@ def test_strategies_are_kept_as_they_were_written(strategy: dict[str, Any]) -> N
         {"type": "soft_delete", "trigger": {"ttl": 1}, "more": 1},
     ],
 )
-def test_guarantee_10_what_is_no_strategy_is_refused(strategy: dict[str, Any]) -> None:
+def test_guarantee_10_an_invalid_strategy_is_rejected(strategy: dict[str, Any]) -> None:
     """Not one trigger, wrong numbers, unknown words: refused, alone and within a session."""
     with pytest.raises(ValidationError):
         check_strategy(strategy)
@@ -70,7 +70,7 @@ def test_guarantee_10_what_is_no_strategy_is_refused(strategy: dict[str, Any]) -
         create_session("s", lifecycle_strategies=[strategy])
 
 
-def test_guarantee_10_a_session_has_at_most_five() -> None:
+def test_guarantee_10_a_session_has_at_most_five_strategies() -> None:
     """And an update has at least one."""
     with pytest.raises(ValidationError):
         create_session("s", lifecycle_strategies=[SOFT] * 6)

@@ -38,7 +38,7 @@ PLAIN = _nested(st.none() | st.booleans() | WHOLE | TEXT)
 
 @given(value=VALUES)
 @settings(deadline=None, print_blob=True)
-def test_what_is_read_can_be_written_again(value: Any) -> None:
+def test_values_round_trip_in_both_encodings(value: Any) -> None:
     """Bytes to value to bytes is the identity, for both spellings."""
     assert loads(dumps(value)) == value
     assert dumps(loads(dumps(value))) == dumps(value)
@@ -83,7 +83,7 @@ def test_json_is_compact_unescaped_and_sorted_by_code_point() -> None:
     ],
     ids=repr,
 )  # fmt: skip
-def test_guarantee_10_what_cannot_be_written_again_is_refused(raw: bytes) -> None:
+def test_guarantee_10_json_that_cannot_round_trip_is_rejected(raw: bytes) -> None:
     """No JSON, no number, half a surrogate pair, no UTF-8: a ValueError with a text."""
     with pytest.raises(ValueError, match=r"\w"):
         loads(raw)

@@ -171,7 +171,7 @@ def forged() -> list[str]:
 
 
 @pytest.mark.parametrize("header", forged())
-def test_nothing_else_opens_v1(header: str) -> None:
+def test_a_forged_token_is_401_on_v1(header: str) -> None:
     """Forged, foreign and broken tokens get 401 with a body: an empty one would look like success."""
     response = Server().send("GET", "/v1/memories", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
@@ -179,7 +179,7 @@ def test_nothing_else_opens_v1(header: str) -> None:
 
 
 @pytest.mark.parametrize("header", forged())
-def test_nothing_else_opens_api_v2(header: str) -> None:
+def test_a_forged_token_is_401_on_api_v2(header: str) -> None:
     """The same on the other face, in its shape."""
     response = Server().send("GET", "/api/v2/version/", headers={"authorization": header.encode("latin-1")})
     assert response.status_code == 401
@@ -212,7 +212,7 @@ def test_a_token_speaks_for_the_user_that_it_carries() -> None:
     assert server.api("GET", "memory/", headers={"authorization": "Token secret"}).status_code == 401
 
 
-def test_a_credential_ends_when_it_was_to_end() -> None:
+def test_a_credential_expires_exactly_at_its_time() -> None:
     """A token, a client, and the tokens that the client has got; at its time and not before."""
     server = Server()
     server.world.tokens = {sha256(API_TOKEN): token_row(ends=NOW + 5)}

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.unit
 
 
 @given(st.text())
-def test_without_a_zone_the_host_says_nothing(host: str) -> None:
+def test_without_a_zone_the_host_does_not_affect_the_tenant(host: str) -> None:
     """A client of tenant T without an identity zone is T's, whatever the host."""
     assert resolve_token_tenant(client_row(), host) == "acme"
 

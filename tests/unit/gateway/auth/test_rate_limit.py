@@ -27,7 +27,7 @@ def test_guarantee_8_one_tenants_requests_are_not_counted_for_another() -> None:
     assert limits.throttle_request("globex", NOW) == 0
 
 
-def test_a_clock_that_is_set_back_fills_nothing_and_stops_nobody() -> None:
+def test_a_clock_set_back_neither_refills_a_bucket_nor_blocks_it() -> None:
     """From then on its time counts."""
     limits = Limits(1, 1)
     assert limits.throttle_request("acme", NOW) == 0
@@ -78,7 +78,7 @@ def test_a_throttled_request_publishes_nothing() -> None:
     assert len(server.world.envelopes) == 1
 
 
-def test_many_busy_tenants_do_not_make_each_new_one_look_at_all_buckets():
+def test_a_new_tenant_does_not_rescan_all_busy_buckets_each_time():
     limits = Limits(1)
     rebuilds = 0
     for number in range(10_100):

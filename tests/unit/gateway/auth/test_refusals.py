@@ -35,7 +35,7 @@ def asked(caplog: pytest.LogCaptureFixture, addresses: list[str], server: Server
     return [record.getMessage() for record in caplog.records if "refused" in record.getMessage()]
 
 
-def test_refused_credentials_are_told_with_their_address(caplog: pytest.LogCaptureFixture) -> None:
+def test_refused_credentials_are_logged_with_their_address(caplog: pytest.LogCaptureFixture) -> None:
     """The first at once, the rest of a minute in one line; nothing that was sent stands in it."""
     first, rest = asked(caplog, ["192.0.2.1", "192.0.2.2"], Server())
     assert first == "a credential from 192.0.2.1 was refused"

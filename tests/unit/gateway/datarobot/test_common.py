@@ -255,7 +255,7 @@ def test_a_short_description_filter_is_422() -> None:
         f"memory/x/sessions/{'y' * 300}/",
     ],
 )
-def test_what_is_not_there_is_404(method: str, path: str) -> None:
+def test_a_missing_or_malformed_id_is_404(method: str, path: str) -> None:
     """Missing, malformed and ids of two slots are all the same: nothing."""
     response = Server().api(method, path, **({"json": {"description": "d"}} if method == "PATCH" else {}))
     assert response.status_code == 404

@@ -119,7 +119,7 @@ def test_a_wrong_batch_is_422(events: Any) -> None:
 
 
 @pytest.mark.parametrize("body", [{}, {"x": 1}, {"createdAt": "2026-01-01T00:00:00Z"}, {"sequenceId": 1}])
-def test_a_change_of_an_event_changes_something(body: dict[str, Any]) -> None:
+def test_an_event_patch_without_a_change_is_422(body: dict[str, Any]) -> None:
     """Without body, type or emitter there is nothing to change: 422. Address and token are not in the body."""
     assert Server().api("PATCH", f"memory/{SPACE}/sessions/{SESSION}/events/0/", json=body).status_code == 422
 
@@ -182,7 +182,7 @@ def test_an_invalid_last_n_is_422(query: str) -> None:
     assert server.api("GET", f"{session_of(server)}events/?{query}").status_code == 422
 
 
-def test_a_repeated_batch_is_answered_with_what_is_left() -> None:
+def test_a_retried_batch_returns_the_events_that_still_exist() -> None:
     """Events that have gone since are left out; with all of them gone, or the session, it is 404."""
     server = Server()
     path = session_of(server)

@@ -103,7 +103,7 @@ def test_audit_routes_need_the_auditor_role(line: Any) -> None:
     assert served(line).send("GET", f"/audit/history?stream={line.memory}", headers=token).status_code == 200
 
 
-def test_guarantee_8_an_auditor_sees_his_own_tenant_only(line: Any) -> None:
+def test_guarantee_8_an_auditor_sees_only_their_own_tenant(line: Any) -> None:
     """Whatever is named: another tenant's stream, id, owner, command or credentials give nothing at all."""
     server = served(line, tenant="bolt")
     assert [row["content"] for row in got(server, "state", asOf="2100-01-01")["rows"]] == ["of bolt"]

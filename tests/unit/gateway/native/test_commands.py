@@ -137,7 +137,7 @@ def test_guarantee_10_an_invalid_event_is_400_and_nothing_is_published(body: Any
     assert server.world.envelopes == []
 
 
-def test_what_cannot_exist_is_404_and_nothing_is_published() -> None:
+def test_a_malformed_id_is_404_and_nothing_is_published() -> None:
     """As on the other faces: an id that is none of ours names nothing. In a batch, the item is named."""
     server = Server()
     gone = event(kind="memory.delete-memory.v1", target={"memory": "none"}, parts=[])
@@ -199,7 +199,7 @@ def test_each_credential_opens_what_it_opens_elsewhere() -> None:
     assert len(server.world.envelopes) == 6
 
 
-def test_guarantee_8_a_memory_of_somebody_else_does_not_exist_for_a_user_s_token() -> None:
+def test_guarantee_8_another_persons_memory_is_404_for_a_user_token() -> None:
     """404 as for an id that names nothing, whoever's it is; the user's own is changed."""
     server = Server()
     found = []

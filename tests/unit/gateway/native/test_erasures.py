@@ -23,7 +23,7 @@ MEMORY = {"agentID": "a", "invokerID": "b", "content": "text"}
     ("path", "body"),
     [(PREVIEW, {"memoryDays": 1}), *((path, {"kind": "tenant"}) for path in (ERASURES, f"{ERASURES}/preview"))],
 )
-def test_what_concerns_the_whole_tenant_needs_a_right_of_its_own(path: str, body: dict[str, Any]) -> None:
+def test_tenant_wide_operations_need_their_own_right(path: str, body: dict[str, Any]) -> None:
     """Without it a client gets 403, and nothing is sent; that of an admin does not erase the tenant."""
     world = World(clients_by_id={"planner": [client_row(admin=False)]})
     server = Server(world)
@@ -33,7 +33,7 @@ def test_what_concerns_the_whole_tenant_needs_a_right_of_its_own(path: str, body
     assert not world.envelopes
 
 
-def test_guarantee_8_a_user_s_token_erases_what_is_this_user_s() -> None:
+def test_guarantee_8_a_user_token_erases_only_that_users_data() -> None:
     """What is somebody else's does not exist for it, by whatever id; an owner is named, and refused."""
     server = Server()
     ours, theirs = ({"agentID": "a", "invokerID": user, "content": "c"} for user in ("ada", "bob"))
@@ -70,7 +70,7 @@ def test_a_preview_counts_by_the_policy_that_is_asked_about() -> None:
     assert len(server.world.envelopes) == sent
 
 
-def test_something_is_erased_by_its_id_and_an_owner_by_his_names() -> None:
+def test_an_entity_is_erased_by_its_id_and_an_owner_by_agent_and_user() -> None:
     """The answer comes when it is hidden; what is not there is 404."""
     server = Server()
     memory = server.sap("POST", "/v1/memories", json=MEMORY).json()["id"]
@@ -98,7 +98,7 @@ def test_something_is_erased_by_its_id_and_an_owner_by_his_names() -> None:
         {},
     ],
 )
-def test_guarantee_10_what_does_not_say_clearly_what_to_erase_is_refused(body: dict[str, Any]) -> None:
+def test_guarantee_10_an_ambiguous_erasure_request_is_400(body: dict[str, Any]) -> None:
     """With 400, and nothing is sent."""
     server = Server()
     assert server.sap("POST", ERASURES, json=body).status_code == 400

@@ -140,7 +140,7 @@ def test_one_copy_holds_all_that_is_kept_of_a_person(town: Town) -> None:
     assert "bob" not in page
 
 
-def test_a_copy_tells_what_was_said_before_it_was_changed(town: Town) -> None:
+def test_an_export_has_the_earlier_values_of_changed_fields(town: Town) -> None:
     """Of memories, spaces, sessions and events, each by its field; not of what is erased, or said by others."""
     memory = town.say(add_memory("likes coffee", metadata={"mood": "sad"}))
     gone = town.say(add_memory("a secret"))

@@ -275,7 +275,7 @@ def test_a_wrong_number_of_days_is_400(days: Any) -> None:
 # ---- repeats and refusals --------------------------------------------------------------------------------------------
 
 
-def test_a_repeated_create_is_answered_with_the_resource_as_it_is_now() -> None:
+def test_a_retried_create_returns_the_resource_as_it_is_now() -> None:
     """The first acceptance names the memory; gone since, it is 404."""
     server = Server()
     headers = {"idempotency-key": "k"}

@@ -40,7 +40,7 @@ def test_a_filter_reads_back_as_it_was_written(equal: dict[str, str], contains: 
 
 
 @given(st.one_of(TEXTS, st.text(alphabet="agentID eq'(),contains ", max_size=60)))
-def test_any_text_is_a_filter_or_a_problem(text: str) -> None:
+def test_any_text_is_parsed_or_raises_a_service_error_with_a_position(text: str) -> None:
     """No input makes the parser fail in another way than it should."""
     try:
         parse_filter(text, MEMORY_FIELDS)

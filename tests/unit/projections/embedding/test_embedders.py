@@ -289,7 +289,7 @@ def test_a_query_does_not_wait_for_a_long_text(real: Embedder, query: str) -> No
     assert ended == ["query", "text"]
 
 
-def test_a_few_short_texts_are_one_cores_work(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_few_short_texts_run_on_one_core(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other cores are left to others; of more texts, each core takes a few. One alone is everybody's work."""
     runs: list[tuple[str, int]] = []
 
@@ -358,8 +358,8 @@ def test_no_core_waits_while_texts_are_embedded_gradually(
     assert sum(sizes) == count
 
 
-def test_texts_that_nobody_waits_for_are_not_embedded(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If a gradual call is given up, its helpers stop after their current lot."""
+def test_closing_the_steps_stops_the_remaining_batches(onnx: OnnxEmbedder, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If a gradual call is given up, its helpers stop after their current batch."""
     ran: list[int] = []
     session = onnx._by_one
 

@@ -124,7 +124,7 @@ def test_a_model_without_a_limit_has_long_texts_in_windows_too(unlimited: str, t
 
 @pytest.mark.parametrize("name", [TOKEN_GRAPH, f"{GRAPH}.data", TOKENIZER, MANIFEST])
 @pytest.mark.parametrize("damage", ["cut", "gone"])
-def test_a_damaged_export_is_not_believed(copy: Path, name: str, damage: str) -> None:
+def test_a_damaged_export_fails_to_load(copy: Path, name: str, damage: str) -> None:
     """Whatever file is cut short or missing: loading says so, and never embeds with it."""
     (copy / GRAPH).unlink()  # or it would take the place of a missing TOKEN_GRAPH
     file = copy / name

@@ -27,7 +27,7 @@ def test_readers_share_the_lock() -> None:
     assert not both.broken
 
 
-def test_a_writer_is_alone() -> None:
+def test_a_writer_excludes_readers_and_other_writers() -> None:
     """Neither a reader nor another writer ever sees the middle of its work."""
     sharing, seen = ReadWriteLock(), list[int]()
     pair = [0, 0]

@@ -39,7 +39,7 @@ def test_an_overview_needs_a_look_back_and_no_subject():
     assert [text for text in NO_OVERVIEW.split("|") if asks_for_overview(text)] == []
 
 
-def test_a_question_about_the_talk_is_told_from_one_about_the_person():
+def test_questions_about_the_chat_are_distinguished_from_those_about_the_person():
     assert [text for text in ABOUT_PERSON.split("|") if not asks_for_overview(text, about_talk=False)] == []
     assert [text for text in ABOUT_TALK.split("|") if asks_for_overview(text, about_talk=False)] == []
 

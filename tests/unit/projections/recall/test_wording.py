@@ -33,7 +33,7 @@ REQUESTS = (
 LONG = "We will be six people in total, and two of them are still children"
 
 
-def test_small_talk_is_told_from_requests():
+def test_small_talk_is_distinguished_from_requests():
     assert [text for text in SMALL_TALK.split("|") if not is_small_talk(text)] == []
     assert [text for text in REQUESTS.split("|") if is_small_talk(text)] == []
 

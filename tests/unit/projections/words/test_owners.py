@@ -106,7 +106,7 @@ def test_a_cached_word_index_answers_like_a_fresh_one(seed: int, monkeypatch: py
     asyncio.run(story())
 
 
-def test_what_was_replaced_does_not_pile_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replaced_texts_do_not_pile_up_in_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent may write the same memory again and again, and search in between."""
     monkeypatch.setattr("mnemolog.projections.words.owners._MAX_CHANGED_ROWS", 20)
 
@@ -121,7 +121,7 @@ def test_what_was_replaced_does_not_pile_up(monkeypatch: pytest.MonkeyPatch) -> 
     asyncio.run(story())
 
 
-def test_a_search_that_is_given_up_spoils_none_after_it() -> None:
+def test_a_cancelled_search_does_not_corrupt_later_ones() -> None:
     """Wherever it is when its caller goes: half-read texts are read again."""
 
     async def story() -> None:

@@ -16,7 +16,7 @@ from tests.support.given import NOON
 pytestmark = pytest.mark.unit
 
 
-def test_each_night_is_reported_and_none_goes_missing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_night_is_reported_and_tampering_is_detected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Whole, it is 0; with a night changed or taken out, 1, and a sentence."""
     path = tmp_path / "nights"
     assert report_nights(path, as_json=False) == 1

@@ -202,7 +202,7 @@ class Followed:
         return await self.usage.count(UsageFilter(**wanted))
 
 
-def test_what_another_gateway_writes_again_is_removed_again(tmp_path: Path) -> None:
+def test_records_that_another_gateway_rewrites_are_removed_again(tmp_path: Path) -> None:
     """When the hour of the record is over; what was read afterwards stays."""
     followed = Followed(tmp_path)
     erased = followed.erase()
@@ -327,7 +327,7 @@ def test_a_usage_log_that_hangs_does_not_hold_up_the_end(monkeypatch: pytest.Mon
     assert len(recorder.take()) == 1
 
 
-def test_what_cannot_be_written_now_is_written_later() -> None:
+def test_a_failed_flush_is_retried_and_the_rest_is_written_at_shutdown() -> None:
     """And what is left at the stop is written then."""
     usage, recorder = Stubborn(), Recorder(now, lambda n: next(_SERIAL).to_bytes(n, "big"))
 

@@ -72,7 +72,7 @@ def texts(entries: list[Any]) -> list[Any]:
 
 
 @pytest.mark.parametrize("partitions", [1, 4])
-def test_pages_and_the_feed_tell_each_change_once(partitions: int) -> None:
+def test_pages_and_the_feed_deliver_each_change_once(partitions: int) -> None:
     """Backwards by time over all partitions; forwards from each cursor, wherever the connection was lost."""
     pipeline = Pipeline(partitions)
     for number in range(20):
@@ -122,7 +122,7 @@ def test_guarantee_7_the_feed_says_nothing_of_what_is_being_erased() -> None:
     assert backwards(feed, ChangeFilter("acme", text="secret")) == []
 
 
-def test_kinds_and_texts_are_looked_for() -> None:
+def test_changes_are_filtered_by_kind_and_text() -> None:
     """In any case, in texts and names."""
     pipeline = Pipeline()
     memory = pipeline.say(add_memory("Lives in Hamburg"), add_memory("Likes tea", invoker="bob"))

@@ -121,7 +121,7 @@ def test_a_worker_without_vectors_finds_what_is_outdated_by_words(learn, texts, 
     assert texts() == ["I live in Lisbon."]
 
 
-def test_a_babbling_model_is_asked_three_times_and_again_only_on_request(say, learn, model, texts):
+def test_a_model_with_invalid_answers_is_tried_three_times_and_again_only_on_request(say, learn, model, texts):
     messages, model.says = say("I like tea."), lambda one: models.said(one, "Sure!")
     assert (learn()["failed"], learn()["failed"], len(model.asked)) == (messages, [], 3)
     assert learn(failed=True)["failed"] == messages
@@ -132,7 +132,7 @@ def test_a_babbling_model_is_asked_three_times_and_again_only_on_request(say, le
     assert texts() == ["I like rum.", "I like tea."]
 
 
-def test_an_absent_model_is_waited_for_and_only_a_text_that_breaks_it_off_is_given_up(say, learn, model, texts):
+def test_an_outage_is_retried_and_only_a_text_that_breaks_the_connection_is_given_up(say, learn, model, texts):
     def hang_up(request):
         request.connection.close()
 
@@ -179,7 +179,7 @@ def test_deleting_a_conversation_takes_any_number_of_memories(call, learn, texts
 
 @pytest.mark.parametrize("sent", [False, True])
 @pytest.mark.parametrize("step", range(5))
-def test_a_call_that_dies_at_any_command_is_completed_by_its_repeat(call, say, learn, texts, parts, step, sent):
+def test_a_call_that_dies_at_any_command_is_completed_by_its_retry(call, say, learn, texts, parts, step, sent):
     learn("I live in Berlin.", name="old")
     say("I live in Lisbon.", "My cat is old.")
     bus, commands = parts.services.ports.bus, []

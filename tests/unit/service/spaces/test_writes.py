@@ -77,7 +77,7 @@ def test_events_are_returned_as_they_were_written(send, send_overtaken, method):
     assert stale.status_code == (422 if method == "PATCH" else 404)
 
 
-def test_each_of_many_writers_is_told_its_own_version(app, send):
+def test_each_of_many_writers_gets_its_own_version(app, send):
     url = "/api/v2/memory/{}/sessions/{}/".format(*open_session(send, "ann"))
     headers = {"authorization": send("GET", url).request.headers["authorization"]}
 

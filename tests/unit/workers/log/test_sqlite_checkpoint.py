@@ -75,7 +75,7 @@ def test_only_sqlite_versions_without_the_wal_reset_bug_checkpoint_concurrently(
 
 
 def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, database: sqlite3.Connection) -> None:
-    """The log must not begin anew while a checkpoint begins: whoever folds waits for the writer, and he for it."""
+    """The log must not begin anew while a checkpoint begins: checkpoint and writer wait for each other."""
     asked = threading.Event()
 
     class Asking(sqlite3.Connection):
@@ -104,7 +104,7 @@ def test_an_affected_sqlite_never_checkpoints_during_a_write(path: Path, databas
 def test_a_file_stays_intact_with_two_writers_and_a_checkpoint_thread(
     path: Path, database: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As often as it can, in the way that this SQLite allows: after each fold, a commit may begin the log anew."""
+    """As often as it can, in the way that this SQLite allows: after each checkpoint, a commit may restart the log."""
     monkeypatch.setattr(sqlite_checkpoint, "_EVERY", 1)
     folding = CheckpointThread(lambda: connect(path, durable=False), path)
 
@@ -135,7 +135,7 @@ def test_commits_checkpoint_automatically_only_where_that_is_safe(path: Path, mo
             assert (opened.execute("PRAGMA wal_autocheckpoint").fetchone()[0] > 0) is folds
 
 
-def test_damage_is_never_only_a_warning(path: Path, database: sqlite3.Connection) -> None:
+def test_corruption_ends_the_checkpoint_thread_with_its_error(path: Path, database: sqlite3.Connection) -> None:
     """The thread ends with what SQLite said, for its process to end with."""
     database.execute("INSERT INTO said VALUES ('late')")
     damage = sqlite3.DatabaseError("database disk image is malformed")
@@ -182,7 +182,7 @@ def test_a_checkpoint_keeps_the_locks_of_this_process(path: Path, database: sqli
     assert path.with_name(path.name + "-wal").exists()
 
 
-def test_the_file_is_forced_to_disk_by_a_descriptor_that_sqlite_has(path: Path, database: sqlite3.Connection) -> None:
+def test_the_sync_uses_sqlites_own_file_descriptor(path: Path, database: sqlite3.Connection) -> None:
     """None is opened for it."""
     assert list(open_on(path))
     other = path.with_name("other")

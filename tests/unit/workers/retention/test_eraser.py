@@ -64,7 +64,7 @@ def test_one_range_is_proposed_for_each_waiting_stream() -> None:
         assert envelope.command.target.kind == "memory"
 
 
-def test_all_ranges_together_take_as_much_as_is_asked_for() -> None:
+def test_the_fact_budget_is_shared_among_the_waiting_streams() -> None:
     """Shared among the streams that wait, at least one fact each: users' writes come in between."""
     story = given()
     for _ in range(3):
@@ -77,7 +77,7 @@ def test_all_ranges_together_take_as_much_as_is_asked_for() -> None:
     assert (limits(), limits(facts=15), limits(facts=1)) == ([33] * 3, [5] * 3, [1] * 3)
 
 
-def test_the_same_range_is_the_same_command() -> None:
+def test_a_range_proposed_twice_has_the_same_command_id() -> None:
     """Ids hang on the stream and its lowest fact alone: proposed twice, it is one command; the next range is new."""
     story = given()
     hide(story)

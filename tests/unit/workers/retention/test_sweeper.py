@@ -290,7 +290,7 @@ def test_a_sweep_that_was_killed_is_finished_by_the_next(
     assert deployment.sweep(at) == {}
 
 
-def test_the_same_proposal_is_the_same_command(deployment: Deployment) -> None:
+def test_two_sweeps_propose_the_same_command_ids(deployment: Deployment) -> None:
     """Two workers at once propose the same ids; what the second proposes finds nothing to do."""
     at = filled(deployment, 3)
     deployment.sweep(at)
@@ -348,7 +348,7 @@ def test_a_batch_is_read_while_the_one_before_is_decided(
     assert max(sizes) == 8
 
 
-def test_what_is_refused_is_proposed_once_and_holds_nothing_up(
+def test_a_rejected_proposal_is_sent_once_and_blocks_nothing(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It stays in front of the index; what lies behind it, however much, is done."""

@@ -379,7 +379,7 @@ def test_the_last_command_of_a_batch_is_never_decided_twice(batch: tuple[str, ..
 # ---- erasure ---------------------------------------------------------------------------------------------------------
 
 
-def test_guarantee_3_a_repeat_that_waited_behind_the_erasure_is_still_answered(tmp_path: Path) -> None:
+def test_guarantee_3_a_retry_queued_behind_the_erasure_gets_the_first_acceptance(tmp_path: Path) -> None:
     """Its first acceptance again; and what it brought once more is in no file afterwards."""
 
     async def told() -> None:

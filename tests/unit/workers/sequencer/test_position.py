@@ -26,7 +26,7 @@ def offsets(taken: Iterable[CommandRecord] | None) -> list[int] | None:
     return None if taken is None else [record.offset for record in taken]
 
 
-def test_what_follows_is_taken_and_duplicates_are_dropped() -> None:
+def test_new_records_are_admitted_and_duplicates_are_dropped() -> None:
     """A record below the position has been decided: it is neither taken again nor sought."""
     intake = CommandIntake()
     assert offsets(intake.admit(0, 0, records(0, 1))) == [0, 1]

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.mark.parametrize("kind", ["consumer", "producer", "admin"])
-def test_a_broker_that_accepts_and_then_hangs_is_given_up(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_broker_that_accepts_and_then_hangs_times_out(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client's own limit is 40 s, for each client that meets such a broker."""
     monkeypatch.setattr(kafka_cluster, "_REQUEST_TIMEOUT_MS", 100)
 
