@@ -50,7 +50,7 @@ from mnemolog.workers.usage.kafka import KafkaUsage
 _TOPIC_EXISTS_CODE = 36
 _REFUSED_SETTING_CODES = frozenset({40, 44})
 """Kafka's error codes for an invalid setting, and for one that the service's policy forbids."""
-_WAIT_SECONDS, _POLL_SECONDS = 30.0, 0.1
+_TIMEOUT_SECONDS, _POLL_SECONDS = 30.0, 0.1
 
 
 async def run(settings: Settings, options: argparse.Namespace, write: Callable[[str], object]) -> int:
@@ -118,11 +118,12 @@ async def _create(
 
 async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
     """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
-    deadline = time.monotonic() + _WAIT_SECONDS
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
     while len(existing := await _describe_declared(admin, declared)) < len(declared):
         if time.monotonic() > deadline:
             message = (
-                f"of {len(declared)} topics, the cluster shows {len(existing)} after {_WAIT_SECONDS:.0f} s; try again"
+                f"of {len(declared)} topics, the cluster shows {len(existing)}"
+                f" after {_TIMEOUT_SECONDS:.0f} s; try again"
             )
             raise Unavailable(message)
         await asyncio.sleep(_POLL_SECONDS)

@@ -32,7 +32,7 @@ from mnemolog.providers.embedding_model import load_embedder, load_indexed
 from mnemolog.settings.settings import BadConfiguration, Settings
 from mnemolog.workers.log.kafka import KafkaLog
 
-_CATCH_UP_SECONDS = 60.0
+_CATCH_UP_TIMEOUT_SECONDS = 60.0
 _POLL_SECONDS = 0.1
 
 
@@ -84,7 +84,7 @@ async def _wait_for_views(log: KafkaLog, views: RedisStore, partitions: range) -
 
     Raises Unavailable.
     """
-    deadline = asyncio.get_running_loop().time() + _CATCH_UP_SECONDS
+    deadline = asyncio.get_running_loop().time() + _CATCH_UP_TIMEOUT_SECONDS
     for partition in partitions:
         views.expect(partition, await log.end(partition))
         while True:

@@ -22,7 +22,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 _log = logging.getLogger("mnemolog.runtime.distributed.connection")
 _RETRY_SECONDS = 1.0
 _POLL_SECONDS = 0.02
-_STORE_SECONDS = 2.0
+_STORE_TIMEOUT_SECONDS = 2.0
 
 
 class ClusterConnections:
@@ -118,7 +118,7 @@ class ClusterConnections:
     async def _check_partition(self, partition: int) -> Checkpoint | str | None:
         """Return a partition's checkpoint, None if it has no facts, or the reason why it cannot be read."""
         try:
-            async with asyncio.timeout(_STORE_SECONDS):
+            async with asyncio.timeout(_STORE_TIMEOUT_SECONDS):
                 return await self.store.read_checkpoint(partition)
         except Unavailable as error:
             return str(error)

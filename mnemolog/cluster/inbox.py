@@ -26,7 +26,7 @@ _log = logging.getLogger("mnemolog.runtime.distributed.inbox")
 _ROUTER_SECONDS = 1.0
 """How long an erasure waits for the routers. This is enough unless they are stalled."""
 _FRESH_SECONDS = 0.5
-_FOLLOW_SECONDS, _FOLLOW_POLL_SECONDS = 300.0, 1.0
+_FOLLOW_TIMEOUT_SECONDS, _FOLLOW_POLL_SECONDS = 300.0, 1.0
 _COMMANDS_AT_ONCE = 100
 
 
@@ -107,7 +107,7 @@ async def follow_backlogs(inbox: KafkaInbox, people: ErasablePeople) -> None:
     while True:
         await inbox.backlog_seen.wait()
         inbox.backlog_seen.clear()
-        deadline = time.monotonic() + _FOLLOW_SECONDS
+        deadline = time.monotonic() + _FOLLOW_TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             await asyncio.sleep(_FOLLOW_POLL_SECONDS)
             try:

@@ -271,12 +271,12 @@ class RemoteSearch:
         """Wait until the workers have indexed a fact offset; return whether they have. Raises Unavailable."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        pause = _FIRST_BACKOFF_SECONDS
+        backoff = _FIRST_BACKOFF_SECONDS
         while (await self.loading.checkpoint(partition) or 0) < offset:
-            if loop.time() + pause > deadline:
+            if loop.time() + backoff > deadline:
                 return False
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, _MAX_BACKOFF_SECONDS)
+            await asyncio.sleep(backoff)
+            backoff = min(2 * backoff, _MAX_BACKOFF_SECONDS)
         return True
 
 

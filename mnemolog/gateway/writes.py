@@ -54,11 +54,11 @@ async def honour_positions(call: Call) -> None:
 
 
 async def _wait_for_position(gateway: Gateway, slot: int, position: Position, deadline: float, wait: float) -> None:
-    pause = _FIRST_POLL_SECONDS
+    backoff = _FIRST_POLL_SECONDS
     while not await gateway.services.health.has_reached(position, slot):
         remaining_seconds = deadline - asyncio.get_running_loop().time()
         if remaining_seconds <= 0:
             detail = f"the views have not come to this position within {wait:g} s; read again later, or without it"
             raise Problem(Failure.AWAY, detail)
-        await asyncio.sleep(min(pause, remaining_seconds))
-        pause = min(2 * pause, _POLL_SECONDS)
+        await asyncio.sleep(min(backoff, remaining_seconds))
+        backoff = min(2 * backoff, _POLL_SECONDS)

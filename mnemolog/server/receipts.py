@@ -22,7 +22,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 _log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
-_CATCH_UP_SECONDS = 5.0
+_CATCH_UP_TIMEOUT_SECONDS = 5.0
 """The timeout for views and vectors to catch up with the log, since a receipt is often requested right away."""
 _POLL_SECONDS = 0.25
 
@@ -83,7 +83,7 @@ class ErasureReceipts:
             _log.error("no receipt can be signed: %s", error)
             raise Unavailable from None
         start_time = now()
-        deadline = time.monotonic() + _CATCH_UP_SECONDS
+        deadline = time.monotonic() + _CATCH_UP_TIMEOUT_SECONDS
         while True:
             # The deadline is checked before the inspection, so the last inspection begins after the whole wait.
             is_overdue = time.monotonic() > deadline

@@ -58,8 +58,8 @@ _STEP_BYTES = 1 << 20
 _MAX_RANK = 2**31 - 1
 """Kvrocks refuses higher ranks."""
 _ATTEMPTS = 10
-_LOG_SECONDS = 5.0
-_CATCH_UP_SECONDS, _CATCH_UP_POLL_SECONDS = 1.0, 0.02
+_LOG_TIMEOUT_SECONDS = 5.0
+_CATCH_UP_TIMEOUT_SECONDS, _CATCH_UP_POLL_SECONDS = 1.0, 0.02
 """The timeout and poll interval for views to reach the log's reported end. Under load they always lag a little."""
 
 
@@ -363,12 +363,12 @@ class RedisStore:
     ) -> None:
         """Expect the log's current end, and wait briefly for the views to reach it. Raises Unavailable."""
         try:
-            async with asyncio.timeout(_LOG_SECONDS), self._log_end_locks[partition]:
+            async with asyncio.timeout(_LOG_TIMEOUT_SECONDS), self._log_end_locks[partition]:
                 if self._origins.get(partition) == origin:
                     return
                 self.expect(partition, end := await find_end(partition))
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_CATCH_UP_SECONDS):
+                    async with asyncio.timeout(_CATCH_UP_TIMEOUT_SECONDS):
                         while end and (await self.checkpoint(partition) or redis_discard.DISCARDED).offset < end:  # noqa: ASYNC110 -- Redis tells nobody
                             await asyncio.sleep(_CATCH_UP_POLL_SECONDS)
                 self._origins[partition] = origin

@@ -219,7 +219,7 @@ def test_guarantee_7_settings_that_change_keep_an_erasure_waiting(start):
 
 def test_guarantee_5_a_server_that_comes_back_with_older_files_is_noticed(start, monkeypatch):
     """Kvrocks has no run id. The reader has not seen the later write itself."""
-    monkeypatch.setattr(store_module, "_CATCH_UP_SECONDS", 0.01)
+    monkeypatch.setattr(store_module, "_CATCH_UP_TIMEOUT_SECONDS", 0.01)
     views, asked = start(), []
     data = views.server.folder / "data"
 

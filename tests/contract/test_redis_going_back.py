@@ -27,7 +27,7 @@ def at(offset):
 
 @pytest.fixture
 def start_redis(request, monkeypatch):
-    monkeypatch.setattr(store, "_CATCH_UP_SECONDS", 0.5)
+    monkeypatch.setattr(store, "_CATCH_UP_TIMEOUT_SECONDS", 0.5)
 
     def start(*settings, port=0):
         server = RedisServer("--appendonly", "no", *settings, port=port)

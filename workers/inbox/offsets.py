@@ -29,7 +29,7 @@ _log = logging.getLogger(__name__)
 GROUP = "inbox"
 """This group has no members, so a commit never fails because the routers' own group is rebalancing."""
 _POLL_SECONDS = 0.05
-_COORDINATOR_SECONDS = 5.0
+_COORDINATOR_TIMEOUT_SECONDS = 5.0
 """How long to retry while the coordinator has just moved or is loading its groups."""
 
 
@@ -95,7 +95,7 @@ async def wait_forwarded(cluster: Cluster, seconds: float) -> None:
 
 
 async def _fetch_commits(cluster: Cluster, admin: AIOKafkaAdminClient) -> dict[int, OffsetAndMetadata]:
-    deadline = asyncio.get_running_loop().time() + _COORDINATOR_SECONDS
+    deadline = asyncio.get_running_loop().time() + _COORDINATOR_TIMEOUT_SECONDS
     while True:
         try:
             commits = await admin.list_consumer_group_offsets(cluster.group(GROUP))

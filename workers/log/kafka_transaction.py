@@ -31,7 +31,7 @@ from mnemolog.workers.log.kafka_records import ProducedRecord
 _FENCES = (ProducerFenced, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState)
 _REFUSALS = (KafkaError, IllegalOperation, AssertionError)
 """Errors of a failed transaction. The last two mean that the producer had failed before the call."""
-_OPENING_SECONDS = 40.0
+_OPENING_TIMEOUT_SECONDS = 40.0
 """The timeout for opening the producer. The broker needs less to abort the transaction of a dead producer."""
 _BATCH_BYTES = 64 << 10
 """The size of a batch. A broker sends whole batches, so reading a single fact costs this much."""
@@ -56,14 +56,14 @@ class Writer:
             transaction_timeout_ms=_TIMEOUT_MS,
         )
         try:
-            async with asyncio.timeout(_OPENING_SECONDS):
+            async with asyncio.timeout(_OPENING_TIMEOUT_SECONDS):
                 await producer.start()
         except BaseException as error:
             await close_quietly(producer.stop)
             if isinstance(error, TimeoutError):  # the client would look for a coordinator for ever, silently
                 message = (
                     f"partition {self._partition} cannot be taken: Kafka has returned no transaction coordinator for"
-                    f" {_OPENING_SECONDS:.0f} s. Does the topic __transaction_state exist,"
+                    f" {_OPENING_TIMEOUT_SECONDS:.0f} s. Does the topic __transaction_state exist,"
                     " with a leader for each partition? On"
                     " fewer than three brokers it needs transaction.state.log.replication.factor to be lowered"
                 )

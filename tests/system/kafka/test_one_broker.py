@@ -41,7 +41,7 @@ def test_a_missing_transaction_coordinator_names_the_replication_setting(
     alone: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client would look for a transaction coordinator for ever, without a word."""
-    monkeypatch.setattr(kafka_transaction, "_OPENING_SECONDS", _TIMEOUT)
+    monkeypatch.setattr(kafka_transaction, "_OPENING_TIMEOUT_SECONDS", _TIMEOUT)
     with pytest.raises(Unavailable, match=r"__transaction_state.*transaction\.state\.log\.replication\.factor"):
         asyncio.run(Writer(alone, 0).open())
 
