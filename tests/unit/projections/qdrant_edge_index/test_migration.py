@@ -14,8 +14,8 @@ from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
 from mnemolog.projections.qdrant_edge_index.folder import SHARD, Identity, identity_in, lock_folder
 from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 from mnemolog.projections.qdrant_edge_index.migration import (
+    chown_to_folder_owner,
     drop_forgotten,
-    hand_over,
     list_pending_indexes,
     locate_other_index,
     mark_ready,
@@ -46,7 +46,7 @@ def test_an_index_that_root_has_made_belongs_to_the_server(tmp_path: Path) -> No
     """Who migrates a service's folder with sudo need not know its user."""
     os.chown(tmp_path, 65_534, 65_533)
     index = made(tmp_path / "vectors", "e5@0123456789ab")
-    hand_over(index)
+    chown_to_folder_owner(index)
     assert {(path.stat().st_uid, path.stat().st_gid) for path in (index, *index.rglob("*"))} == {(65_534, 65_533)}
 
 
