@@ -231,7 +231,7 @@ def test_the_only_tenant_needs_no_name_and_stays_when_another_comes(folder):
 
 
 @pytest.mark.parametrize("tenant", ["", " ", "a/", "a\0", "a" * 257])
-def test_what_is_no_tenant_is_refused(folder, tenant):
+def test_an_invalid_tenant_is_rejected(folder, tenant):
     with pytest.raises(Invalid, match="tenant"):
         Memory(folder, tenant=tenant)
     assert not folder.exists()
