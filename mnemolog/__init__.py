@@ -19,7 +19,7 @@ if not Path(__file__).with_name("workers").is_dir():
 
 
 def __getattr__(name: str) -> Any:
-    """Load what is offered here when it is first asked for, so that importing a part loads that part alone."""
+    """Import a public name on first use, so that importing a submodule loads only that submodule."""
     if name == "Publisher":
         from mnemolog.producers import Publisher
 

@@ -73,7 +73,7 @@ class _Client(KafkaProducer):  # type: ignore[misc] # kafka-python has no types
             super().close(*arguments, **options)
 
     def end(self, error: Exception) -> None:
-        """Give up all waiting commands, so that nobody waits for them. Called in the client's own thread."""
+        """Close the client at once, which fails all waiting commands. Called in the client's own thread."""
         del error
         if not self.ended:
             self.ended = True
@@ -100,7 +100,10 @@ class _Acknowledged:
         self._placed: Placed | None = None
 
     def placed(self) -> Placed:
-        """Wait for the broker; the client gives up after its own delivery timeout."""
+        """Wait for the broker, at most for the client's delivery timeout, and return the command's position.
+
+        Raises TooLarge, NotAllowed or Away.
+        """
         if self._placed is None:
             if not self._future.is_done:
                 require_own_process(self._pid)
@@ -172,7 +175,7 @@ class OverKafka:
         self._lost: list[Receipt] = []
 
     def send(self, wish: PreparedCommand) -> Receipt:
-        """Pass a command to the client, which sends it within 5 ms. Raises Away if no new client can be opened."""
+        """Pass a command to the client, which sends it within 5 ms. Raises Away, TooLarge or NotAllowed."""
         prepared = wish  # `wish` is the released keyword.
         identifier = command_id(self._tenant, self._actor, prepared.key) if prepared.key else self._entropy.new_id()
         slot = slot_for(self._tenant, identifier, prepared.command)
@@ -210,7 +213,10 @@ class OverKafka:
         return lost
 
     def listen(self, receipts: Sequence[Receipt], deadline: float) -> None:
-        """Wait until all these receipts have outcomes, or until the deadline."""
+        """Wait until all these receipts have outcomes, or until the deadline.
+
+        Raises Away if the publisher is closed.
+        """
         if self._closed:
             message = "this publisher has been closed; ask for outcomes before that"
             raise Away(message)
@@ -230,7 +236,7 @@ class OverKafka:
             return _Client(bootstrap_servers=self._servers.split(","), **settings)
 
     def _ensure_client(self) -> _Client:
-        """Return the client, or a new one if it was closed after an error."""
+        """Return the client, or a new one if it was closed after an error. Raises Away if the publisher is closed."""
         with self._client_lock:
             if self._closed:
                 message = "this publisher has been closed"

@@ -74,7 +74,7 @@ class BlockKeeper:
     async def _take_turn(self, partition: int) -> None:
         """Build one block for the first index in a partition's queue.
 
-        Unless the queue is empty, schedule another turn.
+        Unless the queue is empty, schedule another turn. If the store is short of room, the turn is postponed.
         """
         del self._requests[partition]  # A request that arrives during this turn may bring work that the turn misses.
         if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:

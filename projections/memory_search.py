@@ -99,7 +99,8 @@ class HybridSearch:
     ) -> SearchAnswer:
         """Search the memories as they were in the past.
 
-        If the index cannot help, all are read from the log and embedded.
+        If the index cannot help, all are read from the log and embedded. Raises Unavailable if embedding the query
+        times out.
         """
         last_page = await self._store.page(partition, keys.index("changed", *scope), limit=1, newest_first=True)
         if not last_page:
@@ -140,7 +141,10 @@ class HybridSearch:
     async def _wait_for_index(
         self, partition: int, scope: Scope, offset: int, question: SearchQuestion, query: LazyEncoding
     ) -> tuple[Encoding | None, int]:
-        """Return the query's encoding, None if meaning is not used, and the number of memories not indexed yet."""
+        """Return the query's encoding, None if meaning is not used, and the number of memories not indexed yet.
+
+        For a strict question, raises Unavailable if the index is unavailable or still behind after the wait.
+        """
         if question.mode == "words":
             return None, 0
         clock = asyncio.get_running_loop().time

@@ -111,7 +111,7 @@ class RecordFinder:
         self._partitions = range(partitions)
 
     async def find_person(self, tenant: str, user: str, is_included: Wanted = everything) -> Records:
-        """Return a person's data."""
+        """Return a person's memories, messages, spaces, sessions, events and tokens that pass `is_included`."""
         records = await self._find_owned(tenant, user, is_included)
         async for _, trace in self._scan(keys.traces(tenant, "user", user)):
             if not is_included(slot_in(trace["space"]), trace):

@@ -34,7 +34,7 @@ _OPTIONS = {"identity_zone": "identityzone", "roles": "role", "ends": "expires"}
 
 
 async def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Run `create`, `revoke` or `list` for clients, tokens or keys."""
+    """Run `create`, `revoke` or `list` for clients, tokens or keys. Raises BadConfiguration for an invalid argument."""
     # Check this first, because `create` makes the folder.
     folder_existed = settings.runtime == "kafka" or (settings.data / "mnemolog.db").is_file()
     server_url = None if settings.runtime == "kafka" else address(settings.data)
@@ -123,7 +123,10 @@ async def _create_client(call: _CallUseCase, options: argparse.Namespace) -> str
 
 
 async def _create_key(call: _CallUseCase, settings: Settings, options: argparse.Namespace) -> dict[str, str]:
-    """Create a key with its first grant, register its public half, and return the key file."""
+    """Create a key with its first grant, register its public half, and return the key file.
+
+    Raises BadConfiguration if no authority is configured, or the grant cannot be made.
+    """
     signatory = Signatory(settings)
     if not signatory.grants:
         raise BadConfiguration(NO_AUTHORITY)

@@ -24,7 +24,7 @@ from mnemolog.settings.settings import Settings
 
 
 def hints(settings: Settings) -> Iterator[str]:
-    """Yield a sentence for each hint."""
+    """Yield a warning for each setting that is valid, but ineffective or unsafe."""
     if settings.runtime == "kafka" and not settings.token_key:
         yield "MNEMOLOG_TOKEN_KEY is not set: each gateway signs with a key of its own, and no other knows its tokens"
     if settings.runtime != "kafka" and settings.token_key:

@@ -22,7 +22,7 @@ from mnemolog.settings.settings import Settings
 
 
 async def write_list(settings: Settings, options: argparse.Namespace) -> int:
-    """Write the list of a log's erasures."""
+    """Write the list of a log's erasures. Raises Unavailable if the file cannot be written."""
     created = to_text(now())
     stored_settings = read_kept(settings.data) if settings.runtime == "embedded" else {}
     stored_values = {name: entry.value for name, entry in stored_settings.items()}

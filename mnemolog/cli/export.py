@@ -24,7 +24,10 @@ def add_export(parser: argparse.ArgumentParser) -> None:
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Write the export as JSON."""
+    """Write the export as JSON.
+
+    Raises NotFound for an unknown person, and BadConfiguration if a server is used and no person is named.
+    """
     if options.user is None and find_server(options):
         message = "name the person: `mnemolog export ann`"
         raise BadConfiguration(message)

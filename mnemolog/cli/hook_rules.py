@@ -64,7 +64,10 @@ def _adopt_installed_options(options: argparse.Namespace) -> None:
 
 
 def _list_installed() -> Iterator[tuple[Path, tuple[str | None, ...]]]:
-    """Yield each file whose hooks run in this folder, with their `_MEMORY_OPTIONS`."""
+    """Yield each file whose hooks run in this folder, with their `_MEMORY_OPTIONS`.
+
+    Raises MnemologError if a project's hooks name a server.
+    """
     for agent in CODING_AGENTS.values():
         user_path = agent.locate_user_settings()
         for path in (user_path, *agent.list_project_settings(Path.cwd())):

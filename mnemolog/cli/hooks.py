@@ -73,7 +73,10 @@ def _install(_: Settings, options: argparse.Namespace) -> int:
 
 
 def _list_settings(options: argparse.Namespace) -> list[Path]:
-    """Return the file for the hooks, and then those that may have them from an earlier release."""
+    """Return the file for the hooks, and then those that may have them from an earlier release.
+
+    Raises MnemologError if `--project` would choose the user's own settings.
+    """
     agent = CODING_AGENTS[options.program]
     if not options.project:
         return [agent.locate_user_settings()]

@@ -42,7 +42,7 @@ def _check_timezone(name: str) -> str:
 
 
 def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
-    """Estimate and run the learning; return 1 if any message failed."""
+    """Estimate and run the learning; return 1 if any message failed. Raises NotFound if there is no memory."""
     if not memory_exists(settings, options):
         message = f"there is no memory in {settings.data}; name its folder with --data, or a server with --to"
         raise NotFound(message)
@@ -61,7 +61,10 @@ def _run_learn(settings: Settings, options: argparse.Namespace) -> int:
 
 
 def _make_plan(memory: Memory, options: argparse.Namespace) -> _Plan:
-    """Return the conversations with unread messages, each person's oldest first."""
+    """Return the conversations with unread messages, each person's oldest first.
+
+    Raises NotFound if the conversation named in the options does not exist.
+    """
     users = [options.user] if options.user else [person.user for person in memory.people() if person.messages]
     plan = []
     for user in users:

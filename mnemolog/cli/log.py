@@ -28,7 +28,10 @@ _WIDTH_CHARACTERS = 160
 
 
 async def show(settings: Settings, stream: str | None, *, last: int, follow: bool, as_json: bool) -> int:
-    """Print facts, oldest first; with `follow`, continue until interrupted. Raises Unavailable."""
+    """Print facts, oldest first; with `follow`, continue until interrupted.
+
+    Raises Unavailable, and BadConfiguration on Kafka.
+    """
     if settings.runtime == "kafka":
         message = "`log show` reads a data folder; on Kafka use `mnemolog audit show` or `mnemolog outcomes tail`"
         raise BadConfiguration(message)

@@ -74,7 +74,10 @@ async def _list_people(calls: TenantCalls, *, in_json: bool) -> None:
 
 
 async def _erase(settings: Settings, options: argparse.Namespace) -> int:
-    """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof."""
+    """Erase a person, and wait until the facts are gone; with `--receipt`, write the proof.
+
+    Returns 1, without a receipt, if a legal hold or the inbox keeps the erasure from finishing.
+    """
     from mnemolog.cli.audit.receipt import prove
     from mnemolog.server.retention.auditor_key import load_key
 

@@ -66,7 +66,10 @@ class _Line:
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Publish a file; return 1 if a line was rejected or the run was not completed."""
+    """Publish a file; return 1 if a line was rejected or the run failed, and 130 if it was interrupted.
+
+    Raises BadConfiguration if the file cannot be read.
+    """
     options.file = options.file if options.file == "-" else str(expand_home(options.file))
     report = PublishReport(following=options.start)
     complaints: list[str] = []
@@ -123,7 +126,10 @@ def _create_publisher(settings: Settings, options: argparse.Namespace) -> Publis
 
 
 def _read_credentials(files: Sequence[Path]) -> dict[str, str]:
-    """Return the credentials in files from `clients create --json` and `tokens create --json`."""
+    """Return the credentials in files from `clients create --json` and `tokens create --json`.
+
+    Raises BadConfiguration if a file is unreadable or has no credential.
+    """
     credentials: dict[str, str] = {}
     for file in files:
         try:
@@ -162,7 +168,7 @@ def _count_lines(file: str) -> int:
 def _publish_chunks(
     publisher: Publisher, parsed_documents: Iterator[Document], name: str, start: int
 ) -> Iterator[list[_Line]]:
-    """Publish the documents and yield their lines in chunks."""
+    """Publish the documents from line `start` on, under keys made from their content; yield their lines in chunks."""
     chunk: list[_Line] = []
     occurrences = Counter[bytes]()
     for document in parsed_documents:

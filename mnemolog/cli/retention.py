@@ -80,7 +80,10 @@ async def _scan_topics(settings: Settings) -> Sequence[NotPurged]:
 
 
 async def retention(settings: Settings, options: argparse.Namespace) -> int:
-    """Run `sweep`, `report` or `status`; return the exit code."""
+    """Run `sweep`, `report` or `status`; return the exit code.
+
+    Raises ServiceError for a future `--as-of` without `--dry-run`.
+    """
     async with connect(settings) as connection:
         calls = TenantCalls(connection, "")
         if options.verb == "report":

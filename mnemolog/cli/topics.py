@@ -90,7 +90,10 @@ async def _create(
     existing: Mapping[str, ExistingTopic],
     write: Callable[[str], object],
 ) -> int:
-    """Create missing topics, wait until all brokers know them, and compare all."""
+    """Create missing topics, wait until all brokers know them, and compare all.
+
+    Returns 1 if a topic differs from its declaration. Raises Unavailable if a topic cannot be created.
+    """
     created = set()
     missing = [topic for topic in declared if topic.name not in existing]
     if missing:
@@ -117,7 +120,10 @@ async def _create(
 
 
 async def _wait_for_topics(admin: AIOKafkaAdminClient, declared: Sequence[TopicSpec]) -> dict[str, ExistingTopic]:
-    """Wait until the cluster shows all topics: brokers learn of new ones with a delay."""
+    """Wait until the cluster shows all topics: brokers learn of new ones with a delay.
+
+    Raises Unavailable on timeout.
+    """
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while len(existing := await _describe_declared(admin, declared)) < len(declared):
         if time.monotonic() > deadline:
@@ -216,7 +222,11 @@ async def _print_dead_letters(kafka: Cluster, options: argparse.Namespace) -> in
 
 
 def repartition(settings: Settings, options: argparse.Namespace) -> int:
-    """Copy the log to new topics; return the exit code."""
+    """Copy the log to new topics; return the exit code.
+
+    Raises BadConfiguration if the prefix is the same, and Unavailable if topics with the new prefix have other
+    settings.
+    """
     new_settings = replace(settings, partitions=_parse_number(options.to_partitions), topic_prefix=options.to_prefix)
     old = cluster(settings)
     new = cluster(new_settings)

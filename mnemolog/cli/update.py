@@ -24,7 +24,10 @@ def add_update(parser: argparse.ArgumentParser) -> None:
 
 
 def run(settings: Settings, options: argparse.Namespace) -> int:
-    """Change the memory, and print it. Its history keeps the earlier text."""
+    """Change the memory, and print it. Its history keeps the earlier text.
+
+    Raises BadConfiguration if no change is given.
+    """
     text = text_of(sys.stdin.buffer.read()) if options.text == "-" else options.text
     if text is None and options.metadata is None and options.pinned is None:
         message = "say what changes: a text, --metadata, --pinned or --no-pinned"

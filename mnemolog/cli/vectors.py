@@ -40,7 +40,10 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 
 async def migrate_folder(settings: Settings, options: argparse.Namespace) -> int:
-    """Build an index beside the current one, or delete unused ones; return the exit code. Raises Unavailable."""
+    """Build an index beside the current one, or delete unused ones; return the exit code. Raises Unavailable.
+
+    The new index is marked as ready only if it compares well with the current one, or with `--accept`.
+    """
     folder = require_folder(settings)
     if options.drop:
         return _drop_in_folder(folder)

@@ -59,7 +59,10 @@ class HttpTransport:
         return self._read_response(response)
 
     async def asend(self, request: ClientRequest[Any]) -> HttpAnswer:
-        """Return the response, waiting on the caller's event loop. Raises Unavailable if there is none."""
+        """Return the response, waiting on the caller's event loop. Raises Unavailable if there is none.
+
+        A request whose connection drops is sent once more.
+        """
         token = await asyncio.to_thread(self._token) if callable(self._token) else self._token  # it may block
         options = self._build_options(request, token)
         pool = await self._get_pool()

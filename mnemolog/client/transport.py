@@ -64,7 +64,10 @@ class FolderOptions:
 
 
 def merge_settings(settings: object, **arguments: str | None) -> Mapping[str, Any]:
-    """Merge the `settings` argument of `Memory` with the settings that have their own argument, which win."""
+    """Merge the `settings` argument of `Memory` with the settings that have their own argument, which win.
+
+    Raises Invalid if `settings` is not a mapping.
+    """
     settings = {} if settings is None else settings
     if not isinstance(settings, Mapping):
         message = 'settings is a mapping of names to values, such as {"grace_days": 365}'
@@ -82,7 +85,10 @@ def open_transport(
     verify: Verify | None = None,
     options: FolderOptions = _DEFAULTS,
 ) -> Transport:
-    """Return the connection to a folder or a server. Raises Invalid, Unavailable."""
+    """Return the connection to a folder or a server. Raises Invalid, Unavailable.
+
+    A missing `where` or `token` is taken from the environment.
+    """
     server_arguments = [name for name, value in (("token", token), ("verify", verify)) if value]
     if where is None or token is None:
         from mnemolog.settings.environment import read_server_variables

@@ -163,7 +163,10 @@ class KafkaCommands:
         return outcome
 
     async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
-        """Append commands; return their offsets, and the outcomes that reads show within `wait` seconds."""
+        """Append commands; return their offsets, and the outcomes that reads show within `wait` seconds.
+
+        Raises Unavailable if the append times out; a retry with the same ids is safe.
+        """
         await self._admit(envelopes)
         partitions = [partition_of(envelope.slot, self._partitions) for envelope in envelopes]
         with ExitStack() as listening:

@@ -22,7 +22,10 @@ from mnemolog.workers.log.kafka import KafkaLog
 
 
 async def rebuild(settings: Settings, bar: ProgressBar, jobs: int, *, accept: bool) -> int:
-    """Fill the next version and make it the live one; return the exit code."""
+    """Fill the next version and make it the live one; return the exit code.
+
+    If samples differ from the live version, the switch needs `accept`.
+    """
     log, client, app = KafkaLog(cluster(settings)), redis(settings), app_name(settings)
     transport = RedisTransport(client)
     versions, capacity = RedisVersions(transport, app), store_capacity(settings)

@@ -130,7 +130,10 @@ class TopicWatch:
             await asyncio.sleep(pause)
 
     async def check(self) -> None:
-        """Compare the topics with the declared ones, and log new differences. Raises Unavailable."""
+        """Compare the topics with the declared ones, and log new differences. Raises Unavailable.
+
+        Differences that the first check finds are not reported.
+        """
         existing = await fetch_topics(self._kafka, self._topics)
         mismatches = {
             mismatch

@@ -28,7 +28,10 @@ from mnemolog.workers.hosting.faust_host import EXIT_TIMEOUT_SECONDS, WorkerServ
 
 
 def run(settings: Settings, role: str) -> None:
-    """Run one role, or all, until a signal or a failure. Never returns, but raises SystemExit."""
+    """Run one role, or all, until a signal or a failure, then raise SystemExit.
+
+    Raises BadConfiguration if the role lacks a setting that it needs.
+    """
     watch = Instrumentation(create_tracing(role))
     roles = {
         "sequencer": sequencing.create_role(settings, watch),

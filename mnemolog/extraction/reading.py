@@ -134,7 +134,10 @@ class PieceReader:
         return Reading(sentences, [line for line in self._failed if not line.earlier])
 
     async def _ask(self, lines: Sequence[TranscriptLine]) -> list[_Note]:
-        """Ask the model about the lines. Bisect them if they do not fit the window, or to find a refused line."""
+        """Ask the model about the lines. Bisect them if they do not fit the window, or to find a refused line.
+
+        Raises WindowExceeded if a smallest piece does not fit, ModelUnavailable, or InvalidAnswer.
+        """
         if not any(line.by == "user" and not line.earlier for line in lines):  # nothing could be cited
             return []
         try:

@@ -67,7 +67,8 @@ def create_backup(settings: Settings, target: Path, on_written: Callable[[], Non
     """Copy a data folder. Return the manifest, and the length of its list of erasures.
 
     Raises Corrupt if the log is inconsistent. The backup is written nevertheless, because a repair can read it, and
-    `on_written` is called in both cases.
+    `on_written` is called in both cases. Raises Unavailable if the target exists and is not an empty folder, or cannot
+    be written.
     """
     source = require_folder(settings)
     if target.exists() and not (target.is_dir() and not any(target.iterdir())):

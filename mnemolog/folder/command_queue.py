@@ -54,7 +54,10 @@ class CommandQueue:
             raise Unavailable(message) from None
 
     async def publish(self, envelopes: Sequence[Envelope], wait: float) -> Sequence[PublishResult]:
-        """Append commands; return their offsets, and the outcomes that come within `wait` seconds."""
+        """Append commands; return their offsets, and the outcomes that come within `wait` seconds.
+
+        Raises Unavailable if the append times out; a retry with the same ids is safe.
+        """
         commands = [self._prepare(envelope, wants_offset=True) for envelope in envelopes]
         for command in commands:
             self._inbox.put(command)

@@ -25,7 +25,8 @@ from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 async def decide_all(folder: FolderFiles, log: SqliteLog, store: SqliteStore, rules: Rules, encode: Encode) -> None:
     """Decide and project everything in the log.
 
-    The caller must hold the sequencing lock. `encode` encodes proposals.
+    The caller must hold the sequencing lock. `encode` encodes proposals. Pending erasures are finished too, also in the
+    usage log.
     """
     connection, usage = folder.connection(), folder.usage()
     try:

@@ -49,7 +49,7 @@ class FolderDeployment:
 
     @asynccontextmanager
     async def log(self) -> AsyncIterator[Log]:
-        """Open the log. A server may run on the folder at the same time."""
+        """Open the log. A server may run on the folder at the same time. Raises Damaged for a corrupt page."""
         log = require_folder(self._settings).log()
         try:
             yield log
@@ -86,7 +86,7 @@ class FolderDeployment:
             connection.close()
 
     def vectors(self) -> StoredVectors:
-        """Open the index in the folder."""
+        """Open the index in the folder. Raises Unavailable on a full or read-only disk."""
         from mnemolog.projections.qdrant_edge_index.dump import EdgeDump
 
         if self._settings.data.is_dir() and FolderFiles(self._settings.data).is_frozen():

@@ -57,6 +57,8 @@ def restore_backup(
     """Restore into a new or empty data folder. Return the manifest, and the changes made by the list of erasures.
 
     The folder gets the backup's settings, unless the list has newer settings, or the caller passes others in `named`.
+    Raises NoNewerList without `erasures` or `force`, and Unavailable if the folder is not empty or a file cannot be
+    read or written.
     """
     if erasures is None and not force:
         raise NoNewerList(_LIST_NEEDED)

@@ -26,7 +26,10 @@ class NightlyRewrite:
         self._last_rewrite = LastRunFile(database.with_name("last-rewrite"))
 
     async def step(self) -> bool:
-        """Rewrite the file if rows were erased and it is time for that; return whether it was done."""
+        """Rewrite the file if rows were erased and it is time for that; return whether it was done.
+
+        A small file is rewritten at once, a large one once a night.
+        """
         if not await self._log.copies():
             return False
         night = self._night(now())

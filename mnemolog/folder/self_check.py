@@ -156,7 +156,7 @@ Found = tuple[Mapping[str, str], Sequence[str]]
 
 
 async def _check_in_steps(database: sqlite3.Connection) -> AsyncIterator[Found]:
-    """Yield the results of each step."""
+    """Check the streams, the rows and the index sizes in steps, and yield the differences of each step."""
     views = SqliteDump(database)
     name = ""
     while names := _list_next_streams(database, name):

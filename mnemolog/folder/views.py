@@ -49,7 +49,7 @@ async def renew_views(folder: FolderFiles) -> None:
 async def replace_views(folder: FolderFiles, on_progress: OnProgress = ignore_progress) -> int:
     """Rebuild the views in one transaction, and return the log's end offset. Raises Corrupt, Unavailable.
 
-    The caller must hold the sequencing lock.
+    The caller must hold the sequencing lock. Raises Malformed for a fact that cannot be read.
     """
     with folder.translate_errors():
         async with AsyncExitStack() as stack:

@@ -120,7 +120,10 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
 
 
 def _add_result(model: type, schemas: dict[str, Any]) -> str:
-    """Add the schemas of a result to the components, and return its name."""
+    """Add the schemas of a result to the components, and return its name.
+
+    Raises ValueError if two different schemas have the same title.
+    """
     name, components = describe_result(model)
     for title, schema in components.items():
         component = adapt_result(title, schema) | ({"examples": [EXAMPLES[title]]} if title in EXAMPLES else {})

@@ -178,7 +178,10 @@ async def parse_stray_body(call: Call) -> dict[str, Any]:
 
 
 def query(request: Request) -> dict[str, list[str]]:
-    """Return the parameters of the query string, each with all its values in order."""
+    """Return the parameters of the query string, each with all its values in order.
+
+    Raises ServiceError if it is not UTF-8.
+    """
     try:
         raw = bytes(request.scope["query_string"]).decode()
         raw = _PASTED_NAME.sub(lambda pair: pair[0].replace("+", "%2B"), raw)

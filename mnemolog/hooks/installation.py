@@ -90,7 +90,7 @@ def format_command(arguments: Sequence[str], shell: str | None = None) -> str:
 def install_hooks(path: Path, command: str, timeout_seconds: int, shell: str | None = None) -> bool:
     """Install one hook per event, and return whether the file changed. Raises MnemologError, OSError.
 
-    The entries name the `shell`, if one is given.
+    The entries name the `shell`, if one is given. Existing hooks of mnemolog are updated, and their duplicates removed.
     """
     text, settings = _read_settings(path)
     hook = {"type": "command", "command": command, "timeout": timeout_seconds} | ({"shell": shell} if shell else {})
@@ -153,7 +153,10 @@ def _remove_hooks(groups: list[Any], hooks: list[dict[str, Any]]) -> None:
 
 
 def _read_settings(path: Path) -> tuple[str, dict[str, Any]]:
-    """Return the text of a file and its settings; both are empty if there is no file."""
+    """Return the text of a file and its settings; both are empty if there is no file.
+
+    Raises MnemologError if the file cannot be parsed.
+    """
     try:
         text = path.read_bytes().decode("utf-8-sig") if path.exists() else ""
         settings = json.loads(text, object_pairs_hook=_make_object) if text.strip() else {}

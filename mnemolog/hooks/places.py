@@ -29,7 +29,7 @@ def locate_folder() -> Path:
 
 
 def read_token(file: str | None, memory: Path | str) -> str | None:
-    """Return the token in a file, if one is named. Raises MnemologError, which never quotes the file."""
+    """Return the token in a file, if one is named. Raises MnemologError, which never quotes its content."""
     if not file:
         return None
     if isinstance(memory, Path):

@@ -84,7 +84,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"Here's the content of {path} with line numbers:\n{numbered_lines}"
 
     async def create(self, command: Any) -> str:
-        """Create a file."""
+        """Create a file. Raises ToolError if the path exists."""
         path = _parse_path(command.path)
         if path == _ROOT or await self._find_file(path) is not None or await self._list_files(path):
             message = f"File {path} already exists: change it, or take another name"
@@ -94,7 +94,7 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"File created successfully at: {path}"
 
     async def str_replace(self, command: Any) -> str:
-        """Replace a text that occurs once in a file."""
+        """Replace a text that occurs once in a file. Raises ToolError if it is missing or occurs more often."""
         path, file = await self._open_for_edit(command.path)
         old = command.old_str
         new = command.new_str or ""
@@ -118,7 +118,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         )
 
     async def insert(self, command: Any) -> str:
-        """Insert lines after the line with this number, 0 for the beginning."""
+        """Insert lines after the line with this number, 0 for the beginning.
+
+        Raises ToolError if there is no such line.
+        """
         path, file = await self._open_for_edit(command.path)
         lines = _get_text(file).removesuffix("\n").split("\n") if _get_text(file) else []
         if not 0 <= command.insert_line <= len(lines):
@@ -132,7 +135,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"The file {path} has been edited."
 
     async def delete(self, command: Any) -> str:
-        """Erase a file, or all files of a directory."""
+        """Erase a file, or all files of a directory.
+
+        Raises ToolError for the root, or if a file has changed since the model saw it.
+        """
         path = _parse_path(command.path)
         if path == _ROOT:
             message = f"{_ROOT} itself cannot be deleted: name the files or directories below it"
@@ -144,7 +150,10 @@ class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
         return f"Successfully deleted {path}"
 
     async def rename(self, command: Any) -> str:
-        """Change the path of a file, or of all files of a directory."""
+        """Change the path of a file, or of all files of a directory.
+
+        Raises ToolError if the destination exists or lies inside the source, or if either is the root.
+        """
         old_path = _parse_path(command.old_path)
         new_path = _parse_path(command.new_path)
         files = await self._find_files(old_path)

@@ -90,7 +90,8 @@ class MnemologMemoryStore(MemoryStore):
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
         """Return the pinned memories, then the best others, up to the limit. Raises Invalid.
 
-        Their metadata contains id and score.
+        Their metadata contains id and score. If conversations are searched too, their messages alternate with the other
+        memories.
         """
         limit = (options or {}).get("max_search_results")
         _check_limit(limit)

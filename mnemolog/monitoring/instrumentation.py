@@ -46,7 +46,7 @@ class Instrumentation:
     def record_commit(
         self, condition: PartitionHealth, commands: Sequence[CommandRecord], transaction: Transaction, seconds: float
     ) -> None:
-        """Record a decided batch."""
+        """Record a decided batch in the metrics, the partition's health and the traces."""
         self.metrics.record_commit(commands, transaction, seconds)
         if not commands:
             return
@@ -108,7 +108,7 @@ class MeasuredRequest:
         self._logging.__enter__()
 
     def record_response(self, method: str, route: str, status: int, command: str) -> None:
-        """Record the response."""
+        """Record the response in the metrics and the log, and end the request's span."""
         seconds = time.perf_counter() - self._start_time
         self._metrics.under_way.dec()
         self._metrics.record_response(method, route, status, seconds)

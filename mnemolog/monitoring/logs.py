@@ -67,7 +67,7 @@ class _RepeatFilter(logging.Filter):
         self._lock = threading.Lock()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether to write a line."""
+        """Return whether to write a line. A warning or an error that was written recently is suppressed."""
         if record.levelno < logging.WARNING or record.exc_info or record.name.startswith(_REQUEST_LOGGERS):
             return True
         line = f"{record.name} {record.msg} {record.args}"

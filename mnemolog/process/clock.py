@@ -41,7 +41,10 @@ class SteadyClock:
         self._reported_at = 0
 
     def now(self) -> int:
-        """Return the current timestamp, in µs since 1970."""
+        """Return the current timestamp, in µs since 1970.
+
+        A jump of the machine's clock by `FAR` or more is logged and ignored.
+        """
         wall_time = time.time_ns() // 1_000
         uptime = _read_uptime()
         last_wall_time, last_uptime = self._last_reading

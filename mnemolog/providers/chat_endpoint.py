@@ -109,7 +109,10 @@ class ChatEndpoint:
         self._dialects: dict[str, _Dialect] = {}
 
     async def complete(self, model: str, prompt: Prompt, meter: Meter, *, vary: bool) -> str:
-        """Return the answer, sampled at a higher temperature with `vary`. Raises ModelUnavailable, InvalidAnswer."""
+        """Return the answer, sampled at a higher temperature with `vary`. Raises ModelUnavailable, InvalidAnswer.
+
+        Raises TextRefused if the model refuses this prompt, but answers a harmless one.
+        """
         outcome = await self._negotiate(model, prompt, meter, vary=vary)
         if isinstance(outcome, _Failure):
             harmless = prompt._replace(question=prompt.examples[0][0])

@@ -65,7 +65,10 @@ class _Response:
         }
 
     async def iterate_body(self) -> AsyncIterator[bytes]:
-        """Yield whole lines, so that neither an event nor the key is split. Raises ModelFailure."""
+        """Yield whole lines, so that neither an event nor the key is split. Raises ModelFailure.
+
+        The key is redacted.
+        """
         chunks = self._response.aiter_bytes()
         unfinished = bytearray()
         size = 0

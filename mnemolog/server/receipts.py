@@ -76,7 +76,10 @@ class ErasureReceipts:
         return rows, inspection.explain(), inspection.unseen
 
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
-        """Return the signed erasure receipt for an id; None if nothing with that id was erased. Raises Unavailable."""
+        """Return the signed erasure receipt for an id; None if nothing with that id was erased. Raises Unavailable.
+
+        Waits for the views and vectors to catch up; after a timeout, the receipt lists what remains.
+        """
         try:
             key = self._key()
         except BadConfiguration as error:

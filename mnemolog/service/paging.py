@@ -59,7 +59,10 @@ async def read_page(
     *,
     keep: Callable[[Row], bool] = bool,
 ) -> tuple[list[Row], str | None]:
-    """Return a page of the rows that pass `keep`, and the next cursor if there are more."""
+    """Return a page of the rows that pass `keep`, and the next cursor if there are more.
+
+    A page ends early once it would exceed `PAGE_BYTES`.
+    """
     rows: list[Row] = []
     after = parse_cursor(cursor)
     size = skipped = 0

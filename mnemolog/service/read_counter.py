@@ -97,7 +97,10 @@ class Recorder:
         *,
         mode: str | None = None,
     ) -> None:
-        """Count a read and its results. `mode` (counts, queries or off) overrides the recorder's mode."""
+        """Count a read and its results. `mode` (counts, queries or off) overrides the recorder's mode.
+
+        If there is no room for a new record, the read is only counted as dropped.
+        """
         mode = mode or self._mode
         if mode == "off":
             return
@@ -209,7 +212,10 @@ class Recorder:
             self._last_uses[tenant, actor] = now
 
     def take_uses(self, *, every: bool = False) -> Sequence[LastUse]:
-        """Return the last uses that are at least a minute newer than the written ones; with `every`, all newer."""
+        """Return the credentials' last uses that are at least a minute newer than the written ones.
+
+        With `every`, return all that are newer.
+        """
         min_interval = 1 if every else _MINUTE
         with self._lock:
             uses = self._last_uses.items()

@@ -71,7 +71,7 @@ def complaints(settings: Settings) -> Iterator[str]:
 
 
 def _check_values(settings: Settings) -> Iterator[str]:
-    """Check the values of single settings."""
+    """Yield a message for each mistake in the values of single settings."""
     for name, choices in _CHOICES.items():
         if (value := getattr(settings, name)) not in choices:
             choice_names = [choice or "nothing" for choice in choices]
@@ -110,7 +110,7 @@ def _check_values(settings: Settings) -> Iterator[str]:
 
 
 def _check_signing(settings: Settings) -> Iterator[str]:
-    """Check the settings about signing keys."""
+    """Yield a message for each mistake in the settings for signing keys."""
     rules = settings.rules()
     if (settings.authority_key and not is_key(settings.authority_key)) or not all(map(is_key, rules.authorities)):
         yield (
@@ -145,7 +145,7 @@ def authority(settings: Settings) -> SigningKey | None:
 
 
 def _check_combinations(settings: Settings) -> Iterator[str]:
-    """Check for settings that contradict each other."""
+    """Yield a message for settings that contradict each other, and for invalid servers, prefixes and origins."""
     servers = [server.strip() for server in settings.kafka.split(",")]
     if (settings.runtime == "kafka" and not settings.kafka) or not all(map(_SERVER.fullmatch, servers)):
         yield "MNEMOLOG_KAFKA must name Kafka's bootstrap servers, host:port, separated by commas"
@@ -168,7 +168,7 @@ def _check_combinations(settings: Settings) -> Iterator[str]:
 
 
 def _check_issuer(settings: Settings) -> Iterator[str]:
-    """Check the settings about the OIDC issuer."""
+    """Yield a message for each mistake in the settings of the OIDC issuer."""
     if settings.oidc_issuer and not settings.oidc_audience:
         yield "MNEMOLOG_OIDC_ISSUER needs MNEMOLOG_OIDC_AUDIENCE, or a token for any other service would open this one"
     for name in (
@@ -199,7 +199,7 @@ def _check_issuer(settings: Settings) -> Iterator[str]:
 
 
 def _check_extraction(settings: Settings) -> Iterator[str]:
-    """Check the settings about the extraction of memories."""
+    """Yield a message for each mistake in the settings for embedding, extraction and chat endpoints."""
     if settings.embed_url and not _is_url(settings.embed_url, "http", "https"):
         yield "MNEMOLOG_EMBED_URL must be a URL like http://127.0.0.1:11434/v1"
     if settings.model.startswith("api:") and not settings.embed_url:
@@ -240,7 +240,7 @@ def _check_kafka_tokens(settings: Settings) -> Iterator[str]:
 
 
 def _check_connections(settings: Settings) -> Iterator[str]:
-    """Check the settings for connections, and the files that they name."""
+    """Yield a message for each mistake in the connection settings, or in the files that they name."""
     yield from _check_kafka_tokens(settings)
     if settings.kafka_sasl and not (settings.kafka_aws_region or (settings.kafka_user and settings.kafka_password)):
         yield "MNEMOLOG_KAFKA_SASL needs MNEMOLOG_KAFKA_USER and MNEMOLOG_KAFKA_PASSWORD: who logs in, and how"

@@ -79,7 +79,10 @@ def check_settings(named_settings: Mapping[str, Any]) -> Settings:
 
 
 def _merge(*layers: list[tuple[str, str, Any]]) -> NamedSettings:
-    """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one."""
+    """Convert the values in layers of source, name and raw value. A later layer overrides an earlier one.
+
+    Raises BadConfiguration with all mistakes.
+    """
     defaults = Settings()
     named_settings = NamedSettings()
     mistakes: list[str] = []
@@ -174,7 +177,10 @@ def _from_options(options: Mapping[str, Any]) -> list[tuple[str, str, Any]]:
 
 
 def _read_secret(source: str, file: Any) -> str:
-    """Return the secret in a file, without a line break at the end."""
+    """Return the secret in a file, without a line break at the end.
+
+    Raises BadConfiguration if the file cannot be read.
+    """
     try:
         return text_of(Path(file).expanduser().read_bytes()).rstrip("\n")
     except (OSError, Malformed, TypeError, RuntimeError) as error:
@@ -187,7 +193,7 @@ def _read_secret(source: str, file: Any) -> str:
 
 
 def _convert_value(source: str, raw: Any, default: object, *, secret: bool) -> Any:
-    """Convert a value to the type of the default."""
+    """Convert a value to the type of the default. Raises BadConfiguration if that is not possible."""
     try:
         match default:
             case bool():

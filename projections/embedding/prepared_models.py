@@ -86,7 +86,10 @@ def _is_usable(folder: Path) -> bool:
 
 
 def _write_folder(model: str, folder: Path) -> None:
-    """Replace a folder with a newly prepared model. Raises the same errors as `prepare`."""
+    """Replace a folder with a newly prepared model. Raises the same errors as `prepare`.
+
+    If the model cannot be exported, the reason is stored.
+    """
     models = folder.parent
     for remains in (folder, *models.glob(f".{folder.name}.*")):
         shutil.rmtree(remains, ignore_errors=True)

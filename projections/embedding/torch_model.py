@@ -52,7 +52,8 @@ class SentenceTransformerEmbedder:
     ) -> None:
         """Load a model: the default one, a folder, or a name on the hub, each with or without a revision.
 
-        `batch` texts or windows go through the model at once; neighbouring windows share `overlap` tokens.
+        `batch` texts or windows go through the model at once; neighbouring windows share `overlap` tokens. Raises
+        ForeignCodeError if the model needs its own code, and ValueError if it has a token limit but no fast tokenizer.
         """
         folder = folder_of(model)
         name, revision = split(model)

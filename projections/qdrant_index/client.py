@@ -203,7 +203,10 @@ def _make_alias_operation(collection: Collection) -> models.CreateAliasOperation
 
 
 async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
-    """Create the collection and its payload indexes. Each step is idempotent, since workers may race."""
+    """Create the collection and its payload indexes. Each step is idempotent, since workers may race.
+
+    If the collection exists, its vectors are moved to disk where that is configured.
+    """
     try:
         if not await client.collection_exists(collection.name):
             await client.create_collection(

@@ -104,7 +104,7 @@ class QdrantVectors:
         return stored.offset if stored else None
 
     async def load_checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return the whole checkpoint. Raises Unavailable."""
+        """Return a partition's checkpoint, or None if it or the collection is missing. Raises Unavailable."""
         try:
             with translate_errors():
                 records = await self._client.retrieve(

@@ -61,7 +61,8 @@ class Migration:
     async def run(self, *, accept: bool = False) -> MigrationResult:
         """Fill, compare, catch up, and switch the alias.
 
-        Raises Unavailable. A retry resumes where the migration stopped.
+        If the comparison is poor, the alias is switched only with `accept`. Raises Unavailable. A retry resumes where
+        the migration stopped.
         """
         await prepare(self._client, self._new.collection)
         new = Index(QdrantVectors(self._client, self._new.collection), self._new.embedder)

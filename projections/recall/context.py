@@ -245,7 +245,10 @@ class _Packer:
         return _GAP_TOKENS if numbers.isdisjoint((unit[0].number - 1, unit[-1].number + 1)) else 0
 
     def _fit(self, unit: _Unit, room: int, *, uncut: bool) -> _Unit | None:
-        """Fit a unit into `room` tokens, or return None. Short texts are not cut, as half may say the opposite."""
+        """Fit a unit into `room` tokens, or return None. Short texts are not cut, as half may say the opposite.
+
+        With `uncut`, no text is cut.
+        """
         line, *replies = unit
         may_cut = not uncut and len(line.text.encode()) > _UNCUT_BYTES
         if may_cut:

@@ -66,7 +66,7 @@ def is_continued(table: MessageTable, place: int) -> bool:
 
 
 def find_exchanges(table: MessageTable, among: Mask) -> Exchanges:
-    """Return the exchanges among some messages."""
+    """Return the exchanges among some messages: each is a question with the short replies that follow it."""
     places = np.flatnonzero(among)
     places = places[np.argsort(table.conversation[places], kind="stable")]
     before = np.roll(places, 1)

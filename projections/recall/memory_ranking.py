@@ -79,7 +79,7 @@ class MemoryRanking:
             self._filter = filter_memories(self._words, self._question)
 
     async def rank(self, query: Encoding | None) -> list[RankedMemory]:
-        """Return the best memories; without an encoding, by words."""
+        """Return the best memories; without an encoding, by words, or none in the mode "meaning"."""
         count = limit = self._question.limit
         while True:
             if self._question.newest_first:
@@ -178,7 +178,10 @@ class MemoryRanking:
         return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the candidates that reach the threshold, best first."""
+        """Return the candidates that reach the threshold, best first.
+
+        A text that equals the query is promoted to the top.
+        """
         if (threshold := self._question.threshold) is not None:
             candidates = [
                 candidate

@@ -47,7 +47,7 @@ class RedisDump:
                     yield _parse_row(key.removeprefix(names.rows.encode()).decode(), row)
 
     async def indexes(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredIndex]:
-        """Yield indexes with their members. A sorted set knows its own size."""
+        """Yield all indexes, or those in `only`, with the digest and the number of their members."""
         names = await self._versions.names(partition)
         prefix = names.index("")
         async for keys in self._scan_keys(prefix, None if only is None else [names.index(name) for name in only]):

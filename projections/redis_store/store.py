@@ -172,7 +172,10 @@ class RedisStore:
         raise Unavailable(message)
 
     async def checkpoint(self, partition: int) -> Checkpoint | None:
-        """Return the stored checkpoint, even if it is lower than expected."""
+        """Return the stored checkpoint, even if it is lower than expected.
+
+        Raises Unavailable if the views keep moving to another version.
+        """
         for _ in range(_ATTEMPTS):
             redis_keys = await self._versions.names(partition)
             text, command = await self._wire.ask(("GET", redis_keys.checkpoint), ("GET", redis_keys.last_command))
@@ -403,7 +406,10 @@ class _Scan:
         self.done = False
 
     async def step(self, skip: int, limit: int | None) -> list[tuple[int, str, Row]]:
-        """Return the matching rows among the next members: first from rank `skip` on, later after the last member."""
+        """Return the matching rows among the next members: first from rank `skip` on, later after the last member.
+
+        Raises Unavailable if an indexed row is missing.
+        """
         reach = _STEP_ROWS if limit is None else min(limit, _STEP_ROWS)
         skip = min(skip, _MAX_RANK - reach)
         reverse = ("REV",) if self._reverse else ()

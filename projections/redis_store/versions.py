@@ -209,7 +209,10 @@ class RedisVersions:
         return stored if isinstance(stored, str) else None
 
     async def move(self, partition: int, old: str, new: str) -> bool:
-        """Hand a partition over. Return False, and change nothing, if the new version is behind the old one."""
+        """Hand a partition over. Return False, and change nothing, if the new version is behind the old one.
+
+        Also returns False if a checkpoint changes meanwhile.
+        """
         keys = [PartitionKeys(self._app, version, partition).checkpoint for version in (old, new)]
         async with self._wire.link(keys[0]) as link:
             _, *texts = await link.ask(("WATCH", *keys), *(("GET", key) for key in keys))

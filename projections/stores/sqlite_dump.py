@@ -40,7 +40,7 @@ class SqliteDump:
         return Checkpoint(int(offset), Position.parse(position))
 
     async def rows(self, partition: int, only: Sequence[str] | None = None) -> AsyncIterator[StoredRow]:
-        """Yield rows with their places."""
+        """Yield all rows, or those with the keys in `only`, with their places."""
         del partition
         if only is not None:
             for identifier, key, fields in _select_each(self._db, f"{_ROWS} WHERE key = ?", only):

@@ -205,7 +205,8 @@ class Indexer:
     async def _seek_checkpoint(self) -> None:
         """Resume at the index's checkpoint, after discarding an index that does not match the log.
 
-        The checkpoint is read before each batch, because writing to an index that was lost would hide the loss.
+        The checkpoint is read before each batch, because writing to an index that was lost would hide the loss. Raises
+        Unavailable if the views were made from another log.
         """
         stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
         if stored == self._stored:
@@ -328,7 +329,8 @@ class Indexer:
     async def _embed_sub_batch(self, sub_batch: Sequence[_Text], between: Between | None) -> list[Point] | None:
         """Embed a part of a batch; if that fails, retry its texts one by one.
 
-        Stop if all their memories are removed meanwhile.
+        Stop if all their memories are removed meanwhile. Returns None if the embedding budget runs out. A text that
+        fails alone is reported, and gets no point.
         """
         steps = encode_in_steps(self._embedder, [text.text for text in sub_batch])
         while (encodings := await self._run_step(steps)) is None:

@@ -107,7 +107,7 @@ class Reindexer:
             self._on_progress("fill", filled if filling else sum(ends), sum(ends))
 
     async def compare(self, new: Index, old: Index | None) -> IndexComparison:
-        """Search for the samples in both indexes."""
+        """Search both indexes for sampled memories; return how many each finds, and how far their hits overlap."""
         samples = [sample for partition in self._partitions for sample in await self._choose_samples(partition)]
         new_finds = 0
         old_finds = 0

@@ -132,7 +132,7 @@ class KafkaLog:
     async def bounds(self, partition: int, topic: str = COMMANDS) -> tuple[int, int]:
         """Return the offset of the first command still kept, and the offset after the last committed command.
 
-        From now on, reads of commands reach at least the latter.
+        From now on, reads of commands reach at least the latter. Raises Unavailable if Kafka does not answer.
         """
         tp = TopicPartition(self._cluster.topic(topic), partition)
         try:

@@ -116,7 +116,10 @@ def list_topic_problems(
 
 
 def explain_lossy_settings(name: str, kept_by: Mapping[str, str], topic: ExistingTopic) -> list[str]:
-    """Return a sentence for each setting of a topic under which records would be lost or misread."""
+    """Return a sentence for each setting of a topic under which records would be lost or misread.
+
+    If the settings may not be read, this only logs a warning.
+    """
     if not topic.settings:
         _log.warning(
             "%s: no right to read its settings (DescribeConfigs), so it is not checked whether it would lose records",

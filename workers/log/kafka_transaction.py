@@ -116,7 +116,10 @@ class Writer:
         return ends
 
     async def _send(self, producer: AIOKafkaProducer, batches: Sequence[tuple[str, BatchBuilder]]) -> Mapping[str, int]:
-        """Send all batches and wait for the acknowledgements; return the offset after each topic's last record."""
+        """Send all batches and wait for the acknowledgements; return the offset after each topic's last record.
+
+        Raises the first error of a delivery, or Unavailable if the broker returns no offset.
+        """
         ends: dict[str, int] = {}
         deliveries: list[asyncio.Future[RecordMetadata]] = []
         try:

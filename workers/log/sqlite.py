@@ -414,7 +414,10 @@ def _make_fact_row(record: FactRecord) -> tuple[object, ...]:
 
 
 def _write(database: sqlite3.Connection, transaction: Transaction, now: int) -> None:
-    """Write the rows of a transaction; tombstones replace the facts that they erase."""
+    """Write the rows of a transaction; tombstones replace the facts that they erase.
+
+    The values of forgotten and discarded commands are cleared.
+    """
 
     def execute_many(sql: str, rows: Sequence[tuple[object, ...]]) -> None:
         if rows:

@@ -152,7 +152,10 @@ class Sequencer:
     def _decide_record(
         self, record: CommandRecord, envelope: Envelope | Exception, source: Position, batch: _Batch
     ) -> list[tuple[Fact, FactRecord]] | Accepted | Rejected | None:
-        """Decide one record. Return None if it names no command id, so that no outcome can be addressed."""
+        """Decide one record. Return None if it names no command id, so that no outcome can be addressed.
+
+        A record that is malformed, or whose decision fails, becomes a dead letter.
+        """
         has_id = bool(record.headers.get("ce_id"))
         try:
             return self._decide_command(envelope, record.time, source)

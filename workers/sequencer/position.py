@@ -29,7 +29,8 @@ class CommandIntake:
     def admit(self, following: int, first: int, records: Sequence[CommandRecord]) -> list[CommandRecord] | None:
         """Return the records to decide now; None if the log must be read again from `following`.
 
-        `first` is the lowest offset that the log still has. Raises Corrupt if commands were lost unread.
+        `first` is the lowest offset that the log still has. A gap in the offsets is skipped only if a second read shows
+        it again. Raises Corrupt if commands were lost unread.
         """
         if first > following:
             raise lost_commands(first, following)

@@ -133,7 +133,10 @@ def _remove(file: Path) -> None:
 
 
 def _find_damage(file: Path, rules: Rules | None, is_cancelled: Callable[[], bool]) -> str:
-    """Return a description of a file's damage, or "" if the file is intact or does not exist."""
+    """Return a description of a file's damage, or "" if the file is intact or does not exist.
+
+    With `rules`, an outdated format counts as damage.
+    """
     try:
         database = connect(file, durable=False)
     except Corrupt as error:

@@ -200,7 +200,7 @@ class SqliteSnapshot:
             self._put_meta("fingerprint", _encode_provenance(self._rules))
 
     def _write(self, changed: Delta) -> None:
-        """Write each table in the order of its key, so that a page is written once, however small the cache is."""
+        """Write the changes, each table in key order, so that a page is written once, however small the cache is."""
         execute_many = self._db.executemany
         execute_many(
             "INSERT OR REPLACE INTO state_slots VALUES (?, ?, ?)", ((s, *row) for s, row in changed.slots.items())

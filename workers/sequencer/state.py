@@ -306,7 +306,7 @@ class State:
         """Return at most `limit` of the snapshot's first rows that have not changed since.
 
         A batch erasure starts with the lowest rows. The erased prefix is cached, so that it is skipped once and not
-        again for each batch.
+        again for each batch. `fetch(count, above)` returns up to `count` rows whose first field exceeds `above`.
         """
         above = self._erased_up_to.get(listing_key, -1)
         unchanged_rows: list[_Row] = []

@@ -159,7 +159,10 @@ class KafkaUsage:
             return self._producer
 
     async def _read(self, partition: int, take: Callable[[ConsumerRecord], None]) -> None:
-        """Pass the records of a partition to `take`, up to its current end."""
+        """Pass the records of a partition to `take`, up to its current end.
+
+        Raises Unavailable if Kafka fails or stays silent.
+        """
         tp = TopicPartition(self._topic, partition)
         consumer = self._cluster.consumer()
         try:

@@ -233,7 +233,10 @@ async def write(
 
 
 def _read_replaced(path: Path, newer: Erasures, *, force: bool) -> Erasures | None:
-    """Return the existing list at `path` if it is of the same log as `newer`. Raises ForeignList unless `force`."""
+    """Return the existing list at `path` if it is of the same log as `newer`. Raises ForeignList unless `force`.
+
+    An unreadable or incomplete list counts as none.
+    """
     try:
         earlier = read(path)
     except Malformed:

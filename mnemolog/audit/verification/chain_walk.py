@@ -77,7 +77,10 @@ class ChainCheck:
         differences: Differences,
         heads: Mapping[int, Iterable[int]] | None = None,
     ) -> None:
-        """Check `partition` out of `partitions`, and report faults to `differences`."""
+        """Check `partition` out of `partitions`, and report faults to `differences`.
+
+        `heads` maps slots to the sizes at which their roots are needed.
+        """
         self.partition = partition
         self._partitions = partitions
         self._differences = differences

@@ -129,7 +129,10 @@ async def verify_partition(log: Facts, partition: int, check: Check) -> tuple[Pa
 
 
 async def _verify_once(log: Facts, partition: int, check: Check) -> tuple[PartitionReport, FoldedViews, bool]:
-    """Verify once; also return whether the chains are sound. If they are not, an erasure cannot be the cause."""
+    """Verify once; also return whether the chains are sound. If they are not, nothing else is checked.
+
+    An erasure cannot be the cause of unsound chains.
+    """
     if check.apart is not None:
         return await _verify_in_parallel(log, partition, check, check.apart)
     report, summary = await walk_chains(log, partition, check)

@@ -183,7 +183,10 @@ class Derivation:
         self.done = DerivationCounts()
 
     async def run(self, log: Facts, summary: ChainSummary, on_progress: OnProgress = ignore_progress) -> None:
-        """Fold the facts whose commands are no longer kept, then derive the others."""
+        """Fold the facts whose commands are no longer kept, then derive the others.
+
+        Mismatches with the log are recorded as differences.
+        """
         share = self._share
         decided = summary.position
         self._holes = summary.holes

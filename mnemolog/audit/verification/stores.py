@@ -266,7 +266,8 @@ async def compare_vectors(
 ) -> int:
     """Compare an index with the memories of all partitions; return how many points were compared.
 
-    With `embeddings`, each memory's text is embedded again, and compared with its vector.
+    With `embeddings`, each memory's text is embedded again, and compared with its vector. Mismatches are added to
+    `differences`.
     """
     checkpoints = {partition: await vectors.checkpoint(partition) or 0 for partition in memories}
     expected_vectors = SpillingDict[tuple[int, ExpectedVector]]()

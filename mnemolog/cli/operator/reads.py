@@ -71,7 +71,10 @@ async def _write(settings: Settings, records: Sequence[UsageRecord]) -> None:
 
 
 async def _write_to_folder(settings: Settings, records: Sequence[UsageRecord]) -> None:
-    """Send the records to the folder's holder, its only writer. Without a holder, take the lock and write them."""
+    """Send the records to the folder's holder, its only writer. Without a holder, take the lock and write them.
+
+    Raises WriteRefused if the folder cannot be written.
+    """
     folder = require_folder(settings)
     if folder.is_frozen():  # even taking the lock would change it
         message = "the data folder cannot be written; check its owner and free space"

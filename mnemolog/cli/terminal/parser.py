@@ -139,7 +139,10 @@ class Parser(argparse.ArgumentParser):
         ]
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse the arguments, and remember which parser did so last."""
+        """Parse the arguments, and remember which parser did so last.
+
+        Positional arguments may also be given by name, as options.
+        """
         Parser._deepest = self
         rest = self._remove_named(list(sys.argv[1:] if args is None else args))
         # argparse does not see the positional arguments that were given by name, and would report them as missing.

@@ -25,6 +25,7 @@ def redirect_output(options: argparse.Namespace) -> Iterator[None]:
     """Write what is printed within the `with` block into the file in the options, if there is one.
 
     The file is created first, and deleted if the command fails. Raises Unavailable, also if the file exists already.
+    With a file, the output is switched to JSON.
     """
     file: Path | None = getattr(options, "out", None)
     if file is None:

@@ -118,7 +118,10 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
 def _list_inner_archive(
     outer: zipfile.ZipFile, member: zipfile.ZipInfo, label: str, archives: ExitStack
 ) -> list[ExportFile]:
-    """Return ChatGPT's conversation files in offset order, as a backward seek decompresses the outer member again."""
+    """Return ChatGPT's conversation files in offset order, as a backward seek decompresses the outer member again.
+
+    Raises Malformed if the archive's files overlap.
+    """
     archive = archives.enter_context(_open_archive(lambda: _InnerArchive(outer.open(member)), label))
     members = sorted(archive.infolist(), key=lambda member: member.header_offset)
     if any(first.header_offset + first.compress_size >= second.header_offset for first, second in pairwise(members)):

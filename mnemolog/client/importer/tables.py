@@ -47,7 +47,10 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
 
 
 def _find_header(lines: list[str]) -> tuple[int, str, list[str]]:
-    """Return the number of the header's line, its separator and its columns."""
+    """Return the number of the header's line, its separator and its columns.
+
+    Raises Malformed if no line names a column for the text.
+    """
     candidates = []
     for number, line in enumerate(lines, 1):
         for separator in ",;\t|":

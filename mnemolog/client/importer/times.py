@@ -25,7 +25,10 @@ _EMPTY = {"", "0", "null", "none", "nan", "nat", "n/a", "-"}
 
 
 def parse_time(value: object, *, day_first: bool | None = None) -> str | None:
-    """Return a time in ISO-8601 and UTC; None for an empty value. Raises Malformed."""
+    """Return a time in ISO-8601 and UTC; None for an empty value. Raises Malformed.
+
+    A time without a zone is taken as UTC.
+    """
     try:
         match value:
             case {"$date": inner} | {"$numberLong": inner} | {"seconds": inner} | {"_seconds": inner}:

@@ -120,7 +120,8 @@ def import_items(
     `user` gets the items that name nobody, `user` or `from_user`, and all items if they name only one person. Without
     `user`, each item goes to the person it names.
     Without `agent`, the transcripts and notes of coding agents go to their projects, and all else to `AGENT`.
-    `memory` may be a function, so that nothing is opened for a file without items. Raises Invalid, Unavailable.
+    Imported notes that their files no longer have are retired. `memory` may be a function, so that nothing is opened
+    for a file without items. Raises Invalid, Unavailable.
     """
     writer = _Writer(memory, write=write)
     report = writer.report
@@ -334,7 +335,10 @@ class _Writer:
         return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks - rule_turns)
 
     def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
-        """Return the conversation that a chat continues or begins, and the indexes of the messages that it lacks."""
+        """Return the conversation that a chat continues or begins, and the indexes of the messages that it lacks.
+
+        Messages that were withdrawn in a conversation passed over on the way do not count as lacking.
+        """
         if self._memory is None:
             return chat.name, range(len(chat.messages))
         names = _ConversationNames(chat.name)

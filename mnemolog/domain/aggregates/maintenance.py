@@ -96,7 +96,10 @@ def execute(reader: StateReader, context: DecisionContext, command: ExecuteStrat
 
 
 def complete(reader: StateReader, context: DecisionContext, command: CompleteExtraction) -> Decision:
-    """Record that a due extraction is done; reject the command if none is pending or newer events exist."""
+    """Record that a due extraction is done; reject the command if none is pending or newer events exist.
+
+    If the session's strategy says so, it is soft-deleted too.
+    """
     state = find_visible_session(reader, context, command.target)
     if isinstance(state, Rejected):
         return state

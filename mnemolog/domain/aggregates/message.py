@@ -301,7 +301,10 @@ def message_of(subject: str) -> str:
 
 
 def add(reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages) -> Decision:
-    """Append messages to their group, opening it if needed. Numbering continues after erased messages."""
+    """Append messages to their group, opening it if needed. Numbering continues after erased messages.
+
+    Spoken messages are marked for learning if that is enabled, except imported ones.
+    """
     target = command.target
     name = group_of(reader, context, target)
     stream_state = reader.stream(name) if name else None

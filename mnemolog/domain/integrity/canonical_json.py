@@ -69,7 +69,10 @@ def loads(raw: bytes | str) -> Any:
 
 
 def loads_with_depth(raw: bytes | str) -> tuple[Any, int]:
-    """Parse JSON like `loads`, and also return its depth, which is only an upper bound if there are few brackets."""
+    """Parse JSON like `loads`, and also return its depth, which is only an upper bound if there are few brackets.
+
+    Raises ValueError for invalid JSON, invalid Unicode, or nesting beyond `NESTING_LIMIT`.
+    """
     try:
         content = raw if isinstance(raw, str) else raw.decode()
         value = _DECODER.decode(content)

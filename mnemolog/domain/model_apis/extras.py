@@ -31,7 +31,10 @@ def select_extras(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def strip_bytes(value: Any, depth: int = 0, *, is_sealed: bool = False) -> Any:
-    """Return a value as JSON. Bytes, including base64, and values that JSON cannot represent become None."""
+    """Return a value as JSON. Bytes, including base64, and values that JSON cannot represent become None.
+
+    With `is_sealed`, as for a signature, base64 text stays.
+    """
     match value:
         case Enum():
             return strip_bytes(value.value, depth)

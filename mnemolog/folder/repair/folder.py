@@ -104,7 +104,10 @@ def _lock_out_writers(source: Path) -> Iterator[None]:
 
 @contextmanager
 def _build_folder(target: Path) -> Iterator[Path]:
-    """Provide a working folder that becomes `target` on success. The leftover of a killed repair is deleted first."""
+    """Provide a working folder that becomes `target` on success. The leftover of a killed repair is deleted first.
+
+    Raises Unavailable if another repair is writing `target`.
+    """
     target = target.absolute()
     work = target.with_name(f".{target.name}.repairing")
     lock = FileLock(target.with_name(f"{work.name}.lock"))

@@ -63,7 +63,10 @@ class CommandGuest:
         key: str | None = None,
         on_progress: OnProgress | None = None,
     ) -> BaseModel | None:
-        """Run a use case. It always gets an idempotency key, because the call is retried if the holder exits."""
+        """Run a use case. It always gets an idempotency key, because the call is retried if the holder exits.
+
+        Raises BadConfiguration if the tenant or an argument is not valid UTF-8.
+        """
         from mnemolog.service.services import find_signature
 
         try:

@@ -65,7 +65,10 @@ class HelperProcess:
 
 
 def main() -> None:
-    """Open and hold the folder, unless another process has taken its lock first."""
+    """Open and hold the folder, unless another process has taken its lock first.
+
+    The request is read from standard input.
+    """
     from mnemolog.server.data_folder import FolderFiles, SequencingLock
 
     request = json.loads(sys.stdin.readline())

@@ -265,7 +265,7 @@ class HolderThread(threading.Thread):
             self._loop.call_soon_threadsafe(self._stopping.set)
 
     def run(self) -> None:
-        """Open the folder, answer calls, and close it."""
+        """Open the folder, answer calls, and close it. An error while opening is passed on through `dispatcher`."""
         try:
             signatory = Signatory(self._settings)
             # A CLI command may only be reading, and reports by itself if it cannot sign.

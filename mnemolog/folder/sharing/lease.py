@@ -328,7 +328,8 @@ class _SharedFolder:
     def call(self, call: Call, timeout_seconds: float, *, create: bool = False) -> HolderReply:
         """Send a call, and retry until a holder answers, taking the folder over if it has no holder.
 
-        `timeout_seconds` limits the search for a holder. Raises FolderInUse, MemoryClosed, and the errors of opening.
+        `timeout_seconds` limits the search for a holder, and another process's silence; a call served in this process
+        has no timeout. Raises FolderInUse, MemoryClosed, and the errors of opening.
         """
         since = None
         while True:
@@ -356,7 +357,7 @@ class _SharedFolder:
                 raise MemoryClosed(message) from error
 
     async def acall(self, call: Call, timeout_seconds: float) -> HolderReply:
-        """Like `send`, without blocking the event loop."""
+        """Like `call`, without blocking the event loop."""
         with suppress(HolderGone):
             if pending := self.submit_here(call):
                 return await asyncio.wrap_future(pending)
@@ -367,7 +368,10 @@ class _SharedFolder:
         return await asyncio.wrap_future(pending)
 
     def _take_over(self, *, create: bool) -> None:
-        """Become the holder or start a helper, unless the folder has a holder or a server is about to take it."""
+        """Become the holder or start a helper, unless the folder has a holder or a server is about to take it.
+
+        Raises MemoryClosed if no lease is left, or if the folder was removed and `create` is false.
+        """
         path = self._settings.data
         if not self.leases:
             raise MemoryClosed(_CLOSED)

@@ -56,7 +56,7 @@ class FolderPublishing:
         self._guest = CommandGuest(settings)
 
     def send(self, prepared: PreparedCommand) -> Receipt:
-        """Add a command to the batch that is sent next."""
+        """Add a command to the next batch, and send that batch if it is full."""
         identifier = command_id(self._tenant, self._actor, prepared.key) if prepared.key else self._entropy.new_id()
         slot = slot_for(self._tenant, identifier, prepared.command)
         secret = self._entropy.take(32)

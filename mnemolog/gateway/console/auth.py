@@ -119,7 +119,10 @@ class ConsoleAuth:
         return self._renew_session(call.request, response, claims)
 
     async def sign_in(self, call: Call) -> Response:
-        """Start a session from a one-time link, a token, a client's id and secret, or an OIDC authorization code."""
+        """Start a session from a one-time link, a token, a client's id and secret, or an OIDC authorization code.
+
+        Raises Problem if the credential is invalid, and ServiceError if the body is.
+        """
         body = await parsing.parse_body(call, _MAX_BODY_BYTES)
         credentials = {name: body.get(name) for name in _CREDENTIAL_FIELDS}
         if any(not isinstance(value, str) for value in credentials.values() if value is not None):
@@ -162,7 +165,10 @@ class ConsoleAuth:
         return self._gateway.clock() // SECOND
 
     async def _make_claims(self, request: Request, credentials: dict[str, str | None]) -> dict[str, Any] | None:
-        """Return the claims of a session for these credentials, or None if they are unknown."""
+        """Return the claims of a session for these credentials, or None if they are unknown.
+
+        Raises ServiceError if no complete credential is given.
+        """
         if (once := credentials["once"]) is not None:
             tenant = self._gateway.redeem_link(once) if self._gateway.redeem_link is not None else None
             return None if tenant is None else {"by": "link", "tenant": tenant}
@@ -241,7 +247,7 @@ class ConsoleAuth:
 
 
 def _refuse_others(request: Request) -> None:
-    """Raise Problem if a request was not sent by the console's own page."""
+    """Raise Problem if a request was not sent by the console's own page, or has a Content-Type other than JSON."""
     site = request.headers.get("sec-fetch-site")
     origin = request.headers.get("origin")
     if site is not None:

@@ -161,7 +161,10 @@ class IssuerLogin:
     async def _verify_login(
         self, issuer: oidc.Issuer, provider: oidc.Provider, tokens: Mapping[str, Any], nonce: str
     ) -> Principal:
-        """Verify the ID token, and return the principal from the access token, or else from the ID token."""
+        """Verify the ID token, and return the principal from the access token, or else from the ID token.
+
+        Raises Problem if the ID token is invalid or of another sign-in, or if the claims give no principal.
+        """
         now = self._gateway.clock()
         id_claims = await oidc.verify_token(issuer, str(tokens.get("id_token")), now, provider.client)
         if isinstance(id_claims, oidc.Invalid):

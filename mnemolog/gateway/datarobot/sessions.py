@@ -27,7 +27,10 @@ _SHORTEST_SEARCH = 3
 
 
 async def create(call: Call) -> Response:
-    """Create a session; without a lifecycle strategy it is soft-deleted after 180 days."""
+    """Create a session; without a lifecycle strategy it is soft-deleted after 180 days.
+
+    Raises a conflict if its deduplication key is taken.
+    """
     space = space_id(call)
     new_session = take(NEW_SESSION, await parsing.parse_body(call))
     try:
@@ -38,7 +41,10 @@ async def create(call: Call) -> Response:
 
 
 async def list_sessions(call: Call) -> Response:
-    """List the sessions of a memory space by time of creation."""
+    """List the sessions of a memory space by time of creation.
+
+    Raises ServiceError if the `description` to search for is too short.
+    """
     parameters = parsing.query(call.request)
     page = parse_paging(parameters)
     description = parsing.get_last_value(parameters, "description") or None
@@ -91,7 +97,10 @@ def session_of(row: SessionRow) -> formats.Session:
 
 
 def _parse_if_match(call: Call) -> int | None:
-    """Return the version in `If-Match`, quoted or not; None if it is absent or `*`, which accept any version."""
+    """Return the version in `If-Match`, quoted or not; None if it is absent or `*`, which accept any version.
+
+    Raises ServiceError for any other value.
+    """
     text = call.request.headers.get("if-match", "*").strip()
     if text == "*":
         return None

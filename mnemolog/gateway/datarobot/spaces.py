@@ -26,7 +26,7 @@ SPACE_CHANGE = Shape(space.SpaceChange, _TEXTS)
 
 
 async def create(call: Call) -> Response:
-    """Create a memory space. The body is optional."""
+    """Create a memory space. The body is optional. Raises a conflict if its deduplication key is taken."""
     new_space = take(NEW_SPACE, await parsing.parse_body(call))
     try:
         row = await call.services.spaces.create(call.context, new_space)

@@ -27,7 +27,10 @@ class CarefulServer(MCPServer[Any]):
     async def call_tool(
         self, name: str, arguments: dict[str, Any], context: Context[Any, Any] | None = None
     ) -> CallToolResult | InputRequiredResult:
-        """Call a tool. Raises ToolError."""
+        """Call a tool, and name any ignored arguments in its result.
+
+        Raises ToolError, also if a tool that writes is asked for a dry run.
+        """
         tool = next((tool for tool in await self.list_tools() if tool.name == name), None)
         parameters = [] if tool is None else list(tool.input_schema["properties"])
         unknown = _find_unknown(arguments, parameters)

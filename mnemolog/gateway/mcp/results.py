@@ -39,7 +39,10 @@ E = TypeVar("E", bound=Excerpt)
 
 
 def fit_results(kind: type[E], sources: Iterable[object], start: int = 0) -> list[E]:
-    """Convert sources to excerpts that fit in `MAX_BYTES` together. Only the longest are cut, to a common length."""
+    """Convert sources to excerpts that fit in `MAX_BYTES` together. Only the longest are cut, to a common length.
+
+    Texts are shown from position `start`.
+    """
     excerpts = [kind.model_validate(source) for source in sources]
     sizes = [
         {name: len(to_json(value)) for name, value in excerpt if name in {"key", "metadata"}} for excerpt in excerpts

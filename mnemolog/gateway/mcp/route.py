@@ -55,7 +55,10 @@ class _Owner(RequestModel):
 
 
 async def answer_message(call: Call) -> Response:
-    """Handle one MCP message for the user and the agent that the URL or the credential names."""
+    """Handle one MCP message for the user and the agent that the URL or the credential names.
+
+    Raises Problem for an invalid `retire`, or if the MCP package is not installed.
+    """
     _check_origin(call)
     query = parsing.query(call.request)
     user = parsing.get_only_value(query, "user")

@@ -80,7 +80,10 @@ async def _answer_with_events(call: Call, operation: str, arguments: Mapping[str
 
 
 async def _stream_events(item: FeedItem, feed: AsyncGenerator[FeedItem, None]) -> AsyncIterator[bytes]:
-    """Yield server-sent events, and comments during pauses to keep the connection open."""
+    """Yield server-sent events, and comments during pauses to keep the connection open.
+
+    The stream ends after `_FEED_SECONDS`, or when the log is unavailable.
+    """
     clock = asyncio.get_running_loop().time
     sent_at = clock()
     deadline = sent_at + _FEED_SECONDS

@@ -31,7 +31,10 @@ def read_conversation(call: Call) -> ConversationName | None:
 
 
 def parse_completion(raw: bytes) -> Json:
-    """Return the body of a request. Only its messages are checked; the rest is the model's to judge."""
+    """Return the body of a request. Only its messages are checked; the rest is the model's to judge.
+
+    Raises ServiceError if the body is not JSON, or has no list of messages with roles.
+    """
     try:
         body = json.loads(raw)
     except (ValueError, RecursionError):

@@ -104,7 +104,7 @@ async def search_memories(call: Call) -> Response:
 
 
 async def create_message(call: Call) -> Response:
-    """Add a message to its conversation."""
+    """Add a message to its conversation. Raises ServiceError on a retry, if the message has been erased since."""
     conversation, new_message = take_both(CONVERSATION, NEW_MESSAGE, await parsing.parse_body(call))
     rows = await call.services.conversations.add_rows(
         call.context, message.AddMessage(target=conversation, parts=(new_message,))

@@ -127,7 +127,10 @@ class _Application:
         return {note.id for note in notes if (note.tenant, note.user) in people}
 
     async def erase(self, records: set[ErasureRecord]) -> None:
-        """Erase, hide or revoke entities. Large ones are erased in batches, so this rescans until none is left."""
+        """Erase, hide or revoke entities. Large ones are erased in batches, so this rescans until none is left.
+
+        Entities under a legal hold stay, with a warning. Raises Unavailable if no progress is made within the timeout.
+        """
         remaining = records
         held = set[ErasureRecord]()
         # the background eraser takes any that no command does

@@ -99,7 +99,7 @@ class Credentials(UseCases):
 
     @use_case("admin")
     async def revoke(self, ctx: Context, request: CredentialRef) -> Revoked:
-        """Revoke a credential of any tenant."""
+        """Revoke a credential of any tenant. Raises ServiceError unless exactly one valid credential matches."""
         ctx.principal.require_operator()
         rows = await self._find_valid(request.kind)
         tenants = [row["tenant"] for row in rows if row["id"] == request.id and request.tenant in {None, row["tenant"]}]

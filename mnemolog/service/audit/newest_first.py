@@ -67,7 +67,10 @@ def find_page_start(ends: Sequence[int], before: str | None) -> list[int]:
 async def newest_first(
     log: Facts, store: Store, tenant: str, places: Sequence[int], limit: int, take: Take[_T]
 ) -> tuple[list[LoggedItem[_T]], list[int]]:
-    """Return the newest items before the offsets in `places`, and the offsets at which the next page starts."""
+    """Return the newest items before the offsets in `places`, and the offsets at which the next page starts.
+
+    The page may be short or empty, because only about `_MAX_PAGE_RECORDS` records are read for it.
+    """
     first_read_size = limit // len(places) + 1
     readers = [
         _ReverseReader(log, store, tenant, partition, place, take, first_read_size)

@@ -93,7 +93,7 @@ class Audit(UseCases):
 
     @use_case("auditor")
     async def usage(self, ctx: Context, request: UsageQuery) -> UsageRecords:
-        """Tell who read what, when and how often."""
+        """List the newest usage records that match, with their total: who read what, when and how often."""
         since, before = (None if time is None else from_text(time) for time in (request.since, request.before))
         usage_filter = UsageFilter(
             _resolve_tenant(ctx), request.agent, request.invoker, request.stream, request.actor, since, before
@@ -173,7 +173,7 @@ class Audit(UseCases):
 
     @use_case("auditor")
     async def erasure(self, ctx: Context, request: ErasureId) -> ErasureProgress:
-        """Show the progress of an erasure."""
+        """Show the progress of an erasure. Raises ServiceError if there is none with this id."""
         progress = await require_port(self.ports.server.erasures).read_progress(ctx.tenant, request.id)
         if progress is None:
             raise not_found_error(_ERASURE)
@@ -182,7 +182,10 @@ class Audit(UseCases):
 
     @use_case("auditor")
     async def receipt(self, ctx: Context, request: ErasureId) -> ErasureReceipt:
-        """Sign the proof of an erasure, or of a memory or another thing that was erased."""
+        """Sign the proof of an erasure, or of a memory or another thing that was erased.
+
+        Raises ServiceError if there is no such erasure.
+        """
         receipt = await require_port(self.ports.server.erasures).sign_receipt(ctx.tenant, request.id)
         if receipt is None:
             raise not_found_error(_ERASURE)
@@ -191,7 +194,10 @@ class Audit(UseCases):
 
     @use_case("auditor")
     async def prove_erasure(self, ctx: Context, request: ErasedStream) -> ErasureProof:
-        """Search all stores for what was erased from a stream of any tenant, and sign with the auditor's own key."""
+        """Search all stores for what was erased from a stream of any tenant, and sign with the auditor's own key.
+
+        Raises ServiceError in a process that does not have this key.
+        """
         ctx.principal.require_operator()
         if self.ports.prove_erasure is None:
             raise ServiceError(Failure.AWAY, "only `mnemolog audit prove-erasure` has the auditor's key")

@@ -72,7 +72,8 @@ class ErasurePlanner:
     async def add_about(self, identifier: str) -> None:
         """Add a message, or a memory with its duplicates and source messages; then add their echoes.
 
-        Raises ServiceError if the id is not the person's and agent's, or if the plan exceeds `ITEM_LIMIT`.
+        A message brings the memories that cite it. Possible echoes are only offered. Raises ServiceError if the id is
+        not the person's and agent's, or if the plan exceeds `ITEM_LIMIT`.
         """
         identifier = normalize_id(identifier, _NOUN)
         queries = self._ports.queries
@@ -105,7 +106,8 @@ class ErasurePlanner:
     async def add_matches(self, containing: str | None, where: Condition | None) -> None:
         """Add the rows that contain the text and meet the condition; None matches any row.
 
-        Raises ServiceError if the plan exceeds `ITEM_LIMIT`.
+        Inexact matches are only offered. Earlier versions of memories are searched too. Raises ServiceError if the plan
+        exceeds `ITEM_LIMIT`.
         """
         phrase, queries = None if containing is None else Phrase(containing), self._ports.queries
 

@@ -50,7 +50,10 @@ class ErasurePlans(UseCases):
 
     @use_case(erases=True)
     async def apply(self, ctx: Context, request: PlannedErasure) -> ErasedItems:
-        """Erase the items of a plan. Messages go first, so that nothing more is learned from them."""
+        """Erase the items of a plan. Messages go first, so that nothing more is learned from them.
+
+        Ids in `keep`, and other people's ids, are skipped. Raises ServiceError if the person is under a legal hold.
+        """
         user = ctx.principal.require_user(request.user)
         provenance = self.ports.provenance
         if await self.ports.people.holds.find(ctx.tenant, user):

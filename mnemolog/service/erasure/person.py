@@ -86,7 +86,10 @@ class ErasablePeople:
     async def begin(
         self, ctx: Context, user: str, extent: Extent, records: Records | None, backlog: Backlog | None = None
     ) -> tuple[str, Extent]:
-        """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge."""
+        """Record an erasure; return its id and extent. `records` is None if the views have not passed the edge.
+
+        Raises ServiceError if the command is rejected.
+        """
         things = []
         if records is not None:
             extent_fields: dict[str, Any] = {"counts": records.count()}

@@ -73,7 +73,10 @@ class Retention(UseCases):
 
     @use_case("admin", erases=True)
     async def sweep(self, ctx: Context, request: SweepRequest) -> Sweep:
-        """Delete what has expired under the policies, as the server does every night."""
+        """Delete what has expired under the policies, as the server does every night.
+
+        A dry run only counts. Raises ServiceError for a future `as_of`, except in a dry run.
+        """
         ctx.principal.require_operator()
         now = self.ports.clock()
         as_of = now if request.as_of is None else from_text(request.as_of)

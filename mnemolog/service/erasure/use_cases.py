@@ -163,7 +163,10 @@ class Erasures(UseCases):
 
     @use_case("eraser", erases=True)
     async def wait(self, ctx: Context, request: NoArguments) -> None:
-        """Wait until the eraser has removed the facts of all entities that are currently being erased."""
+        """Wait until the eraser has removed the facts of all entities that are currently being erased.
+
+        There is no timeout.
+        """
         del request
         ctx.principal.require_operator()
         finder = self.ports.people.finder

@@ -47,7 +47,10 @@ class Imports(UseCases):
 
     @use_case()
     async def apply(self, ctx: Context, request: ImportRequest) -> Imported:
-        """Store the new data of an export. Its legal hold is placed only if the caller has the right `admin`."""
+        """Store the new data of an export. Its legal hold is placed only if the caller has the right `admin`.
+
+        A dry run only counts. Raises ServiceError if concurrent imports of the export keep conflicting.
+        """
         user = ctx.principal.require_user(request.user)
         sender = _Sender(self.ports, ctx)
         with self._directories.use(self.ports.people.finder, ctx.tenant, user) as directory:

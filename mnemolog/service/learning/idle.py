@@ -62,7 +62,10 @@ class IdleLearning:
                     break
 
     async def _try_learning(self, conversation: WaitingConversation, before: int) -> bool:
-        """Learn unless the conversation is in backoff. Return False if other conversations would fail too."""
+        """Learn unless the conversation is in backoff. Return False if other conversations would fail too.
+
+        Raises Unavailable.
+        """
         backoff = self._backoffs.setdefault(hash(conversation), Backoff())
         if backoff.is_waiting:
             return True

@@ -143,6 +143,7 @@ class Learner:
         """Have the model read some lines, unless `progress` has their reading cached.
 
         Raises ModelUnavailable if the lines must be retried later, and ServiceError if the tenant's tokens are spent.
+        If the model's answer is invalid, the lines are returned as failed.
         """
         key = hash((task, *lines))
         while key not in progress.readings:
@@ -279,7 +280,10 @@ class Learner:
     async def _store(
         self, ctx: Context, conversation: Conversation, piece: MessagePiece, findings: _Findings, meter: Meter
     ) -> Sequence[Landed]:
-        """Send one command for the messages that were read, and one for those that have failed for the first time."""
+        """Send one command for the messages that were read, and one for those that have failed for the first time.
+
+        Raises _PieceChanged if a message was erased or withdrawn meanwhile, or the first command is rejected.
+        """
         await self._require_unchanged(ctx.tenant, piece)
         piece_fields = {**dump_given(conversation), "model": self.reader.model}
         commands = []

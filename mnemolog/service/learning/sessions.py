@@ -139,7 +139,11 @@ class SessionLearning:
         return _Session(scope, space, row, options.get("metadata") or {})
 
     async def _learn(self, due: DueExtraction, session: _Session, tries: _Tries) -> bool:
-        """Extract and write a session's memories, and mark it as done; return whether it is done."""
+        """Extract and write a session's memories, and mark it as done; return whether it is done.
+
+        Nothing is written if the events change meanwhile. If the model fails on some events, the other memories are
+        written, and the session stays due.
+        """
         await self._learner.require_finished_upgrade()
         earlier_versions = await self._read_versions(session)
         events = await self._read_events(session)
@@ -199,7 +203,8 @@ class SessionLearning:
     ) -> None:
         """Write the memories. With `through`, the newest event's timestamp, also mark the session as done.
 
-        If a command is rejected, other than by a legal hold, delete the memories just written. Raises _Refused.
+        If a command is rejected, other than by a legal hold, delete the memories just written. With `through`, leftover
+        memories of an earlier extraction are deleted. `is_written` skips the writes. Raises _Refused.
         """
         _, agent, user = session.scope
         written: list[Accepted] = []

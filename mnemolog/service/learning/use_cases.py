@@ -65,7 +65,10 @@ class Learning(UseCases):
 
     @use_case()
     async def origin(self, ctx: Context, request: EntryId) -> Origin:
-        """Return the messages that a memory cites, what it has replaced, and what has replaced it."""
+        """Return the messages that a memory cites, what it has replaced, and what has replaced it.
+
+        Raises ServiceError if the memory does not exist, or the caller may not see it.
+        """
         queries = self.ports.queries
         row = await queries.memory(ctx.tenant, normalize_id(request.id, _NOUN))
         if row is None or not ctx.principal.sees(row["invoker"]):

@@ -191,7 +191,10 @@ class Memories(UseCases):
     async def search_rows(
         self, ctx: Context, agent: str, user: str, query: str, threshold: float, top: int
     ) -> Sequence[FoundMemory]:
-        """Search by embedding similarity only. A person whom the caller may not see has no results."""
+        """Search by embedding similarity only. A person whom the caller may not see has no results.
+
+        Raises ServiceError if the index is unavailable or behind.
+        """
         if not ctx.principal.sees(user):
             return []
         try:
@@ -250,7 +253,10 @@ class Memories(UseCases):
         raise ServiceError(Failure.AWAY, f"{detail}; search again shortly, or for words only", retry_after=1)
 
     async def _search_past(self, scope: Scope, request: SearchRequest, as_of: str) -> SearchAnswer:
-        """Search the memories as they were at `as_of`, without those that have been erased since."""
+        """Search the memories as they were at `as_of`, without those that have been erased since.
+
+        Raises ServiceError if the question is invalid for a search of the past.
+        """
         question = _make_question(request)
         try:
             return await self.ports.search.find_past(scope, question, self.ports.audits.open_past(scope, as_of))
@@ -282,7 +288,10 @@ def parse_where(where: Json | None) -> Condition | None:
 
 
 def _make_command(ctx: Context, new: NewEntry, *path: str | int) -> memory.AddMemory | memory.PutMemory:
-    """Return the command that adds a memory; `path` is its place in the request."""
+    """Return the command that adds a memory; `path` is its place in the request.
+
+    With a key, the command adds or replaces. Raises ServiceError for `expected` without a key.
+    """
     user, part = ctx.principal.require_user(new.user, *path), make_part(memory.NewMemory, new)
     if new.key is not None:
         return memory.PutMemory(target=make_part(memory.Keyed, new, agent=new.agent, invoker=user), parts=(part,))

@@ -68,7 +68,7 @@ class People(UseCases):
 
     @use_case()
     async def get(self, ctx: Context, request: PersonRef) -> Person:
-        """Show what is stored about a person."""
+        """Show what is stored about a person. Raises ServiceError if the person is unknown."""
         ctx.principal.require_access(request.user, _NOUN)
         person = await self.ports.people.views.person(ctx.tenant, request.user)
         if not person.known:
@@ -78,7 +78,10 @@ class People(UseCases):
 
     @use_case()
     async def export(self, ctx: Context, request: PersonRef) -> PersonCopy:
-        """Copy a person's data, with its earlier versions and the stored search texts."""
+        """Copy a person's data, with its earlier versions and the stored search texts.
+
+        Raises ServiceError if nothing is stored about the person.
+        """
         user = request.user
         ctx.principal.require_access(user, _NOUN)
         copy = await self.ports.people.views.copy(ctx.tenant, user)
@@ -98,7 +101,10 @@ class People(UseCases):
 
     @use_case("program")
     async def preview(self, ctx: Context, request: PersonRef) -> PersonPreview:
-        """Count the data that the erasure of a person would remove now."""
+        """Count the data that the erasure of a person would remove now.
+
+        Raises ServiceError if nothing is found, not even a similar name.
+        """
         people = self.ports.people
         user = request.user
         ctx.principal.require_access(user, _NOUN)
@@ -125,7 +131,10 @@ class People(UseCases):
 
     @use_case("program", erases=True)
     async def erase(self, ctx: Context, request: PersonRef) -> PersonErased:
-        """Erase all data about a person that was acknowledged before this call. A retry returns the first erasure."""
+        """Erase all data about a person that was acknowledged before this call. A retry returns the first erasure.
+
+        Data under a legal hold stays, and is reported. Raises ServiceError for a blank or overlong name.
+        """
         people = self.ports.people
         user = request.user
         ctx.principal.require_access(user, _NOUN)
@@ -153,7 +162,10 @@ class People(UseCases):
 
     @use_case("admin")
     async def hold(self, ctx: Context, request: NewHold) -> Held:
-        """Place a legal hold, which protects a person's data from deletion."""
+        """Place a legal hold, which protects a person's data from deletion.
+
+        Raises ServiceError if the person has no data, or the credential is another person's.
+        """
         people = self.ports.people
         user = request.user
         if ctx.principal.user not in {None, user} or not await people.finder.find_person(ctx.tenant, user):
@@ -164,7 +176,10 @@ class People(UseCases):
 
     @use_case("admin")
     async def release(self, ctx: Context, request: PersonRef) -> None:
-        """Release a person's hold, and resume the erasures that it blocked."""
+        """Release a person's hold, and resume the erasures that it blocked.
+
+        Raises ServiceError if the person is not held, or the credential is another person's.
+        """
         people = self.ports.people
         if ctx.principal.user not in {None, request.user} or not await people.holds.release(ctx, request.user):
             raise ServiceError(Reason.NOT_FOUND, "this person is not held")

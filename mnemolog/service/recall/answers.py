@@ -32,7 +32,10 @@ class Answers(UseCases):
 
     @use_case()
     async def page(self, ctx: Context, request: AnswerQuery) -> MessagePage:
-        """List the messages whose writers were given a memory or a message, oldest first."""
+        """List the messages whose writers were given a memory or a message, oldest first.
+
+        Raises ServiceError if that source does not exist, or the caller may not see it.
+        """
         queries = self.ports.queries
         noun = "memory"
         identifier = normalize_id(request.id, noun)

@@ -116,7 +116,7 @@ class Sessions(UseCases):
     async def update_events(
         self, ctx: Context, ref: SessionRef, changes: Sequence[commands.EventChange]
     ) -> list[EventRow]:
-        """Change events atomically."""
+        """Change events atomically, and return their rows. Raises ServiceError if an event is not found."""
         command = commands.UpdateEvents(target=await self._locate(ctx, ref), parts=tuple(changes))
         sequences = [change.sequence_id for change in changes]
         rows_before = await self.ports.queries.event_rows(ctx.tenant, ref.session, sequences)

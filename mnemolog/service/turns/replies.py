@@ -64,7 +64,10 @@ class Replies:
         return answer
 
     async def store_results(self, results: Mapping[str, str]) -> list[Message]:
-        """Store the results of calls, by the calls' ids or else their tools' names."""
+        """Store the results of calls, by the calls' ids or else their tools' names.
+
+        Raises ServiceError if the turn has calls, and a key names none of them.
+        """
         steps = await self._read_steps()
         paired = [(call, result) for _, call, result in pair_steps(steps) if call]
         calls = [call for call, _ in paired]

@@ -135,7 +135,7 @@ def _skip_front_matter(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _mark_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
-    """Yield each line, and whether it belongs to a fenced block of code. Comments become empty lines."""
+    """Yield each line, and whether it belongs to a fenced block of code. HTML comments become empty lines."""
     fence = ""
     comment: list[str] = []
     for line in lines:
@@ -209,7 +209,10 @@ def _recover_statement(bare: _Section) -> Iterator[_Block]:
 
 
 def _end_bold_label(section: _Section, blocks: Iterable[_Block]) -> Iterator[_Block]:
-    """Yield a section's blocks, ending a bold label's scope after the single list or paragraph that it introduces."""
+    """Yield a section's blocks, ending a bold label's scope after the single list or paragraph that it introduces.
+
+    After a paragraph, the scope ends only if the label ends in a colon or like a sentence.
+    """
     outer = section.close()
     first = None
     has_ended = False
