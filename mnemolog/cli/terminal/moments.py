@@ -25,6 +25,8 @@ _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "su
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _AGO = re.compile(r"(\d{1,6}|an?|one)\s*(s|m|h|d|w|sec|min|second|minute|hour|day|week|month|year)s?(\s+ago)?")
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_ELAPSED_UNITS = frozenset({"s", "sec", "second", "m", "min", "minute", "h", "hour"})
+"""These count elapsed time, even if the clocks have changed. Days and longer units count on the calendar."""
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d{2}))?(?::(\d{2})(?:[.,](\d{1,6}))?)?\s*(am|pm)?")
 _DATES = (
     re.compile(r"(?P<year>\d{4})[-/.](?P<month>\d{1,2})(?:[-/.](?P<day>\d{1,2}))?"),
@@ -106,6 +108,8 @@ def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | Non
     local_now = _to_local_time(now, zone).replace(tzinfo=None)
     if local_text.lower() in {"now", ""}:
         return _describe_time(now, zone)
+    if (ago := _AGO.fullmatch(local_text.lower())) and ago[2] in _ELAPSED_UNITS:
+        return _describe_time(now - _read_count(ago[1]) * _UNIT_SECONDS[ago[2][0]] * 1_000_000, zone)
     span = _parse_span(local_text.lower(), local_now) if exact is None else _Span(exact)
     timestamp = _resolve_local_time(span.begin, zone, late=until)
     if until and span.end is not None:
@@ -146,7 +150,7 @@ def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
 def _parse_span(text: str, local_now: datetime) -> _Span:
     """Parse a day with or without a time, a month, or a time ago. Raises ValueError."""
     if match := _AGO.fullmatch(text):
-        return _Span(_subtract_duration(local_now, 1 if match[1][0] in "ao" else int(match[1]), match[2]))
+        return _Span(_subtract_duration(local_now, _read_count(match[1]), match[2]))
     if _AMBIGUOUS.fullmatch(text):
         message = "write the year first: which of the others is the month differs between countries"
         raise _ExplainedMistake(message)
@@ -185,8 +189,12 @@ def _parse_day(text: str, local_now: datetime) -> tuple[date, date] | None:
     return None
 
 
+def _read_count(text: str) -> int:
+    return int(text) if text.isdecimal() else 1
+
+
 def _subtract_duration(local_now: datetime, count: int, unit: str) -> datetime:
-    """Subtract a duration in local time: a day ago is the same time of day, even if the clocks have changed."""
+    """Subtract days or longer units: a day ago is the same local time of day, even if the clocks have changed."""
     if unit in {"month", "year"}:
         return datetime.combine(
             _add_months(local_now.date(), -count * (1 if unit == "month" else _MONTHS_PER_YEAR)), local_now.time()

@@ -5,7 +5,7 @@ Both SDKs can represent microseconds without loss, but nothing finer.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 
 SECOND = 1_000_000
@@ -43,3 +43,12 @@ def from_datetime(moment: datetime) -> int:
 def from_text(text: str) -> int:
     """Parse ISO-8601 into a timestamp in µs. Raises ValueError."""
     return from_datetime(datetime.fromisoformat(text))
+
+
+def is_date(text: str) -> bool:
+    """Tell whether an ISO-8601 text names a day without a time."""
+    try:
+        date.fromisoformat(text)
+    except ValueError:
+        return False
+    return True

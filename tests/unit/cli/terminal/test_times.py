@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from mnemolog.cli.terminal.moments import instant, moment, parse_moment
-from mnemolog.domain.values.times import from_datetime, to_text
+from mnemolog.domain.values.times import from_datetime, from_text, to_text
 from mnemolog.settings.settings import BadConfiguration
 
 pytestmark = pytest.mark.unit
@@ -66,6 +66,21 @@ def test_a_day_is_all_of_it_where_an_option_says_until_when(text: str, since: st
 def test_a_time_is_that_moment_in_every_option(text: str, at: str) -> None:
     """In the zone that it names, or else in this machine's."""
     assert read(text) == read(text, until=True) == at
+
+
+@pytest.mark.parametrize(
+    ("now", "text", "at"),
+    [
+        ("2026-03-29T01:30:00Z", "2 hours ago", "2026-03-28T23:30:00"),
+        ("2026-03-29T01:10:00Z", "30m", "2026-03-29T00:40:00"),
+        ("2026-10-25T03:00:00Z", "3h", "2026-10-25T00:00:00"),
+        ("2026-10-25T01:30:00Z", "10 minutes ago", "2026-10-25T01:20:00"),
+        ("2026-10-25T11:00:00Z", "a day ago", "2026-10-24T10:00:00"),
+    ],
+)
+def test_hours_are_elapsed_time_and_days_follow_the_calendar_when_clocks_change(now: str, text: str, at: str) -> None:
+    for until in (False, True):
+        assert to_text(parse_moment(text, from_text(now), until=until, zone=BERLIN).at)[:19] == at
 
 
 def test_clocks_that_are_put_forward_and_back() -> None:

@@ -1,0 +1,24 @@
+"""An undo's `until` includes a whole day only if it names no time."""
+
+import pytest
+
+from mnemolog.domain.values.times import DAY, from_text
+from mnemolog.service.corrections.undo_models import UndoRequest
+from mnemolog.service.corrections.undo_selection import _parse_period
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize(
+    ("until", "length"),
+    [
+        ("2026-12-18", DAY),
+        ("20261218", DAY),
+        ("2026-12-18T14:30:00Z", 1),
+        ("20261218T143000Z", 1),
+        ("2026-12-18T14", 1),
+        ("2026-12-18T1430+0100", 1),
+    ],
+)
+def test_only_a_date_includes_its_whole_day(until, length):
+    assert _parse_period(UndoRequest(conversation="chat", until=until)).stop == from_text(until) + length
