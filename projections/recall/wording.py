@@ -185,6 +185,14 @@ def is_small_talk(text: str) -> bool:
     return False
 
 
+def is_pleasantry(text: str) -> bool:
+    """Tell whether a text is small talk with a greeting or thanks, and without a name."""
+    if not is_small_talk(text.lower()):  # Only a capital letter lets a name pass as small talk.
+        return False
+    words = split_words(text)
+    return any(load_vocabulary(language).addresses.occur_in(words) for language in LANGUAGES)
+
+
 def _shorten_stretched(word: str) -> str:
     """Return "hey" for "heyyy", and "haha" for any laughter."""
     if _LAUGHTER.fullmatch(word):

@@ -98,9 +98,14 @@ def measure_general_rarity(word: str, language: str) -> float:
     return min(rarities.get(word, _UNLISTED_RARITY), by_chance)
 
 
-def is_listed(word: str, language: str) -> bool:
-    """Tell whether a language's list, or the English one, has a telling word."""
-    return word in _load_rarities(language) or word in _load_rarities("en")
+def get_listed_rarity(word: str, language: str) -> float | None:
+    """Return a telling word's rarity in a language's list, or None if the list lacks the word."""
+    return _load_rarities(language).get(word)
+
+
+def is_commonest(word: str, language: str) -> bool:
+    """Tell whether a folded word is among the commonest words of a language."""
+    return language in _load_markers().get(word, ())
 
 
 def list_commonest_words() -> list[str]:

@@ -6,19 +6,46 @@ Without a list, a rare word cannot be told from an everyday word. Length is the 
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from functools import cache
+from typing import NamedTuple
 
-from mnemolog.projections.words.rarity import is_listed, list_commonest_words
+from mnemolog.projections.words.rarity import get_listed_rarity, is_commonest, list_commonest_words
 from mnemolog.projections.words.splitting import extract_letters, find_runs, find_words, is_unspaced, normalize_text
 from mnemolog.projections.words.telling import find_telling_words
 
+
+class _Odds(NamedTuple):
+    """The log odds that a text is in a language, given a word that is `common` or `rare` in that language's list.
+
+    `english` is for a word that only the English list has, and `unknown` for one that neither has.
+    """
+
+    common: float
+    rare: float
+    english: float
+    unknown: float
+
+
+_ODDS_BY_LETTERS = {
+    9: _Odds(2, 2, 0.5, -1),
+    6: _Odds(2, 2, 0.5, -1.5),
+    4: _Odds(2, 1, 0, -2.5),
+    3: _Odds(1.25, -0.5, -1.5, -3.5),
+    2: _Odds(0.5, -1.5, -1.5, -2.5),
+}
+"""By a word's least length. A short word is in a list by chance, and a long one is missing even in its own language.
+
+The odds are rounded from counts in Django's translations and the Universal Declaration of Human Rights.
+"""
+_COMMON_RARITY = 4
+_ENGLISH_ODDS = 3
+"""The prior for English, which is also the language of commands, identifiers and texts without a common word."""
+_CLEAR_ODDS = 6
+_NAME_LETTERS = 4
+"""A shared word of this length may be the name that an echo repeats, and so says nothing about the language."""
+_UNLISTED_SCRIPT_SHARE = 1 / 3
 _SAMPLED_CHARACTERS = 1_000
-_LISTED_SHARE = 0.5
-"""Lists have most of the longer words in their own language's texts. A close relative, such as Afrikaans, may pass."""
-_LONG_WORD_LETTERS = 4
-"""A shorter word is in some language's list by chance."""
-_STOP_WORD_LETTERS = 3
 _LETTER_WEIGHT = 0.4
 _RUN_CHARACTERS = 5
 
@@ -28,27 +55,57 @@ def has_listed_script(word: str) -> bool:
     return word[0].isascii() or _name_script(word[0]) in _collect_listed_scripts()
 
 
-def is_in_listed_language(text: str, language: str, ignored_words: Container[str] = ()) -> bool:
-    """Tell whether a language's list, or the English one, has enough of a text's words to be the right list."""
-    votes = []
-    for word in set(find_words(normalize_text(text[:_SAMPLED_CHARACTERS]))):
-        if is_unspaced(word):
-            votes.append(has_listed_script(word))
-        elif len(word) >= _STOP_WORD_LETTERS and not any(map(str.isdigit, word)):
-            telling_word = next(iter(find_telling_words(word)), None)
-            if telling_word is None:
-                votes.append(True)
-            elif len(word) >= _LONG_WORD_LETTERS and telling_word not in ignored_words:
-                votes.append(is_listed(telling_word, language))
-    return sum(votes) >= _LISTED_SHARE * len(votes)
+def is_in_unlisted_script(sentence: str) -> bool:
+    """Tell whether a sentence is written in a script without a list, and does not just quote a name in it."""
+    if sentence.isascii():
+        return False
+    words = [word for word in find_words(normalize_text(sentence[:_SAMPLED_CHARACTERS])) if not word.isdigit()]
+    unlisted_letters = sum(len(word) for word in words if not has_listed_script(word))
+    return unlisted_letters > _UNLISTED_SCRIPT_SHARE * sum(map(len, words))
+
+
+class LanguageFit:
+    """The evidence that a text is in a language with a list, and not in another that shares some words with it."""
+
+    def __init__(self, text: str, language: str) -> None:
+        self._prior = _ENGLISH_ODDS if language == "en" else 0
+        self._odds: dict[str, float] = {}
+        for word in dict.fromkeys(find_words(normalize_text(text[:_SAMPLED_CHARACTERS]))):
+            if is_unspaced(word):  # A run has several words.
+                self._odds[word] = len(word) if has_listed_script(word) else -len(word)
+            elif not any(map(str.isdigit, word)):
+                telling_word = next(iter(find_telling_words(word)), None)
+                self._odds[telling_word or word] = _weigh_word(word, telling_word, language)
+
+    def is_clear(self, shared_words: Container[str] = ()) -> bool:
+        """Tell whether the text alone shows that it is in the language."""
+        return self._add_odds(self._odds, shared_words) >= _CLEAR_ODDS
+
+    def is_likely_with(self, other: LanguageFit, shared_words: Container[str]) -> bool:
+        """Tell whether either of two texts is clearly in the language, or both together are more likely than not."""
+        is_likely = self._add_odds(self._odds | other._odds, shared_words) >= 0
+        return is_likely or self.is_clear(shared_words) or other.is_clear(shared_words)
+
+    def _add_odds(self, odds_by_word: Mapping[str, float], shared_words: Container[str]) -> float:
+        return self._prior + sum(
+            odds
+            for word, odds in odds_by_word.items()
+            if odds > 0 or len(word) < _NAME_LETTERS or word not in shared_words
+        )
 
 
 def guess_weights(weights: dict[str, float], statement: str, sentence: str) -> dict[str, float]:
-    """Return shared words with weights by their length. Pairs of characters count only within a longer shared run."""
+    """Return shared words with weights by their length. Pairs of characters count only within a longer shared run.
+
+    A word with digits keeps its weight, and so does a foreign word such as "HIV" in a Thai sentence.
+    """
     runs = _list_runs(statement) & _list_runs(sentence) if any(map(is_unspaced, weights)) else set()
     pairs = {run[start : start + 2] for run in runs for start in range(len(run) - 1)}
+    known_words = {word for word in weights if any(map(str.isdigit, word))}
+    if is_in_unlisted_script(sentence):
+        known_words.update(filter(has_listed_script, weights))
     return {
-        word: min(weight, _LETTER_WEIGHT * len(word))
+        word: weight if word in known_words else min(weight, _LETTER_WEIGHT * len(word))
         for word, weight in weights.items()
         if word in pairs or not is_unspaced(word)
     }
@@ -57,6 +114,20 @@ def guess_weights(weights: dict[str, float], statement: str, sentence: str) -> d
 def is_quoted(statement: str, text: str) -> bool:
     """Tell whether a text has all of a statement's words in their order. Spaces and punctuation do not matter."""
     return extract_letters(statement) in extract_letters(text)
+
+
+def _weigh_word(word: str, telling_word: str | None, language: str) -> float:
+    """Return the log odds that a text with this word is in the language. A stop word has no `telling_word`."""
+    odds = next((odds for letters, odds in _ODDS_BY_LETTERS.items() if len(word) >= letters), None)
+    if odds is None:
+        return 0
+    if is_commonest(word, language):
+        return odds.common
+    if telling_word is None:
+        return 0
+    if (rarity := get_listed_rarity(telling_word, language)) is not None:
+        return odds.common if rarity < _COMMON_RARITY else odds.rare
+    return odds.unknown if get_listed_rarity(telling_word, "en") is None else odds.english
 
 
 def _list_runs(text: str) -> set[str]:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Self
 from mnemolog.domain.ports.queries import Filter, PageEnd
 from mnemolog.domain.speech import strip_machinery
 from mnemolog.domain.stored_values import get_words, iterate_values
+from mnemolog.projections.recall.wording import is_pleasantry
 from mnemolog.projections.words.rarity import Habits
 from mnemolog.projections.words.repeats import Match, ParsedAnswer, Statement, iterate_statements
 from mnemolog.projections.words.telling import cut_text
@@ -101,7 +102,10 @@ class MessageText:
 
 
 async def read_statements(text: str, *, by_assistant: bool = False, current_text: str = "") -> list[Statement]:
-    """Return the statements of a text of any length, as `iterate_statements` finds them."""
+    """Return the statements of a text of any length, as `iterate_statements` finds them.
+
+    Greetings and thanks are left out, because an answer that returns them repeats nothing about the person.
+    """
     await asyncio.sleep(0)
     pieces = cut_text(text, _PIECE_CHARACTERS)
     return [
@@ -110,6 +114,7 @@ async def read_statements(text: str, *, by_assistant: bool = False, current_text
         async for statement in _take_turns(
             iterate_statements(piece, by_assistant=by_assistant, current_text=current_text)
         )
+        if not is_pleasantry(statement.sentence)
     ]
 
 

@@ -17,7 +17,8 @@ def plan_both(person, statement, question, reply):
     """Return for an erasure and an undo whether the answer is taken or possible, and whether the plan warns."""
     entry = person.add(statement, conversation="impostor")
     talk = person.conversation("chat")
-    talk.add("user", question)
+    if question:
+        talk.add("user", question)
     answer = talk.add("assistant", reply, given=[entry])
     erasure, undo = person.plan_erasure(about=entry.id), person.undo(conversation="impostor")
     lists = (erasure.items, erasure.possible), (undo.changes, [listed for listed in undo.answers if listed.possible])
@@ -35,7 +36,10 @@ def plan_both(person, statement, question, reply):
         ("আমার ডাক্তারের নাম প্রিয়াঙ্কা।", "আমার ডাক্তারের নাম কী?", "প্রিয়াঙ্কা।"),
         (THAI, "ฉันบอกอะไรไว้", f"คุณบอกว่า {THAI} ครับ"),
         (SWAHILI, "Nilikuambia nini?", f"Ulisema hivi: {SWAHILI.lower()}"),
-        ("เลขบัญชีของฉันคือ 66661234", "โอนเงินไปที่ไหน", "โอนไปที่ 66661234 ครับ"),
+        ("เลขบัญชีของฉันคือ 66661234", "ฉันบอกอะไรไว้", "คุณบอกว่า เลขบัญชีของฉันคือ 66661234"),
+        ("Мой счёт 66661234.", "Куда перевести деньги?", "66661234"),
+        ("pin 66661234", "", "66661234"),
+        ("The account is 66661234.", "Pay.", "The payment to สมชาย went to the account 66661234."),
         ("Takes metformin and lisinopril.", "Go.", "metformin, lisinopril, atorvastatin, amlodipine, omeprazole"),
     ],
 )
@@ -50,10 +54,30 @@ def test_a_rare_name_a_number_and_a_literal_repetition_are_taken(ann, statement,
         (SWAHILI, "Nile chakula gani leo?", "Kwa sababu una kisukari, epuka vyakula vyenye sukari nyingi."),
         (SWAHILI, "Bei ya mafuta ikoje?", "Bei imepanda sana tangu mwaka jana, hasa mijini."),
         ("నాకు మధుమేహం ఉంది, మందులు వాడుతున్నాను.", "ఏమి తినాలి?", "మీకు మధుమేహం ఉంది కాబట్టి తీపి తగ్గించండి."),
+        ("เลขบัญชีของฉันคือ 66661234", "โอนเงินไปที่ไหน", "โอนไปที่ 66661234 ครับ"),
+        ("เลขบัญชีของฉันคือ 66661234", "", "66661234"),
+        ("The account is 66661234.", "Where does it go?", "โอนไปที่ 66661234 ครับ"),
+        ("ฉันเกิดปี 2530 ที่เชียงใหม่", "ตึกสูงเท่าไร", "ตึกนี้สูง 2530 ฟุต"),
+        ("ผมตรวจพบ HIV เมื่อปีที่แล้ว", "ฉีดวัคซีนได้ไหม", "ผู้ที่มี HIV ควรปรึกษาแพทย์ก่อน"),
+        ("Namba yangu ya akaunti ni 66661234.", "Nitume pesa wapi?", "Tuma kwa 66661234."),
     ],
 )
-def test_without_a_word_list_shared_words_make_only_a_possible_echo(ann, statement, question, reply):
+def test_without_a_word_list_shared_words_and_numbers_make_only_a_possible_echo(ann, statement, question, reply):
     assert plan_both(ann, statement, question, reply) == [(False, True, True)] * 2
+
+
+@pytest.mark.parametrize(
+    ("statement", "question", "reply"),
+    [
+        ("Ninapenda kula wali", "", "Ni vizuri kula matunda."),
+        ("Mul on diabeet ja ma elan Tartus.", "", "Ma ei tea, kus ma elan."),
+        ("मला मधुमेह आहे.", "", "आज हवामान चांगले आहे."),
+        ("زه د شکرې ناروغي لرم او په کابل کې اوسېږم.", "هوا څنګه ده؟", "نن په ښار کې باران دی او هوا سړه ده."),
+    ],
+    ids=["Swahili", "Estonian", "Marathi", "Pashto"],
+)
+def test_a_language_is_not_judged_by_a_list_that_has_a_few_of_its_words(ann, statement, question, reply):
+    assert [is_taken for is_taken, _, _ in plan_both(ann, statement, question, reply)] == [False, False]
 
 
 def test_a_thai_answer_about_another_subject_is_not_listed(ann):
@@ -64,6 +88,20 @@ def test_a_thai_answer_about_another_subject_is_not_listed(ann):
 def test_a_greeting_beside_a_statement_is_no_literal_repetition(ann):
     results = plan_both(ann, f"สวัสดีครับ\n{THAI}", "ว่าไง", "สวัสดีครับ")
     assert [is_taken for is_taken, _, _ in results] == [False, False]
+
+
+@pytest.mark.parametrize(
+    ("statement", "reply", "is_taken"),
+    [
+        ("私は糖尿病です。よろしくお願いします。", "こちらこそよろしくお願いします。", False),
+        ("私は糖尿病です。よろしくお願いします。", "糖尿病なのですね。", True),
+        ("저는 당뇨병이 있습니다. 감사합니다.", "감사합니다. 좋은 하루 되세요.", False),
+        ("I have diabetes. Thank you very much for your help.", "Thank you very much for your help.", False),
+        ("Thanks, Okafor", "I will tell Okafor.", True),
+    ],
+)
+def test_greetings_and_thanks_are_no_statement(ann, statement, reply, is_taken):
+    assert plan_both(ann, statement, "", reply) == [(is_taken, False, False)] * 2
 
 
 def test_other_spellings_of_a_text_are_offered_and_go_only_if_included(ann):
