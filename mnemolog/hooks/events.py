@@ -20,6 +20,7 @@ from mnemolog.hooks.notes import Notes, TurnNote, make_pending_mark
 from mnemolog.hooks.old_servers import downgrade_request
 from mnemolog.hooks.places import name_project
 from mnemolog.hooks.rules import GENERAL_AGENT, LIST_HINT, Rules, shorten, split_rules
+from mnemolog.hooks.seals import make_seal
 from mnemolog.hooks.transcript import Transcript
 
 START, PROMPT, ANSWER, SUBAGENT_START = EVENTS = ("SessionStart", "UserPromptSubmit", "Stop", "SubagentStart")
@@ -29,6 +30,7 @@ BUDGET_TOKENS = 1_000
 _GREETING = "Hello"
 """Small talk triggers no search, so the context for this query has only the items that every context has."""
 _GIVEN_LIMIT = 100
+_PAGE_LIMIT = 1_000
 _PERSONS_SOURCES = (None, "user", "sdk")
 """Claude Code may name a prompt's source. These sources are the person; all others are timers and programs."""
 _RULE_NOTE = "mnemolog pins this rule for all later conversations of this project. Confirm that to the user."
@@ -36,6 +38,10 @@ _REPORT_NOTE = "mnemolog has handled this prompt, so only tell the user its resu
 _DROP_NOTE = (
     "mnemolog has handled this prompt. If you have saved this rule in your own memory, delete it there, too. "
     "Then only tell the user the result: {}"
+)
+_GONE_NOTICE = (
+    "this conversation still has something that was undone or erased, so its answer will not be recalled. "
+    "Type /clear to make the agent forget it."
 )
 _ALMOST_RULE = r"(?i)\A(?:\w{1,9}, |please )?remember\b[^?]*\Z|\bremember:"
 
@@ -170,11 +176,20 @@ class Conversation:
         stored = self._store_answer(answer) if answer else None
         if stored and notes.turns and not notes.turns[-1]["is_inherited"]:
             notes.turns[-1]["answer"] = stored["id"]
-        if stored and stored.get("withdrawn") and notes.list_known():
-            items = self._caller.call_with_retry("answers.given", {"id": stored["id"]})["items"]
-            notes.erased = [item["id"] for item in items if item["status"] == "erased"]
+        if stored and stored.get("withdrawn"):
+            self._note_erased(stored["id"])
+            if notes.mark_warned("gone"):
+                self.notices.append(_GONE_NOTICE)
         self._pin_rule()
         return ""
+
+    def _note_erased(self, answer_id: str) -> None:
+        """Record which of the texts behind a withdrawn answer are erased, so that they withdraw no further answer."""
+        items = self._caller.call_with_retry("answers.given", {"id": answer_id})["items"]
+        request = {"name": self._name, "order": "newest", "limit": _PAGE_LIMIT, **self._owner}
+        stored_ids = {row["id"] for row in self._caller.call_with_retry("conversations.messages", request)["items"]}
+        self._notes.erased = [item["id"] for item in items if item["status"] == "erased"]
+        self._notes.erased += [own_id for own_id in self._notes.list_own_ids() if own_id not in stored_ids]
 
     # ---- rules -------------------------------------------------------------------------------------------------------
 
@@ -245,8 +260,9 @@ class Conversation:
     def _store_answer(self, answer: str) -> dict[str, Any] | None:
         key = self._make_key(answer)
         given = self._notes.list_known()[-_GIVEN_LIMIT:]
-        # The notes have no texts to compare, so the first answer after the erasure of a given item is always withdrawn.
-        texts = dict.fromkeys(source["id"] for source in given if source["id"] not in self._notes.erased)
+        seen_ids = [*(source["id"] for source in given), *self._notes.list_own_ids()]
+        # The notes have no texts to compare, so the first answer after the erasure of any of these is always withdrawn.
+        texts = dict.fromkeys(seen_id for seen_id in seen_ids if seen_id not in self._notes.erased)
         marks = {ABOUT_RULES: self._notes.rule_turn is not None}
         self._notes.add_message()
         if self._notes.question is None:
@@ -305,12 +321,12 @@ class Conversation:
     def _make_key(self, text: str) -> str:
         """Return the event's idempotency key. An event arrives twice if the hooks are installed twice.
 
-        A turn may have several prompts and answers. The key uses their lengths instead of their texts, because a key
-        outlives an erasure.
+        A turn may have several prompts and answers. A key outlives an erasure, so it has the text's seal instead of a
+        hash, against which anybody could test a guess. If no seal can be made, the text's length takes its place.
         """
         turn = self._turn_id or os.urandom(16).hex()
-        identity = [self._owner, self._name, turn, self._event["hook_event_name"], len(text)]
-        return hashlib.sha256(json.dumps(identity).encode()).hexdigest()
+        identity = json.dumps([self._owner, self._name, turn, self._event["hook_event_name"]])
+        return hashlib.sha256(f"{identity}{make_seal(identity, text) or len(text)}".encode()).hexdigest()
 
 
 def _make_metadata(marks: Mapping[str, object]) -> dict[str, Any]:

@@ -19,7 +19,7 @@ _KEY_BYTES = 32
 
 
 def make_seal(agent: str, text: str) -> str | None:
-    """Return the seal of a rule, or None if no key can be read or written."""
+    """Return the seal of a text, or None if no key can be read or written."""
     path = locate_user_folder("state") / "rules.key"
     with suppress(OSError):
         if not path.exists():

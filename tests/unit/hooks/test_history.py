@@ -381,7 +381,7 @@ def test_a_rule_whose_prompt_is_taken_back_meanwhile_is_not_pinned(memory, begin
     agent.interrupt(f"remember: {RULE}")
     take_back(memory, memory.conversation(agent.name, **OWNER).messages()[0], way)
     agent.stop()
-    assert (list_rules(memory), agent.notices) == ([], [])
+    assert (list_rules(memory), "pinned" in str(agent.notices)) == ([], False)
 
 
 def test_a_pin_without_room_is_reported_once(memory, tmp_path):
@@ -444,3 +444,26 @@ def test_a_blocked_prompt_is_not_offered_for_learning(marks):
 
     first, second = map(json.dumps, marks)
     assert asyncio.run(list_texts([row(1, FACT, metadata=first), row(2, CARD, metadata=second)])) == [FACT]
+
+
+def test_prompts_and_answers_of_one_length_stay_apart_within_a_turn(memory, begin):
+    agent = begin()
+    agent.interrupt("Use port 8080.")
+    for _ in range(2):  # Hooks may be installed twice.
+        agent.block("Use port 9090.", during_turn=True)
+    agent.write_prompt("Use port 9090.")
+    for answer in ("I use 8080.", "I use 9090.", "I use 9090."):
+        agent.stop(answer)
+    assert list_standing(memory, agent) == ["Use port 8080.", "Use port 9090.", "I use 8080.", "I use 9090."]
+
+
+@pytest.mark.parametrize("way", ["undo", "erasure"])
+def test_an_answer_that_repeats_its_own_gone_prompt_is_withdrawn_and_the_person_is_told(memory, begin, way):
+    agent = begin()
+    agent.say(FACT)
+    take_back(memory, memory.conversation(agent.name, **OWNER).messages()[0], way)
+    agent.say(QUESTION, FACT)
+    agent.say("Are the wombat tests green?", "All wombat tests pass.")
+    assert not is_recalled(memory, "quokka", QUESTION)
+    assert list_standing(memory, agent)[-1] == "All wombat tests pass."
+    assert ["/clear" in notice for notice in agent.notices] == [True]
