@@ -49,7 +49,9 @@ def has_words(event: Event) -> bool:
     return bool(extract_text(event.content).strip())
 
 
-def describe_event(event: Event, metadata: Mapping[str, Any]) -> list[dict[str, Any]]:
+def describe_event(
+    event: Event, metadata: Mapping[str, Any], given: Sequence[Mapping[str, Any]] | None = None
+) -> list[dict[str, Any]]:
     """Convert an event to messages for `Conversation.sync`: its tool results, then its text and tool calls."""
     shared: dict[str, Any] = {"metadata": metadata, "is_new": True}
     # A message with an explicit timestamp counts as imported, and background learning would skip it. So only old events
@@ -68,7 +70,8 @@ def describe_event(event: Event, metadata: Mapping[str, Any]) -> list[dict[str, 
     own = {"text": fit_text(extract_text(event.content), metadata), "ref": make_ref(event.id)}
     calls = [describe_call(call.id, call.name, call.args or {}) for call in event.get_function_calls()]
     if event.author != "user" and (calls or has_words(event)):
-        messages.append({**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None})
+        reply = {**own, "role": "assistant", "name": event.author or None, "tool_calls": calls or None}
+        messages.append(reply | ({"given": given} if given else {}))
     elif event.author == "user" and has_words(event):
         messages.append({**own, "role": "user"})
     elif event.author == "user" and any(part.inline_data or part.file_data for part in _list_parts(event.content)):

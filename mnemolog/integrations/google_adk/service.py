@@ -19,6 +19,7 @@ from mnemolog.client import AsyncMemory, ContextItem, Entry, Invalid, Memory, No
 from mnemolog.integrations._recall import check_timezone, localize, recall_messages, search_with_pins
 from mnemolog.integrations._shared import find_by_id, find_by_key, is_id, open_memory, remove_entry, to_json_values
 from mnemolog.integrations.google_adk.events import drop_rewound, extract_text, has_words, select_accepted
+from mnemolog.integrations.google_adk.searches import SearchLog
 from mnemolog.integrations.google_adk.sessions import SessionWriter
 
 _log = logging.getLogger("mnemolog.integrations")
@@ -59,6 +60,7 @@ class MnemologMemoryService(BaseMemoryService):
         self._retire = retire
         self._chats = chats or as_conversations
         self._as_conversations = as_conversations
+        self._searches = SearchLog()
         self._has_warned = False
 
     async def add_session_to_memory(self, session: Session) -> None:
@@ -132,6 +134,8 @@ class MnemologMemoryService(BaseMemoryService):
         pins, hits = await search_with_pins(self._memory, query, user_id, agent, _HITS)
         timezone = self._find_timezone(user_id)
         messages = await recall_messages(self._memory, query, user_id, agent, timezone) if self._chats else []
+        if self._as_conversations:
+            self._searches.record(user_id, agent, query, [*pins, *hits, *(message for message, _ in messages)])
         entries = [_to_memory_entry(entry, timezone) for entry in (*pins, *hits)]
         return SearchMemoryResponse(memories=entries + [_message_to_entry(*found, timezone) for found in messages])
 
@@ -161,7 +165,8 @@ class MnemologMemoryService(BaseMemoryService):
     async def _store_messages(
         self, writer: SessionWriter, events: Sequence[Event], metadata: Mapping[str, Any], rewound: Sequence[Event] = ()
     ) -> None:
-        if await writer.store_messages(select_accepted(events), metadata, rewound) and not self._has_warned:
+        gone_count = await writer.store_messages(select_accepted(events), metadata, self._searches, rewound)
+        if gone_count and not self._has_warned:
             self._has_warned = True
             _log.warning(_GONE_WARNING)
 

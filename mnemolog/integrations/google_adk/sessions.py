@@ -15,6 +15,7 @@ from google.adk.events import Event
 from mnemolog.client import AsyncMemory, Conflict, Invalid, NotFound, turns
 from mnemolog.integrations._shared import find_by_key, make_ref, map_concurrently, split_batches
 from mnemolog.integrations.google_adk.events import describe_event, extract_text, has_words
+from mnemolog.integrations.google_adk.searches import SearchLog
 
 _NO_SESSION = "events"
 """The conversation of the events that are added without a session's id."""
@@ -31,15 +32,18 @@ class SessionWriter:
         self._address = {"name": session_id or _NO_SESSION, "user": user, "agent": agent}
 
     async def store_messages(
-        self, events: Sequence[Event], metadata: Mapping[str, Any], rewound: Sequence[Event] = ()
+        self, events: Sequence[Event], metadata: Mapping[str, Any], searches: SearchLog, rewound: Sequence[Event]
     ) -> int:
         """Store events as messages, and abandon the `rewound` ones. Return how many of the messages are gone."""
-        earlier, _ = await self._split_unknown(events)
+        earlier, new = await self._split_unknown(events)
         earlier_ids = {event.id for event in earlier}
+        given = searches.find_given(self._user, self._agent, self._address["name"], events)
+        # The whole session is sent after each turn, so the answers that are stored go without their sources.
+        stored_ids = {event.id for event in events if has_words(event)} - {event.id for event in new}
         messages = [
             {**message, "was_stored": event.id in earlier_ids}
             for event in {event.id: event for event in events}.values()
-            for message in describe_event(event, metadata)
+            for message in describe_event(event, metadata, None if event.id in stored_ids else given.get(event.id))
         ]
         rewound_refs = [message["ref"] for event in rewound for message in describe_event(event, {})]
         for refs in split_batches(rewound_refs, turns.MOST_HELD):

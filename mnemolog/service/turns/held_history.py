@@ -196,7 +196,7 @@ class HeldHistory:
             rows = [row for row in found if row["group"] == self._chat.group]
         self.matches[place] = row = next(iter(rows), None)
         self.states[place] = "stored" if row else "gone"
-        if row and message.role != "user" and (texts := self.collect_gone_texts(place)):
+        if row and message.role != "user" and ((texts := self.collect_gone_texts(place)) or message.given):
             checked = await withdraw_late_echo(self._ports, self._ctx, question, Message.from_row(row), texts)
             self.states[place] = "gone" if checked.withdrawn else "stored"
 

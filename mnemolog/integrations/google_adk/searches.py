@@ -1,0 +1,77 @@
+"""Find out what an answer was given. ADK tells a memory service neither the session nor the invocation of a search.
+
+`preload_memory` searches for the invocation's question, and `load_memory` for its call's `query`. The session has both.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+from google.adk.events import Event
+
+from mnemolog.client import ContextItem, Entry
+from mnemolog.client.recall import MOST_GIVEN
+from mnemolog.integrations.google_adk.events import extract_text
+
+_MAX_SEARCHES = 10_000
+
+
+class _Search(NamedTuple):
+    owner: tuple[str, str]
+    query_hash: int
+    timestamp: float
+    results: list[tuple[str, int, str | None]]
+    """The id and version of each result, and a message's conversation."""
+
+
+class SearchLog:
+    """The last searches of a service. It keeps no text, because no erasure would reach it."""
+
+    def __init__(self) -> None:
+        self._searches: deque[_Search] = deque(maxlen=_MAX_SEARCHES)
+
+    def record(self, user: str, agent: str, query: str, items: Iterable[Entry | ContextItem]) -> None:
+        """Record the results of a search."""
+        results = [
+            (item.id, item.version, item.conversation if isinstance(item, ContextItem) else None) for item in items
+        ]
+        self._searches.append(_Search((user, agent), _hash_query(query), time.time(), results))
+
+    def find_given(
+        self, user: str, agent: str, session_id: str, events: Sequence[Event]
+    ) -> dict[str, list[dict[str, Any]]]:
+        """Return by event id what each reply was given, without the messages of its own session."""
+        searches = defaultdict(list)
+        for search in self._searches.copy():  # Another thread may append.
+            if search.owner == (user, agent):
+                searches[search.query_hash].append(search)
+        start_times: dict[str, float] = {}
+        sources: dict[str, dict[tuple[str, int], None]] = defaultdict(dict)
+        given = {}
+        for event in events:
+            start_time = start_times.setdefault(event.invocation_id, event.timestamp)
+            found = sources[event.invocation_id]
+            if event.author != "user" and found:
+                given[event.id] = [{"id": item_id, "version": version} for item_id, version in [*found][-MOST_GIVEN:]]
+            for query in _list_queries(event):
+                found |= dict.fromkeys(
+                    (item_id, version)
+                    for search in searches[_hash_query(query)]
+                    if search.timestamp >= start_time
+                    for item_id, version, conversation in search.results
+                    if conversation != session_id
+                )
+        return given
+
+
+def _list_queries(event: Event) -> list[str]:
+    if event.author == "user":
+        return [extract_text(event.content)]
+    return [str((call.args or {}).get("query", "")) for call in event.get_function_calls()]
+
+
+def _hash_query(query: str) -> int:
+    return hash(tuple(query.split()))
