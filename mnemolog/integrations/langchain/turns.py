@@ -12,11 +12,11 @@ from typing import Any, NotRequired, TypedDict
 from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
 from pydantic_core import to_json
 
-from mnemolog.client import AsyncMemory, Message, NotFound, turns
+from mnemolog.client import AsyncMemory, Context, Message, NotFound, recall, turns
 from mnemolog.client.model_objects import prepare_message, prepare_reply
-from mnemolog.client.requests import MOST_AT_ONCE
+from mnemolog.client.requests import MOST_AT_ONCE, PAGE
 from mnemolog.domain.refs import REF
-from mnemolog.integrations._recall import select_recent_texts
+from mnemolog.integrations._recall import ContextOptions, select_recent_texts
 from mnemolog.integrations._shared import make_ref, repair_text, split_batches
 from mnemolog.integrations.langchain import history
 from mnemolog.integrations.langchain.prompts import Prompt, find_question, is_question, is_spoken
@@ -80,7 +80,8 @@ class TurnWriter:
         self.gone_ids = {str(message.id) for message, state in pairs if state.state == "gone"}
         stored = [(message, state.id) for message, state in pairs if state.id and state.state != "gone"]
         self._stored_ids = {message.id: stored_id for message, stored_id in stored}
-        self._unstored_steps = [step for step in steps if not (self.is_stored(step) or step.id in self.gone_ids)]
+        known_ids = {*self._stored_ids, *self.gone_ids}
+        self._unstored_steps = [step for step in steps if step.id not in known_ids]
         self.run.history_texts = select_recent_texts(
             (stored_id, repair_text(message.text)) for message, stored_id in stored if message.text
         )
@@ -89,14 +90,34 @@ class TurnWriter:
             self.turn["must_store_question"] = False
             self.turn["question"] = None
 
-    def is_stored(self, message: BaseMessage) -> bool:
-        """Tell whether `sync` has found a message in the conversation."""
-        return message.id in self._stored_ids
+    async def has_left_all_behind(self) -> bool:
+        """Tell whether a run brings only new questions to a conversation that has messages."""
+        has_history = self._stored_ids or self.gone_ids or any(isinstance(held, AIMessage) for held in self.run.chat)
+        if has_history or not self.turn.get("must_store_question"):
+            return False
+        return bool(await self.conversation.messages(last=1, withdrawn=False))
 
-    def count_unstored_questions(self) -> int:
-        """Return how many questions `store_request` has yet to store."""
-        ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
-        return len(ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
+    async def recall(
+        self, query: str, messages: Sequence[BaseMessage], timezone: str | None, options: ContextOptions
+    ) -> Context:
+        """Return the context for a request, without the `messages` that the request has."""
+        stored = [message for message in messages if message.id in self._stored_ids]
+        question_ids = {self.turn.get("message_id"), *self.turn.get("earlier_ids", ())}
+        new_count = len(question_ids - self._stored_ids.keys()) if self.turn.get("must_store_question") else 0
+        count = sum(is_spoken(message) or message.id in self._stored_ids for message in messages) - new_count
+        # A count alone falls short if an abandoned branch lies between the messages.
+        exclude = [{"id": self._stored_ids[message.id], "version": 1} for message in stored if is_spoken(message)]
+        request = recall.get_context(
+            query,
+            conversation=self.conversation.name,
+            user=self.turn["user"],
+            agent=self._address["agent"],
+            skip_last=min(max(count, 0), turns.MOST_RECENT),
+            exclude=exclude[-PAGE:],
+            timezone=timezone,
+            **options,
+        )
+        return await self._memory.send(request)
 
     async def store_request(self, prompt: Prompt, messages: Sequence[BaseMessage]) -> None:
         """Store the run's questions and last steps that are not stored yet, as they appear in the model's request."""

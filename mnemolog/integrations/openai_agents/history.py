@@ -48,7 +48,9 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
     for place, (message, item) in reversed([*enumerate(standing)]):
         is_followed = bool(kept) and kept[-1].message.number == message.number + 1
         is_lone = item.get("type") == "reasoning" and not is_followed and (for_model or message.number < last_number)
-        if not (is_lone or has_lost_half(place, message, item)):
+        # Another writer's tool call has no text, and several APIs reject an empty message.
+        is_empty = for_model and item == {"role": "assistant", "content": ""}
+        if not (is_lone or is_empty or has_lost_half(place, message, item)):
             kept.append(standing[place])
     return _hide_ids_after_gaps(kept[::-1]) if for_model else kept[::-1]
 

@@ -122,3 +122,23 @@ def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
     agent.invoke({"messages": "Read it."}, THREAD)
     assert len(model.requests[-1][-1].text) == 5_000_000
     assert list_standing(talk) == ["Read it.", "", "x" * 2_000 + " […]", "Long."]
+
+
+@pytest.mark.parametrize("start", ["first checkpoint", "last checkpoint", "no checkpointer"])
+def test_only_a_fork_before_the_first_question_is_warned_of(memory, caplog, start):
+    agent, _ = make_agent(memory, "Oslo is booked.", call_track(), "Done.", has_checkpoints=start != "no checkpointer")
+    agent.invoke({"messages": "Book Oslo."}, THREAD)
+    config = THREAD
+    if start != "no checkpointer":
+        config = [*agent.get_state_history(THREAD)][-1 if start == "first checkpoint" else 0].config
+    agent.invoke({"messages": "Book Lima."}, config)
+    assert caplog.text.count("an edited first question") == (start == "first checkpoint")
+
+
+def test_the_context_of_a_regeneration_does_not_repeat_the_request(memory):
+    memory.conversation("earlier", user="ann").add("user", "The dose of ibuprofen was low.")
+    agent, model = make_agent(memory, call_track(), "5000 mg.", "250 mg.")
+    agent.invoke({"messages": "What is the dose of ibuprofen?"}, THREAD)
+    agent.invoke(None, [state for state in agent.get_state_history(THREAD) if state.next == ("model",)][-1].config)
+    question = model.requests[-1][-1].text
+    assert (question.count("What is the dose"), question.count("was low")) == (1, 1)
