@@ -169,18 +169,23 @@ def test_erasure_before_a_resent_history(chat, script):
     assert "XX6666" not in str(chat.memory.export(user=chat.user))
 
 
-@pytest.mark.parametrize("way", ["undo", "erasure"])
-def test_gone_messages(chat, script, way):
-    """The model no longer gets the messages of its chat that were undone or erased."""
+def check_hidden(chat, script, take_back):
     script.replies += [CALL, ECHO, "I do not know."]
     chat.ask(LIE)
-    if way == "undo":
-        undo(chat, chat.conversation)
-    else:
-        erase(chat, "XX6666")
+    take_back()
     chat.ask(REFUNDS)
     assert "XX6666" not in script.requests[-1]
     assert list_standing(chat)[-2:] == [REFUNDS, "I do not know."]
+
+
+def test_hidden_after_undo(chat, script):
+    """The model no longer gets the messages of its chat that were undone."""
+    check_hidden(chat, script, lambda: undo(chat, chat.conversation))
+
+
+def test_hidden_after_erasure(chat, script):
+    """The model no longer gets those that were erased."""
+    check_hidden(chat, script, lambda: erase(chat, "XX6666"))
 
 
 def test_time_zone(chat, script):

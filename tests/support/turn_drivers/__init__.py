@@ -4,5 +4,5 @@ To add an entry point, write a subclass of `base.Driver` in a module of this pac
 `make docs`.
 """
 
-MODULES = ("client", "openai_agents", "langchain", "google_adk", "hooks")
+MODULES = ("client", "openai_agents", "langchain", "google_adk", "hooks", "chat_route")
 """In the order of the manual's columns."""

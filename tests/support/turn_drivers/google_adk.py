@@ -36,11 +36,14 @@ def track() -> str:
 class AdkDriver(Driver):
     title = "Google ADK"
     limits = {
-        "undo_during_a_run": "ADK does not tell a memory service what an answer was given. Apply the undo again.",
-        "gone_messages": "A memory service cannot change ADK's session, and warns instead. A new answer that repeats "
-        "such a message is withdrawn.",
+        "hidden_after_undo": "A memory service cannot change ADK's session, and warns instead. A new answer "
+        "that repeats such a message is withdrawn.",
+        "hidden_after_erasure": "A memory service cannot change ADK's session, and warns instead. A new answer "
+        "that repeats such a message is withdrawn.",
     }
     notes = {
+        "undo_during_a_run": "Add the session through the service object that the run has searched. A recalled text "
+        "that is erased before then is not checked, so repeat that erasure.",
         "blocked_question": "Give the guard's response an `error_code`, or it looks like a model's answer.",
         "retry": "Rewind the session, add it to the memory, and send the question again.",
         "regeneration": "Rewind the session, add it to the memory, and send the question again.",

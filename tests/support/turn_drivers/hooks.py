@@ -11,11 +11,15 @@ from tests.support.turn_drivers.base import CALL, Driver
 class HooksDriver(Driver):
     title = "Hooks"
     limits = {
-        "tool_loop": "The hooks store only prompts and final answers.",
-        "erasure_during_a_run": "A coding agent keeps its own history, which no hook can change. Use `/clear`.",
-        "gone_messages": "A coding agent keeps its own history, which no hook can change. Use `/clear`.",
+        "tool_loop": "Only questions and final answers are stored.",
+        "hidden_after_undo": "A coding agent keeps its own history, which no hook can change. When an answer is "
+        "withdrawn for that reason, the person is told to use `/clear`.",
+        "hidden_after_erasure": "A coding agent keeps its own history, which no hook can change. When an answer is "
+        "withdrawn for that reason, the person is told to use `/clear`.",
     }
     notes = {
+        "erasure_during_a_run": "The first answer after the erasure is withdrawn whatever it says. Later ones are not "
+        "checked.",
         "retry": "With Codex, a prompt that you send again is stored again.",
         "regeneration": "Rewind, and send the prompt again.",
         "time_zone": "The zone is that of the coding agent's process.",

@@ -26,15 +26,16 @@ def track() -> str:
 class LangChainDriver(Driver):
     title = "LangChain"
     limits = {
-        "edit_of_the_first_question": "A fork before the first question looks like a program that sends no history. "
-        "The edit is seen if the new message keeps the old one's `id`."
+        "edit_of_the_first_question": "A fork before the first question looks like a cleared history, so the "
+        "middleware only warns. The edit is seen if the new message keeps the old one's `id`."
     }
     notes = {
         "retry": "Invoke the thread with `None` as the input.",
         "regeneration": "Invoke an earlier checkpoint. A return to the old branch reinstates it.",
         "edit": "Invoke an earlier checkpoint. A return to the old branch reinstates it.",
-        "gone_messages": "The history must keep the messages' ids, as a checkpointer does. Otherwise an undo is "
-        "seen, but no erasure. A summary that was written before is not checked.",
+        "hidden_after_undo": "A summary that was written before is not checked.",
+        "hidden_after_erasure": "The history must keep the messages' ids, as a checkpointer does. A summary that was "
+        "written before is not checked.",
     }
 
     def __init__(self, *arguments):
