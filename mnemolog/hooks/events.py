@@ -184,12 +184,16 @@ class Conversation:
         return ""
 
     def _note_erased(self, answer_id: str) -> None:
-        """Record which of the texts behind a withdrawn answer are erased, so that they withdraw no further answer."""
+        """Record which of the texts behind a withdrawn answer are erased, so that they withdraw no further answer.
+
+        Neither does the answer itself. It may be innocent, and an undone source is still checked.
+        """
         items = self._caller.call_with_retry("answers.given", {"id": answer_id})["items"]
         request = {"name": self._name, "order": "newest", "limit": _PAGE_LIMIT, **self._owner}
         stored_ids = {row["id"] for row in self._caller.call_with_retry("conversations.messages", request)["items"]}
-        self._notes.erased = [item["id"] for item in items if item["status"] == "erased"]
-        self._notes.erased += [own_id for own_id in self._notes.list_own_ids() if own_id not in stored_ids]
+        erased_ids = {item["id"] for item in items if item["status"] == "erased"}
+        erased_ids |= {*self._notes.list_own_ids()} - stored_ids
+        self._notes.erased = sorted({*self._notes.erased, *erased_ids, answer_id})
 
     # ---- rules -------------------------------------------------------------------------------------------------------
 

@@ -121,7 +121,7 @@ def test_an_erasure_withdraws_one_answer_however_long_ago_the_text_was_given(san
     sandbox.mnemolog("forget", "--containing", "quokka", "--apply", "--data", sandbox.folder)
     for text in ("I have erased quokka.sh.", "The logo is purple."):
         sandbox.hook(prompt("chat", "Go on."))
-        assert sandbox.hook(answer("chat", text)) == {}
+        assert ("/clear" in str(sandbox.hook(answer("chat", text)))) == ("quokka" in text)
     withdrawn = [message.text for message in read_messages(sandbox)["chat"] if message.withdrawn]
     assert withdrawn == ["I have erased quokka.sh."]
 
