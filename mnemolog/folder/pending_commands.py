@@ -161,7 +161,10 @@ class PendingQueue:
             time.sleep(_PAUSE_SECONDS)
 
     def take_all(self) -> Iterator[PendingCommand]:
-        """Remove and yield all proposals, while other threads may add more. Users' commands stay queued."""
+        """Remove and yield all commands and proposals, while other threads may add more."""
+        while not self._commands.empty():
+            if (command := self._commands.get_nowait()) is not None:
+                yield command
         while self._proposals:
             yield self._proposals.popleft()
 

@@ -66,9 +66,11 @@ def test_a_wake_brings_nothing(loop: asyncio.AbstractEventLoop) -> None:
     assert box.take(0) == []
 
 
-def test_what_is_given_up_is_out(loop: asyncio.AbstractEventLoop) -> None:
-    """Every proposal is handed over once."""
+def test_take_all_empties_the_queue_of_commands_and_proposals(loop: asyncio.AbstractEventLoop) -> None:
+    """A caller whose command stayed queued would wait for its timeout when the log stops or its disk fails."""
     box = PendingQueue()
+    box.put(command(loop, "a"))
     box.propose([command(loop, name) for name in "pqr"])
-    assert names(list(box.take_all())) == "pqr"
+    box.put(command(loop, "b"))
+    assert names(list(box.take_all())) == "abpqr"
     assert box.take(0) == []
