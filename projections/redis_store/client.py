@@ -55,13 +55,21 @@ from mnemolog.projections.circuit_breaker import CircuitBreaker
 
 
 class Pool(BlockingConnectionPool):
-    """A pool with a timeout for a new connection's handshake. It closes a connection whose handshake is incomplete."""
+    """A pool with one timeout for getting a usable connection. It closes a connection whose handshake is incomplete."""
+
+    async def get_connection(self) -> Connection:
+        """Wait for a free connection, and connect it. Raises TimeoutError, also if Redis accepts it and then hangs.
+
+        Both steps share the timeout: while a server hangs, connections become free only when their requests time out.
+        """
+        async with asyncio.timeout(self.timeout):
+            connection: Connection = await super().get_connection()  # type: ignore[no-untyped-call]
+        return connection
 
     async def ensure_connection(self, connection: AbstractConnection) -> None:
-        """Connect if necessary. Raises TimeoutError, also if Redis accepts the connection and then hangs."""
+        """Connect if necessary."""
         try:
-            async with asyncio.timeout(self.timeout):
-                await super().ensure_connection(connection)
+            await super().ensure_connection(connection)
         except BaseException:
             await connection.disconnect(nowait=True)  # the next user would get the unread reply
             raise

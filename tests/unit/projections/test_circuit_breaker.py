@@ -110,3 +110,20 @@ async def test_the_calls_of_a_search_share_one_time_limit_and_overlapping_ones_c
         with pytest.raises(Unavailable, match="in time"):
             await guard(1_060, answer_at)
     await guard(1_060, answer_at)
+
+
+@story
+async def test_waiting_for_a_free_connection_to_a_hanging_redis_costs_no_second_timeout():
+    """The only connection becomes free when the first request times out, and the second would then connect anew."""
+    async with Server(lambda request: b"+OK\r\n" * request.count(b"*")) as server:
+        transport = RedisTransport(connect(f"redis://{server.address}", connections=1, timeout=TIMEOUT), TIMEOUT)
+        server.push_async_callback(transport.close)
+        await transport.ask(("GET", "first"))
+        server.awake.clear()
+        first = asyncio.create_task(transport.ask(("GET", "first")))
+        await asyncio.sleep(TIMEOUT / 4)
+        second = asyncio.create_task(transport.ask(("GET", "second")))
+        await asyncio.sleep(0)
+        await asyncio.wait([second], timeout=1.5 * TIMEOUT)
+        assert second.done()
+        assert [type(task.exception()) for task in (first, second)] == [Unavailable] * 2
