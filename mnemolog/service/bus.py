@@ -108,7 +108,8 @@ class CommandBus(EnvelopeFactory):
         try:
             outcomes = await self._propose(envelopes)
         except WriteRefused as error:
-            raise ServiceError(Failure.AWAY, f"command {first_id} was not taken: {error}") from None
+            detail = f"command {first_id} was not taken: {error}"
+            raise ServiceError(Failure.AWAY, detail, retry_after=error.retry_after) from None
         except Unavailable:
             advice = "repeat it with the same Idempotency-Key, which is safe"
             if ctx.idempotency_key is None:

@@ -42,7 +42,7 @@ class Publishing(UseCases):
             async with asyncio.timeout(timeout_seconds):
                 results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
         except WriteRefused as error:
-            raise ServiceError(Failure.AWAY, f"no command was taken: {error}") from None
+            raise ServiceError(Failure.AWAY, f"no command was taken: {error}", retry_after=error.retry_after) from None
         except (Unavailable, TimeoutError):
             detail = (
                 f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether"

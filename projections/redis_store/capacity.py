@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
-from mnemolog.domain.values.errors import Unavailable, WriteRefused
+from mnemolog.domain.values.errors import StoreFull, Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.versions import FIRST
@@ -78,9 +78,9 @@ class StoreCapacity:
         )
 
     async def require_room(self) -> None:
-        """Raise WriteRefused if the store is full."""
+        """Raise StoreFull if the store is full."""
         if reason := await self.explain_full():
-            raise WriteRefused(reason)
+            raise StoreFull(reason)
 
     async def close(self) -> None:
         """Close every connection."""

@@ -8,6 +8,7 @@ MnemologError
     ├── FolderInUse      another process has the data folder, and cannot share it
     ├── MemoryClosed     the program closed the memory, or its folder was removed
     ├── WriteRefused     the write was refused, and nothing was stored
+    │   └── StoreFull    the server of the views has no room for additions
     ├── Unready          something is still being prepared
     ├── Damaged          a read has met a damaged page of a data folder
     └── Edited           the data was edited directly in the database
@@ -46,6 +47,15 @@ class MemoryClosed(Unavailable):
 
 class WriteRefused(Unavailable):
     """A write was refused, and nothing was stored. The message may be shown to the sender."""
+
+    retry_after: int | None = None
+    """Seconds before which a retry is pointless."""
+
+
+class StoreFull(WriteRefused):
+    """The server of the views has no room for additions."""
+
+    retry_after = 60  # Room is not made in seconds, so clients should fail at once instead of retrying.
 
 
 class Unready(Unavailable):
