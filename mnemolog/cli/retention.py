@@ -29,6 +29,7 @@ from mnemolog.settings.settings import Settings
 _PLACE_DESCRIPTIONS = {
     unpurged.VECTORS: "index whose own log may contain erased vectors; the server removes them when it is idle",
     unpurged.REDIS: "server whose files may contain deleted rows until it rewrites them",
+    unpurged.MANIFEST: "file that may contain erased names, but no texts, until Kvrocks is restarted",
     "facts": "erased values that Kafka's cleaner has not removed yet",
     "commands": "commands, which contain their data, even if it was erased, until the topic's retention deletes them",
 }

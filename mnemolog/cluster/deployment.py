@@ -120,21 +120,24 @@ class KafkaDeployment:
 
     async def find_remains(self, found: Footprint, commands: int | None) -> Sequence[Remainder]:
         """Return the traces of an erasure that remain in the log, the commands and the files."""
-        return await find_remains(self._settings, found, commands, [await self._check_redis_files()], self._role)
+        return await find_remains(self._settings, found, commands, await self._check_store_files(), self._role)
 
     async def find_unpurged(self) -> Sequence[NotPurged]:
         """Return whether Redis' files may contain erased data, and how many erased points a Qdrant server has."""
         if not self._settings.qdrant:
-            return [await self._check_redis_files()]
+            return await self._check_store_files()
         from mnemolog.cluster.erased_points import ErasedPoints
 
         async with aclosing(ErasedPoints.connect(self._settings, self._role)) as check_points:
-            return [await self._check_redis_files(), await check_points()]
+            return [*await self._check_store_files(), await check_points()]
 
-    async def _check_redis_files(self) -> NotPurged:
+    async def _check_store_files(self) -> list[NotPurged]:
         files = redis_files(self._settings)
         try:
-            return await unpurged.redis(files)()
+            places = [await unpurged.redis(files)()]
+            if (since := await files.find_oldest_in_manifest()) is not None:
+                places.append(NotPurged(unpurged.MANIFEST, 1, since))
+            return places
         finally:
             await files.close()
 

@@ -15,7 +15,7 @@ from mnemolog.cluster.clients import OPERATOR, cluster, open_earlier_views
 from mnemolog.domain.ports.usage import HOUR, UsageFilter
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.domain.values.topics import COMMANDS, FACTS, INBOX, USAGE
-from mnemolog.server.retention.unpurged import NotPurged, Remainder
+from mnemolog.server.retention.unpurged import MANIFEST, NotPurged, Remainder
 from mnemolog.settings.settings import Settings
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_expiry import fetch_ranges
@@ -59,15 +59,20 @@ async def find_remains(
     if erased and not any(remainder.amount for remainder in remains):  # this reads the whole topic, so it comes last
         counts = await KafkaUsage(kafka).count_uncompacted(erased)
         remains.append(describe("usage", USAGE, counts, "removed records that are not compacted away"))
-    for unpurged in files:
-        # Only the oldest pending removal is known, and projectors may have applied this erasure late.
-        is_waiting = unpurged.since is not None and unpurged.since <= footprint.time + HOUR
-        until = (unpurged.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
-        remains.append(Remainder(unpurged.place, int(is_waiting), "Redis has not rewritten them since", until))
+    remains += [_describe_files(settings, footprint, unpurged) for unpurged in files]
     if lagging := await _find_earlier_views(settings, kafka):
         reason = "views of an earlier release are behind the log; mnemolog projections drop-old deletes them"
         remains.append(Remainder("earlier views", len(lagging), reason, None, lagging))
     return remains
+
+
+def _describe_files(settings: Settings, footprint: Footprint, files: NotPurged) -> Remainder:
+    # Only the oldest pending removal is known, and projectors may have applied this erasure late.
+    is_waiting = files.since is not None and files.since <= footprint.time + HOUR
+    if files.place == MANIFEST:
+        return Remainder(files.place, int(is_waiting), "it may have a name, but no text, until Kvrocks is restarted")
+    until = (files.since or 0) + round(settings.redis_rewrite * SECOND) if settings.redis_rewrite else None
+    return Remainder(files.place, int(is_waiting), "Redis has not rewritten them since", until)
 
 
 async def _find_earlier_views(settings: Settings, kafka: Cluster) -> list[int]:

@@ -24,7 +24,7 @@ from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.redis_store.client import Client, RedisTransport, Script
-from mnemolog.projections.redis_store.kvrocks import compact
+from mnemolog.projections.redis_store.kvrocks import compact, find_oldest_in_manifest
 
 _log = logging.getLogger(__name__)
 _CHECK_SECONDS = 2.0
@@ -81,6 +81,14 @@ class RedisFiles:
         (since,) = await self._wire.ask(("HGET", self._mark_key, "since"))
         return None if since is None else int(since)
 
+    async def find_oldest_in_manifest(self) -> int | None:
+        """Return the timestamp (µs) since which Kvrocks' manifest may name dropped rows; None if not, and on Redis.
+
+        A drop moves here when its compaction ends, so call `find_oldest_drop` first.
+        """
+        async with self._wire.link() as link:
+            return await find_oldest_in_manifest(link, self._app) if link.is_kvrocks else None
+
     async def run(self) -> None:
         """Check every few seconds, until cancelled."""
         while True:
@@ -109,7 +117,7 @@ class RedisFiles:
         ((drops, since),) = await self._wire.ask(("HMGET", self._mark_key, "drops", "since"))
         start_time = self._clock()
         try:
-            await self._rewrite()
+            await self._rewrite(int(since or start_time))
         except (Unavailable, TimeoutError) as error:
             self._report_trouble(error)
             return False
@@ -122,10 +130,10 @@ class RedisFiles:
         """Close every connection."""
         await self._wire.close()
 
-    async def _rewrite(self) -> None:
+    async def _rewrite(self, since: int) -> None:
         async with self._wire.link() as link:
             if link.is_kvrocks:
-                await compact(link, self._app, self._extend_turn)
+                await compact(link, self._app, since, self._extend_turn)
                 return
         async with asyncio.timeout(_REWRITE_TIMEOUT_SECONDS):
             await self._rewrite_log_and_snapshot()

@@ -1,6 +1,10 @@
 """What differs on Apache Kvrocks, which speaks Redis' protocol and keeps its data on disk, in RocksDB.
 
 Settings that would break a guarantee are rejected. Erased rows leave Kvrocks' files through a compaction.
+
+RocksDB's manifest keeps the first and last key of every file that it has had, and our keys contain names. Kvrocks has
+no setting or command that rewrites the manifest; only a restart does. So each compaction leaves a mark, which counts
+for as long as the same process runs.
 """
 
 from __future__ import annotations
@@ -57,15 +61,15 @@ async def require_safe_settings(link: Link) -> None:
         raise Unavailable(message)
 
 
-async def compact(link: Link, app: str, on_progress: Callable[[], Awaitable[None]]) -> None:
-    """Rewrite the files without the rows that were deleted before this call. Raises Unavailable.
+async def compact(link: Link, app: str, since: int, on_progress: Callable[[], Awaitable[None]]) -> None:
+    """Rewrite the files without the rows that were deleted from the timestamp `since` until now. Raises Unavailable.
 
     All steps use one connection, so that a restart of the server is not mistaken for the end of the compaction.
     """
     await require_safe_settings(link)
     before = await _wait_until_idle(link, on_progress)
-    # RocksDB's manifest keeps the first and last key of every file until a restart, and our keys contain names. So the
-    # files that are written now begin and end with these two keys, whether they are sorted by bytes or by length.
+    # To keep names out of the manifest, the files that are written now begin and end with these two keys, whether they
+    # are sorted by bytes or by length.
     await link.ask(*(("ZINCRBY", key, 1, "bound") for key in (f"{app}:", f"{app}:".ljust(_LONGEST_KEY, "~"))))
     await link.ask(("COMPACT",))
     after = await _wait_until_idle(link, on_progress)
@@ -77,6 +81,24 @@ async def compact(link: Link, app: str, on_progress: Callable[[], Awaitable[None
     if has_saved and await _read_settings(link, "max-backup-to-keep") != {"max-backup-to-keep": "0"}:
         message = "BGSAVE has made a backup, which keeps erased data: set max-backup-to-keep to 0, which deletes it"
         raise Unavailable(message)
+    run_name, *_ = await _read_run_names(link)
+    await link.ask(("HSETNX", f"{app}:manifest", run_name, since))
+
+
+async def find_oldest_in_manifest(link: Link, app: str) -> int | None:
+    """Return the timestamp (µs) since which compacted keys may still be in the manifest; None after a restart."""
+    (timestamps,) = await link.ask(("HMGET", f"{app}:manifest", *await _read_run_names(link)))
+    return min((int(timestamp) for timestamp in timestamps if timestamp is not None), default=None)
+
+
+async def _read_run_names(link: Link) -> list[str]:
+    """Return the names that stand for the server's process, which has no run id: its pid and its start.
+
+    The start is computed from two clocks in whole seconds, so another reading may be off by one.
+    """
+    info = await link.read_info("server")
+    start = int(info["server_time_usec"]) // 1_000_000 - int(info["uptime_in_seconds"])
+    return [f"{info['process_id']}@{second}" for second in (start, start - 1, start + 1)]
 
 
 async def _wait_until_idle(link: Link, on_progress: Callable[[], Awaitable[None]]) -> dict[str, str]:

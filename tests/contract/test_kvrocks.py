@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import shutil
 
 import pytest
 
@@ -85,16 +86,29 @@ def test_guarantee_7_dropped_rows_blocks_and_names_leave_the_files(start, snapsh
     assert views.run(views.store.rows(0, ["a", "b"])) == [None, {"t": "stays"}]
 
 
-def test_the_manifest_keeps_a_name_until_a_restart_but_never_a_text(start):
-    """The limit that the manual and the receipts state: Kvrocks also writes files by itself, as it does at a start."""
+def test_guarantee_7_the_manifest_is_reported_for_as_long_as_it_keeps_a_name(start):
+    """Kvrocks also writes files by itself, as it does at a start. A restart before the compaction does not help."""
     views = start()
+
+    def is_reported():
+        assert views.run(views.files.find_oldest_drop()) is None
+        return views.run(views.files.find_oldest_in_manifest()) == 1
+
     views.write(Put("a", {"t": TEXT}), Rank("a", "f", NAME, 1))
+    assert not is_reported()
     views.server.restart()
     views.write(Drop("a"))
+    views.server.restart()
     views.rewrite_files()
     until(lambda: not views.find(TEXT) and [name.partition("-")[0] for name in views.find(NAME)] == ["MANIFEST"])
+    assert is_reported()
+    assert views.server.ask("BGSAVE") == "+OK"  # This changes the time that otherwise shows the server's start.
+    until((views.server.folder / "data" / "backup").exists)
+    assert is_reported()
+    shutil.rmtree(views.server.folder / "data" / "backup")
     views.server.restart()
     until(lambda: not views.find(NAME))
+    assert not is_reported()
 
 
 def test_guarantee_7_a_backup_keeps_an_erasure_waiting(start):

@@ -126,8 +126,8 @@ def test_a_drop_during_a_rewrite_waits_for_the_next_rewrite(server: RedisServer)
         await held.write(Drop("a"))
         begun = held.files._rewrite
 
-        async def meanwhile() -> None:
-            await begun()
+        async def meanwhile(since: int) -> None:
+            await begun(since)
             await held.write(Drop("b"))
 
         held.files._rewrite = meanwhile  # type: ignore[method-assign]

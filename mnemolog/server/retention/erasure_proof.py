@@ -29,7 +29,7 @@ _T = TypeVar("_T")
 _ROWS_AT_ONCE = 500
 _NOT_COVERED = (
     "backups, exports, consumers' copies, the disks of Kafka and of a Qdrant server, digests in the snapshots of"
-    " stopped sequencers, names in the manifest and logs of Kvrocks, other names of a person, and what earlier erasures"
+    " stopped sequencers, names in the log files of Kvrocks, other names of a person, and what earlier erasures"
     " have left in other slots"
 )
 CountRows = Callable[[int, Sequence[str]], Awaitable[int]]

@@ -20,7 +20,7 @@ from mnemolog.projections.retention_index import StoreRetentionIndex
 if TYPE_CHECKING:
     from mnemolog.projections.redis_store.files import RedisFiles  # a server of one data folder has no Redis client
 
-HIDDEN, VECTORS, REDIS = "hidden", "vectors", "redis files"
+HIDDEN, VECTORS, REDIS, MANIFEST = "hidden", "vectors", "redis files", "kvrocks manifest"
 
 
 class NotPurged(NamedTuple):

@@ -64,6 +64,9 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
             return proof.is_success and proof.json()
 
         until(lambda: (receipt := read_receipt()) and "redis files" not in str(receipt["remains"]), pause=0.5)
-        assert "Kvrocks" in read_receipt()["not_covered"]
+        assert read_receipt()["left"]["kvrocks manifest"] == 1
+        assert "kvrocks manifest" in stack.run("retention", "status")
+        kvrocks.restart()
+        until(lambda: (receipt := read_receipt()) and "kvrocks manifest" not in receipt["left"], pause=0.5)
         assert "nothing differs" in stack.run("audit", "verify")
         assert redis.ask("DBSIZE") == ":0"
