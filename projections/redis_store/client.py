@@ -57,13 +57,13 @@ from mnemolog.projections.circuit_breaker import CircuitBreaker
 class Pool(BlockingConnectionPool):
     """A pool with one timeout for getting a usable connection. It closes a connection whose handshake is incomplete."""
 
-    async def get_connection(self) -> Connection:
+    async def get_connection(self, *arguments: Any, **options: Any) -> Connection:
         """Wait for a free connection, and connect it. Raises TimeoutError, also if Redis accepts it and then hangs.
 
         Both steps share the timeout: while a server hangs, connections become free only when their requests time out.
         """
         async with asyncio.timeout(self.timeout):
-            connection: Connection = await super().get_connection()  # type: ignore[no-untyped-call]
+            connection: Connection = await super().get_connection(*arguments, **options)  # type: ignore[no-untyped-call]
         return connection
 
     async def ensure_connection(self, connection: AbstractConnection) -> None:
