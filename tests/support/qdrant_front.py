@@ -9,11 +9,14 @@ import re
 import sys
 import threading
 import warnings
+from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from pydantic_core import to_jsonable_python
 from qdrant_client import models
 from qdrant_client.local.qdrant_local import QdrantLocal
+
+from mnemolog.projections.qdrant_index.client import REQUEST
 
 
 class ConflictError(Exception):
@@ -26,10 +29,10 @@ class Front:
     def __init__(self, folder):
         self._local = QdrantLocal(folder, force_disable_check_same_thread=True)
         self._lock = threading.Lock()
-        self._payload_keys = set()
-        for collection in self._local.collections.values():
+        self._request_ids = defaultdict(set)
+        for name, collection in self._local.collections.items():
             self._skip_flushes(collection)
-            self._payload_keys.update(key for payload in collection.payload for key in payload)
+            self._request_ids[name] = {id_ for id_, at in collection.ids.items() if REQUEST in collection.payload[at]}
 
     def answer(self, method, path, body):
         """Return the status and the JSON of the answer."""
@@ -93,16 +96,18 @@ class Front:
 
     def _write(self, name, operations):
         for operation in operations:
-            for point in operation.get("upsert", {}).get("points", ()):
-                self._payload_keys.update(point.get("payload", ()))
+            points = operation.get("upsert", {}).get("points", ())
+            self._request_ids[name].update(point["id"] for point in points if REQUEST in point.get("payload", ()))
         return self._local.batch_update_points(name, models.UpdateOperations(operations=operations).operations)
 
     def _scroll(self, name, request):
-        # Workers look for requests ten times a second. The local mode has no index, and would test every point.
-        conditions = (request.filter and request.filter.must) or ()
-        keys = {condition.key for condition in conditions if getattr(condition, "match", None)}
-        if keys - self._payload_keys and self._local.collection_exists(name):
-            return {"points": []}
+        # Workers look for requests ten times a second. The local mode has no index, and testing every point so often
+        # would leave it no time for writes and searches.
+        match (request.filter and request.filter.must) or ():
+            case [models.FieldCondition(key=key, match=models.MatchAny(any=partitions))] if key == REQUEST:
+                points = self._local.retrieve(name, sorted(self._request_ids[name]))
+                wanted_ids = [point.id for point in points if point.payload.get(REQUEST) in partitions]
+                return {"points": self._local.retrieve(name, wanted_ids[: request.limit], request.with_payload)}
         points, next_offset = self._local.scroll(
             name, request.filter, request.limit, None, request.offset, request.with_payload, request.with_vector
         )

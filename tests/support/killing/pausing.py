@@ -12,6 +12,7 @@ from contextlib import contextmanager
 import httpx
 
 from tests.support.killing.processes import TIMEOUT, Deployment
+from tests.support.waiting import until
 
 _WORK_SECONDS = 4.0
 """What a request may take besides its timeout, under load. It is less than any timeout, so a second one shows."""
@@ -56,6 +57,7 @@ def pause_server(deployment: Deployment, pid: int) -> Iterator[Chat]:
         "/conversations/earlier/messages", messages=[{"role": "user", "text": "I bought peanuts."}]
     ).raise_for_status()
     chat.ask("turn").raise_for_status()
+    until(chat.searches_by_meaning, pause=0.2)
     os.kill(pid, signal.SIGSTOP)
     try:
         yield chat
