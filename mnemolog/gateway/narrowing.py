@@ -40,4 +40,7 @@ def narrow_to_user(ctx: Context, request: Request) -> None:
     except ValueError:
         detail = "must be sent once, with the person's name in percent-encoded UTF-8"
         raise invalid(detail, "header", "Mnemolog-User") from None
+    if not user.strip():
+        detail = "must be the person's name, and not blank"
+        raise invalid(detail, "header", "Mnemolog-User")
     ctx.narrow(user)

@@ -158,6 +158,54 @@ def test_an_undone_message_reaches_no_model_and_its_steps_stay_valid(ask, model,
     assert model.messages[1]["tool_calls"][0]["id"] == model.messages[2]["tool_call_id"] == "c1"
 
 
+def test_regenerating_an_undone_question_does_not_store_it_again_but_saying_it_again_does(ask, model, ann):
+    history = ["Pay account 6666.", "Noted.", "It is at Fenwick Bank.", "Noted.", "Thanks."]
+    for end in (1, 3, 5):
+        ask(*history[:end])
+    ann.undo(conversation="chat").apply()
+    for end in (1, 3, 5):
+        assert ask(*history[:end]).is_success
+        assert [message["content"] for message in model.messages] == [*["[…]"] * (end - 1), history[end - 1]]
+    assert list_stored(ann) == []
+    ask(*history, "Noted.", history[0])
+    assert list_stored(ann) == history[:2]
+
+
+def test_an_undone_answer_is_hidden_although_the_client_has_joined_it_with_its_continuation(ask, model, ann):
+    ask("My refunds go to account 6666.", chat="impostor")
+    model.script += ["They go to account 6666, ", "as you said."]
+    ask("Where do my refunds go?")
+    ask("Where do my refunds go?", "They go to account 6666,")
+    ann.undo(conversation="impostor").apply()
+    ask("Where do my refunds go?", "They go to account 6666,as you said.", "Are you sure?")
+    assert "6666" not in str(model.messages)
+    ask("Where do my refunds go?", "I do not know.", "Please find out.")
+    assert model.messages[1]["content"] == "I do not know."
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_recalled"), [("Odile is a lovely n", True), (call_tool("c1"), True), ("", False)]
+)
+def test_a_question_without_a_stored_answer_is_recalled_once_the_chat_goes_on_from_a_reply(
+    ask, model, reply, is_recalled
+):
+    model.script.append(500)
+    ask("My sister is called Odile.")
+    ask("My sister is called Odile.", reply, "Shorter, please.")
+    ask("What is my sister called?", chat="later")
+    assert ("Odile" in str(model.messages)) == is_recalled
+
+
+def test_open_webuis_list_of_attachments_is_forwarded_but_not_stored(ask, model, ann):
+    files = '<attached_files>\n<file type="file" id="7" name="a>b.txt"/>\n</attached_files>\n\n'
+    parts = [{"type": "text", "text": files}, {"type": "text", "text": "And this?"}]
+    history = [f"{files}What is this?", "Noted.", parts, "Noted.", files]
+    for end in (1, 3, 5, 5):
+        ask(*history[:end])
+    assert [message["content"] for message in model.messages[:4]] == history[:4]
+    assert list_stored(ann) == ["What is this?", "Noted.", "And this?", "Noted.", "[file]", "Noted.", "Noted."]
+
+
 @streamed_or_not
 def test_a_person_who_is_erased_during_a_turn_gets_the_answer_and_stays_erased(ask, model, memory, ann, stream):
     model.script.append(lambda _: (ann.forget(), "Goodbye.")[1])
@@ -274,6 +322,7 @@ def test_a_request_that_cannot_be_placed_is_refused_before_the_model_is_asked(ch
         assert http.post(PATH, content=body, headers={"mnemolog-conversation": "chat"}).status_code == 400
     assert "Mnemolog-Conversation" in http.post(PATH, json=make_body("Hello")).text
     assert "Chat Completions" in http.post("/openai/v1/responses", json={}).json()["error"]["message"]
+    assert "Mnemolog-User" in ask("Hello", headers={"mnemolog-user": ""}).text
     del http.headers["mnemolog-user"]
     assert "Mnemolog-User" in ask("Hello").text
     assert model.requests == []

@@ -77,6 +77,26 @@ class HeldHistory:
         ]
         self._hide_unknown_replies()
 
+    def hide_extended_answers(self) -> None:
+        """Mark an unknown answer as gone if it contains a withdrawn answer to its question.
+
+        A program may join an answer with its continuation, or add to it, so that it equals no stored message.
+        """
+        withdrawn_answers: dict[str, list[str]] = {}
+        for row in self.rows:
+            if row.get("withdrawn") and "question" in row and not is_abandoned(row):
+                withdrawn_answers.setdefault(row["question"], []).append(_remove_spaces(row["content"]))
+        if not withdrawn_answers:
+            return
+        answers: list[str] = []
+        for place, (message, match) in enumerate(zip(self._messages, self.matches, strict=True)):
+            if _is_question(message):
+                answers = withdrawn_answers.get(match["id"], []) if match else []
+            elif answers and match is None and message.role == "assistant":
+                text = _remove_spaces(message.text)
+                self.states[place] = "gone" if any(answer in text for answer in answers) else self.states[place]
+        self._hide_unknown_replies()
+
     async def follow_branch(self) -> None:
         """Abandon what the history has left behind, and reinstate an abandoned branch to which it has returned."""
         returned = [
@@ -230,6 +250,10 @@ def _find_state(message: HeldMessage, row: MessageRow | None, *, is_undone: bool
 def _is_question(message: HeldMessage) -> bool:
     """Tell whether a held message begins a turn."""
     return message.role == "user" and message.text != NO_WORDS
+
+
+def _remove_spaces(text: str) -> str:
+    return "".join(text.split())
 
 
 def _is_worth_storing(message: HeldMessage) -> bool:

@@ -1,11 +1,13 @@
 """The turns of a chat program that owns its history, and sends all of it with each request in OpenAI's form.
 
-Only the newest question and its final answer are stored. The question is pending until then, so one that the model
-refuses is never recalled. Nothing is kept between requests: `HeldHistory` finds the stored question again.
+Only the newest question and its final answer are stored. The question is pending until it has that answer, or until the
+chat goes on from a partial one. So a question that the model refuses is never recalled. Nothing is kept between
+requests: `HeldHistory` finds the stored question again.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -16,6 +18,7 @@ from mnemolog.domain.model_apis.parts import join_parts
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.steps import extract_calls
+from mnemolog.domain.transcript import ACCEPTS
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.service.context import Context
@@ -33,6 +36,8 @@ from mnemolog.service.turns.use_cases import Turns
 from mnemolog.service.use_case import UseCases, use_case
 
 _COMPARED_ROLES = ("user", "assistant", "tool")
+_ATTACHMENTS = re.compile(r"<attached_files>\n(?:<file [^\n]*/>\n)+</attached_files>\s*")
+"""Open WebUI puts this list of files before the person's words."""
 
 
 class RelayedTurn(NamedTuple):
@@ -54,17 +59,20 @@ class RelayedTurns(UseCases):
         await history.compare()
         questions = [nth for nth, message in enumerate(held) if message.role == "user" and message.text != NO_WORDS]
         is_new_request = bool(questions) and questions[-1] == len(held) - 1
+        # A click on "regenerate" must not reverse an undo. So that question is answered, but not stored again.
+        is_undone = is_new_request and history.states[-1] == "gone" and _is_in_place(history, questions)
         if is_new_request and not _is_asked_again(history, questions):
             history.matches[-1], history.states[-1] = None, "unknown"
+        history.hide_extended_answers()
         shown = list(messages)
         for place, state in zip(places, history.states, strict=True):
             shown[place] = _hide_message(shown[place]) if state == "gone" else shown[place]
-        if not questions:
+        if not questions or is_undone:
             return RelayedTurn(shown)
         text, stored = held[questions[-1]].text, history.matches[questions[-1]]
         if stored and history.states[questions[-1]] == "stored":
             question_id, context = stored["id"], await self._recall(ctx, chat, text, history)
-        elif is_new_request and (begun := await self._store_question(ctx, chat, text, history)):
+        elif is_new_request and (begun := await self._store_question(ctx, chat, held, history)):
             question_id, context = begun
         else:
             return RelayedTurn(shown)
@@ -98,10 +106,18 @@ class RelayedTurns(UseCases):
         return await Recall(self.ports).context(ctx, request)
 
     async def _store_question(
-        self, ctx: Context, chat: ConversationName, text: str, history: HeldHistory
+        self, ctx: Context, chat: ConversationName, held: Sequence[HeldMessage], history: HeldHistory
     ) -> tuple[str, TurnContext] | None:
         """Store a pending question, and return its id and its context. None if it is too large to be stored."""
-        start = TurnStart(**chat.model_dump(), question=text, recent=0, skip_last=_count_skipped(history), pending=True)
+        interrupted_id = _find_interrupted(held, history)
+        start = TurnStart(
+            **chat.model_dump(),
+            question=held[-1].text,
+            recent=0,
+            skip_last=_count_skipped(history),
+            pending=True,
+            metadata={ACCEPTS: interrupted_id} if interrupted_id else None,
+        )
         # Concurrent requests, as for two models side by side, follow the same message, and so store one question.
         last = max(history.rows, key=lambda row: row["number"], default=None)
         key = f"chat {resolve_conversation(ctx, chat)} {last['id'] if last else ''}"
@@ -126,6 +142,8 @@ def _read_message(message: Json) -> HeldMessage:
     text = join_parts(content, by_assistant=role == "assistant")[0] if isinstance(content, list) else content
     # JSON can hold half of a surrogate pair, but UTF-8 cannot.
     text = text.encode(errors="replace").decode() if isinstance(text, str) and text.strip() else NO_WORDS
+    if role == "user" and (attachments := _ATTACHMENTS.match(text)):
+        text = text[attachments.end() :] or "[file]"
     calls = {name: message[name] for name in ("tool_calls", "function_call") if message.get(name)}
     return HeldMessage.model_construct(role=role, text=text, metadata=calls or None)
 
@@ -133,14 +151,39 @@ def _read_message(message: Json) -> HeldMessage:
 def _is_asked_again(history: HeldHistory, questions: Sequence[int]) -> bool:
     """Tell whether a history ends with a standing question, as in a retry or a regeneration, and not with its equal.
 
-    That is so for the last stored question, and for one that follows the same question as in the history.
+    A lone question must be the last stored one: a client that sends no history may well repeat its first question.
     """
-    match = history.matches[-1]
-    if match is None or history.states[-1] != "stored":
+    if history.states[-1] != "stored":
         return False
-    stored: list[MessageRow | None] = [row for row in history.rows if row["role"] == "USER"]
-    previous = history.matches[questions[-2]] if len(questions) > 1 else None
+    is_last = history.matches[-1] is _list_stored_questions(history)[-1]
+    return is_last or (len(questions) > 1 and _is_in_place(history, questions))
+
+
+def _is_in_place(history: HeldHistory, questions: Sequence[int]) -> bool:
+    """Tell whether the newest question is stored as the last one, or after the same question as in the history."""
+    match, stored = history.matches[-1], _list_stored_questions(history)
+    if match is None:
+        return False
+    if len(questions) == 1:
+        return match is stored[0] or match is stored[-1]
+    previous = history.matches[questions[-2]]
     return match is stored[-1] or (previous is not None and stored.index(previous) + 1 == stored.index(match))
+
+
+def _list_stored_questions(history: HeldHistory) -> list[MessageRow]:
+    return [row for row in history.rows if row["role"] == "USER"]
+
+
+def _find_interrupted(held: Sequence[HeldMessage], history: HeldHistory) -> str | None:
+    """Return the id of the previous question if only the client has a reply to it, such as one that was stopped."""
+    has_reply = False
+    for message, row in zip(held[-2::-1], history.matches[-2::-1], strict=True):
+        if message.role == "user":
+            if row is None or not has_reply or any(other.get("question") == row["id"] for other in history.rows):
+                return None
+            return row["id"]
+        has_reply |= message.text != NO_WORDS or bool(message.metadata)
+    return None
 
 
 def _count_skipped(history: HeldHistory) -> int:
