@@ -13,10 +13,12 @@ import re
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
 import httpx2
 
@@ -29,7 +31,24 @@ _WORD = "word "
 _ANSWER_EVENTS = 200
 _HISTORY_TURNS = 10
 _TIMEOUT_SECONDS = 600
+_SETTLING_SECONDS = 0.1
 _LENGTH = re.compile(rb"content-length: (\d+)", re.IGNORECASE)
+
+
+class _Cost(NamedTuple):
+    """The time that a caller has waited, and the server's CPU time meanwhile."""
+
+    wall: float
+    cpu: float
+
+
+def _read_cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process's threads (Linux; 0 elsewhere). Its `stat` counts only in steps of 10 ms."""
+    nanoseconds = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/schedstat"):
+        with suppress(OSError):  # The thread has ended.
+            nanoseconds += int(path.read_text("ascii").split()[0])
+    return nanoseconds / 1e9
 
 
 def _format_event(delta: dict[str, str], finish_reason: str | None = None) -> bytes:
@@ -38,8 +57,8 @@ def _format_event(delta: dict[str, str], finish_reason: str | None = None) -> by
     return f"data: {json.dumps({**chunk, 'choices': choices})}\n\n".encode()
 
 
-async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Stream as many events as each request's `max_tokens` says, on a connection that stays open."""
+async def _answer(may_end: asyncio.Event, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Stream as many events as each request's `max_tokens` says, and the last one when `may_end` is set."""
     with suppress(asyncio.IncompleteReadError, ConnectionError):
         while length := _LENGTH.search(await reader.readuntil(b"\r\n\r\n")):
             count = json.loads(await reader.readexactly(int(length[1])))["max_tokens"]
@@ -49,6 +68,7 @@ async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
             for _ in range(count):
                 writer.write(event)
                 await writer.drain()
+            await may_end.wait()
             writer.write(end)
     writer.close()
 
@@ -56,10 +76,15 @@ async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 class _Caller:
     """Asks questions in chats of ten turns: directly, through the route, and as a turn over HTTP."""
 
-    def __init__(self, client: httpx2.AsyncClient, server_url: str, model_url: str) -> None:
+    def __init__(
+        self, client: httpx2.AsyncClient, server: ServerProcess, model_url: str, may_end: asyncio.Event
+    ) -> None:
         self._client = client
-        self._server_url = server_url
-        self._model_url = model_url
+        self._server_url = server.url
+        self._pid = server.pid
+        self._direct_url = f"{model_url}/chat/completions"
+        self._route_url = f"{server.url}/openai/v1/chat/completions"
+        self._may_end = may_end
         self._history = [
             {"role": role, "content": f"This is message {number} of the {role}, about tea and gardens."}
             for number in range(_HISTORY_TURNS)
@@ -72,19 +97,34 @@ class _Caller:
             await self._post(f"/conversations/{name}/messages", user, messages=self._history)
         await self._post("/index", user)
 
-    async def time_begin_turn(self, user: str) -> float:
-        """Return the seconds of `begin_turn` over HTTP."""
-        start_time = time.perf_counter()
+    async def time_begin_turn(self, user: str) -> _Cost:
+        """Return the milliseconds of `begin_turn` over HTTP."""
+        stop_clocks = self._start_clocks()
         await self._post("/conversations/chat/turns", user, question=_make_question(user), window=8_000)
-        return time.perf_counter() - start_time
+        return stop_clocks()
 
-    async def time_direct(self, user: str) -> float:
-        """Return the seconds until the model's first event."""
-        return await self._stream(f"{self._model_url}/chat/completions", user, _ANSWER_EVENTS)
+    async def time_direct(self, user: str) -> _Cost:
+        """Return the milliseconds until the model's first event."""
+        return await self._time_first_event(self._direct_url, user)
 
-    async def time_route(self, user: str, events: int = _ANSWER_EVENTS) -> float:
-        """Return the seconds until the first event through the route."""
-        return await self._stream(f"{self._server_url}/openai/v1/chat/completions", user, events)
+    async def time_route(self, user: str) -> _Cost:
+        """Return the milliseconds until the first event through the route."""
+        return await self._time_first_event(self._route_url, user)
+
+    async def ask(self, user: str) -> None:
+        """Read a whole answer through the route."""
+        async with self._stream(self._route_url, user, _ANSWER_EVENTS):
+            pass
+
+    async def measure_growth(self, user: str, events: int) -> float:
+        """Return the MiB that the server's resident memory has gained before the last event of a stream."""
+        before = resident(self._pid)
+        remaining = events * len(_format_event({"content": _WORD}))
+        self._may_end.clear()
+        async with self._stream(self._route_url, user, events) as chunks:
+            while remaining:
+                remaining -= len(await anext(chunks))
+            return resident(self._pid) - before
 
     async def count_stored(self, user: str) -> int:
         """Return how many messages a person's chat has gained."""
@@ -94,18 +134,29 @@ class _Caller:
     async def _post(self, path: str, user: str, **fields: object) -> None:
         (await self._client.post(self._server_url + path, json={"user": user, **fields})).raise_for_status()
 
-    async def _stream(self, url: str, user: str, events: int) -> float:
+    def _start_clocks(self) -> Callable[[], _Cost]:
+        start_cpu, start_time = _read_cpu_seconds(self._pid), time.perf_counter()
+        return lambda: _Cost((time.perf_counter() - start_time) * 1e3, (_read_cpu_seconds(self._pid) - start_cpu) * 1e3)
+
+    async def _time_first_event(self, url: str, user: str) -> _Cost:
+        self._may_end.clear()  # Otherwise the CPU time could include the storing of the answer.
+        stop_clocks = self._start_clocks()
+        async with self._stream(url, user, _ANSWER_EVENTS) as chunks:
+            await anext(chunks)
+            return stop_clocks()
+
+    @asynccontextmanager
+    async def _stream(self, url: str, user: str, events: int) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the chunks of an answer. Afterwards, let the model end it, and read the rest."""
         messages = [*self._history, {"role": "user", "content": _make_question(user)}]
         body = {"messages": messages, "stream": True, "max_tokens": events}
         headers = {"mnemolog-user": user, "mnemolog-conversation": "chat"}
-        start_time = time.perf_counter()
         async with self._client.stream("POST", url, json=body, headers=headers) as response:
             chunks = response.raise_for_status().aiter_bytes()
-            await anext(chunks)
-            seconds = time.perf_counter() - start_time
+            yield chunks
+            self._may_end.set()
             async for _ in chunks:
                 pass
-        return seconds
 
 
 def _make_question(user: str) -> str:
@@ -113,66 +164,64 @@ def _make_question(user: str) -> str:
 
 
 async def _compare_first_events(caller: _Caller, rounds: int) -> list[list[str]]:
-    calls: dict[str, Callable[[str], Awaitable[float]]] = {
-        "direct": caller.time_direct,
-        "route": caller.time_route,
-        "turn": caller.time_begin_turn,
-    }
-    seconds: dict[str, list[float]] = {name: [] for name in calls}
+    calls: list[Callable[[str], Awaitable[_Cost]]] = [caller.time_direct, caller.time_route, caller.time_begin_turn]
+    costs: list[list[_Cost]] = [[] for _ in calls]
     for number in range(rounds + 1):
-        for name, call in calls.items():
-            await caller.prepare(f"{name}-{number}")
-            seconds[name].append(await call(f"{name}-{number}"))
-    direct, route, turn = (median(values[1:]) * 1e3 for values in seconds.values())
+        for step in range(len(calls)):
+            nth = (number + step) % len(calls)
+            user = f"person-{number}-{nth}"
+            if calls[nth] != caller.time_direct:
+                await caller.prepare(user)
+            await asyncio.sleep(_SETTLING_SECONDS)
+            costs[nth].append(await calls[nth](user))
+    direct, route, turn = (_Cost(*map(median, zip(*values[1:], strict=True))) for values in costs)
+    added = _Cost((route.wall - direct.wall) / turn.wall, route.cpu / turn.cpu if turn.cpu else 0)
     return [
-        ["The first event of a direct call, ms", format_number(direct)],
-        ["The first event through the route, ms", format_number(route)],
-        ["`begin_turn` over HTTP, ms", format_number(turn)],
-        ["What the route adds, divided by `begin_turn`", f"{(route - direct) / turn:.2f}"],
+        ["The first event of a direct call, ms", format_number(direct.wall)],
+        ["The first event through the route, ms (server's CPU)", _format_cost(route)],
+        ["`begin_turn` over HTTP, ms (server's CPU)", _format_cost(turn)],
+        ["What the route adds, divided by `begin_turn` (in CPU)", f"{added.wall:.2f} ({added.cpu:.2f})"],
     ]
 
 
-async def _stream_at_once(caller: _Caller, count: int) -> list[list[str]]:
+def _format_cost(cost: _Cost) -> str:
+    return f"{format_number(cost.wall)} ({format_number(cost.cpu)})"
+
+
+async def _stream_at_once(caller: _Caller, pid: int, count: int) -> list[list[str]]:
     users = [f"crowd-{number}" for number in range(count)]
     for user in users:
         await caller.prepare(user)
-    start_time = time.perf_counter()
-    await asyncio.gather(*map(caller.time_route, users))
-    seconds = time.perf_counter() - start_time
+    start_cpu, start_time = _read_cpu_seconds(pid), time.perf_counter()
+    await asyncio.gather(*map(caller.ask, users))
+    seconds = _Cost(time.perf_counter() - start_time, _read_cpu_seconds(pid) - start_cpu)
     stored = [await caller.count_stored(user) for user in users].count(2)
     return [
-        [f"{count} streams at once, seconds until all have ended", format_number(seconds)],
+        [f"{count} streams at once, seconds until all have ended (server's CPU)", _format_cost(seconds)],
         ["Of these, the turns that are stored", str(stored)],
     ]
 
 
-async def _measure_memory(caller: _Caller, pid: int, events: int) -> list[list[str]]:
-    """Return the server's highest growth during a long stream, before its answer is stored and embedded."""
+async def _measure_memory(caller: _Caller, events: int) -> list[list[str]]:
     await caller.prepare("long")
-    before = resident(pid)
-    sizes = []
-    stream = asyncio.create_task(caller.time_route("long", events))
-    while not stream.done():
-        sizes.append(resident(pid))
-        await asyncio.wait([stream], timeout=0.02)
-    await stream
-    megabytes = events * len(_format_event({"content": _WORD})) / 2**20
-    growth = max(sizes[: -len(sizes) // 10 or None], default=before) - before
-    return [[f"The server's growth during a stream of {format_number(megabytes)} MiB, MiB", f"{growth:.1f}"]]
+    growth = await caller.measure_growth("long", events)
+    stream, text = (format_number(events * len(part) / 2**20) for part in (_format_event({"content": _WORD}), _WORD))
+    return [[f"The server's growth during a stream of {stream} MiB with {text} MiB of text, MiB", f"{growth:.0f}"]]
 
 
 async def _measure(options: argparse.Namespace, folder: Path) -> list[list[str]]:
-    async with await asyncio.start_server(_answer, "127.0.0.1", 0, backlog=1_000) as model:
+    may_end = asyncio.Event()
+    async with await asyncio.start_server(partial(_answer, may_end), "127.0.0.1", 0, backlog=1_000) as model:
         model_url = f"http://127.0.0.1:{model.sockets[0].getsockname()[1]}/v1"
         environment = os.environ | {"MNEMOLOG_CHAT_URL": model_url}
         server = ServerProcess(folder / "data", "--no-auth", environment=environment)
         try:
             async with create_async_client(server.wait_ready().url, timeout=_TIMEOUT_SECONDS) as client:
-                caller = _Caller(client, server.url, model_url)
+                caller = _Caller(client, server, model_url, may_end)
                 return [
                     *await _compare_first_events(caller, options.rounds),
-                    *await _measure_memory(caller, server.pid, options.events),
-                    *await _stream_at_once(caller, options.streams),
+                    *await _measure_memory(caller, options.events),
+                    *await _stream_at_once(caller, server.pid, options.streams),
                 ]
         finally:
             await asyncio.to_thread(server.stop)

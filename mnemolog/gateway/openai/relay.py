@@ -23,7 +23,7 @@ from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.schema import Json
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.openai.chat import Chat, ChatResult
-from mnemolog.gateway.openai.completions import Completion
+from mnemolog.gateway.openai.completions import Completion, find_possible_end
 from mnemolog.gateway.responses import error_response
 from mnemolog.service.rpc import explain_error
 
@@ -88,15 +88,12 @@ class Relay:
         completion = self._completion
         try:
             async for lines in upstream.iterate_body():
-                start = end = 0
-                for line in () if completion.has_ended else lines.splitlines(keepends=True):
-                    completion.read_line(line)
-                    if completion.has_ended:
-                        await write(lines[: (start := end)])
-                        await self._finish()
-                        break
-                    end += len(line)
-                await write(lines[start:])
+                # Only an event that may be the last one waits until it is parsed, and until the answer is stored.
+                held_from = find_possible_end(lines)
+                await write(lines[:held_from])
+                if not completion.has_ended and completion.read_lines(lines):
+                    await self._finish()
+                await write(lines[held_from:])
             failure = ModelFailure("the model's stream ended before its answer did")
         except ModelFailure as error:
             failure = error
