@@ -46,7 +46,7 @@ ESSENTIAL = (
     r"tests/system/kafka/test_kafka_log\.py::test_guarantee_7_what_was_erased_leaves_the_files",
 )
 """What CI cannot pass without: both SDKs on Kafka, kill -9 under load on both runtimes, erasure in Kafka's files."""
-UNCUT = (*ESSENTIAL, r"tests/system/(hooks/test_coding_agents|models/test_real_models)\.py")
+UNCUT = (*ESSENTIAL, r"tests/system/(chat/test_chat_page|hooks/test_coding_agents|models/test_real_models)\.py")
 """What comes first and has no time limit. Tests with others' programs are not essential, as a download can fail."""
 SECOND = r"tests/sdk/test_(?!sap_guide)[m-z]"
 """The tests on Kafka's second deployment; none that `make test` runs."""

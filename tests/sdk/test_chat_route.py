@@ -234,14 +234,16 @@ def test_a_refused_question_is_not_recalled_and_no_error_shows_the_key(ask, mode
     assert ann.context("How do I forge a passport?").text == ""
 
 
-def test_events_arrive_at_once_and_the_answer_is_stored_before_its_end(http, model, ann):
+@pytest.mark.parametrize("finish_reason", ["stop", None])
+def test_events_arrive_at_once_and_the_answer_is_stored_before_its_end(http, model, ann, finish_reason):
     has_arrived = threading.Event()
 
     def write_slowly(request):
         start_stream(request)
         request.wfile.write(format_event({"content": "Gr\ud83c"}))
         has_arrived.wait(TIMEOUT)
-        request.wfile.write(b": comment\r\n\r\n" + format_event({"content": "\udf75n"}, "stop") + b"data: [DONE]\n\n")
+        last_event = format_event({"content": "\udf75n"}, finish_reason)
+        request.wfile.write(b": comment\r\n\r\n" + last_event + b"data: [DONE]\n\n")
 
     model.script.append(write_slowly)
     with http.stream(
@@ -251,7 +253,7 @@ def test_events_arrive_at_once_and_the_answer_is_stored_before_its_end(http, mod
         assert "Gr" in next(lines)
         assert list_stored(ann) == ["Tea?"]
         has_arrived.set()
-        next(line for line in lines if "stop" in line)
+        next(line for line in lines if (finish_reason or "[DONE]") in line)
         assert list_stored(ann) == ["Tea?", "Gr🍵n"]
 
 
