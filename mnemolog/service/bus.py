@@ -35,7 +35,10 @@ class EnvelopeFactory:
         self._entropy = entropy
 
     def make_id(self, ctx: Context, part: int | str = 0) -> str:
-        """Return a command id: derived from the idempotency key and `part`, or random if the call has no key."""
+        """Return a command id: derived from the idempotency key and `part`, or random if the call has no key.
+
+        Raises ServiceError if the key is blank.
+        """
         key = ctx.idempotency_key
         if key is None:
             return str(uuid.UUID(bytes=self._entropy(16), version=4))

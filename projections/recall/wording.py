@@ -168,7 +168,7 @@ def is_steering(text: str) -> bool:
 
 
 def is_small_talk(text: str) -> bool:
-    """Tell whether a text only greets, thanks or agrees."""
+    """Tell whether a text only greets, thanks or agrees. A short text without words counts too."""
     if len(text) > _SMALL_TALK_CHARACTERS:
         return False
     if not (words := split_words(text)):

@@ -274,7 +274,10 @@ class Link:
         return dict(line.split(":", 1) for text in texts for line in text.decode().split("\r\n") if ":" in line)
 
     async def transaction(self, commands: Sequence[RedisCommand]) -> list[Any] | None:
-        """Run commands as one transaction; return None, with nothing done, if a watched key has changed."""
+        """Run commands as one transaction; return None, with nothing done, if a watched key has changed.
+
+        Raises Corrupt if only some of the commands succeed.
+        """
         # In one round trip: if Redis refuses to queue a command, it runs none of them (EXECABORT).
         *_, replies = await self.ask(("MULTI",), *commands, ("EXEC",))
         for reply in replies or ():

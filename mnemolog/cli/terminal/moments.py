@@ -96,7 +96,7 @@ def format_limit(timestamp: int) -> str:
 def parse_moment(text: str, now: int, *, until: bool = False, zone: tzinfo | None = None) -> ParsedTime:
     """Parse a time relative to `now` (µs), in `zone` or else the machine's zone.
 
-    Raises ValueError.
+    With `until`, a day or a month means its end, or now if it is still running. Raises ValueError.
     """
     normalized = " ".join(text.split())
     if normalized.isdecimal() and len(normalized) in {_SECONDS_DIGITS, _MILLISECONDS_DIGITS}:
@@ -135,7 +135,7 @@ def _parse_iso(text: str) -> datetime | None:
 
 
 def _split_zone(text: str, zone: tzinfo | None) -> tuple[str, tzinfo | None]:
-    """Split off the name of a time zone at the end."""
+    """Split off the name of a time zone at the end. Raises _ExplainedMistake for an unknown zone."""
     before, _, last = text.rpartition(" ")
     if before and last.lower() in {"utc", "gmt", "z"}:
         return before, UTC
@@ -203,7 +203,10 @@ def _subtract_duration(local_now: datetime, count: int, unit: str) -> datetime:
 
 
 def _add_months(day: date, count: int) -> date:
-    """Return the same day some months later, or the last day of that month if it is shorter."""
+    """Return the same day some months later, or the last day of that month if it is shorter.
+
+    Raises ValueError if the year is out of range.
+    """
     year, month = divmod(day.year * _MONTHS_PER_YEAR + day.month - 1 + count, _MONTHS_PER_YEAR)
     for day_of_month in range(day.day, 0, -1):
         try:

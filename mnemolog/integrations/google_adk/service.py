@@ -127,7 +127,10 @@ class MnemologMemoryService(BaseMemoryService):
                 )
 
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
-        """Return the pinned memories, then the best matches. A blank query, which a model may send, finds nothing."""
+        """Return the pinned memories, then the best matches. A blank query, which a model may send, finds nothing.
+
+        If conversations are searched too, their matching messages come last.
+        """
         if not query.strip():
             return SearchMemoryResponse()
         agent = self._agent or app_name

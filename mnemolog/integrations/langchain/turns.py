@@ -163,7 +163,11 @@ class TurnWriter:
         return questions + last
 
     async def _store_question(self, message_id: str, content: str | list[Any]) -> None:
-        """Store a question, unless a retried or forked run has already stored it."""
+        """Store a question, unless a retried or forked run has already stored it.
+
+        If the stored question has another text, and the run follows this thread, the new question is stored as its
+        edit.
+        """
         metadata = {REF: make_ref(message_id)} if message_id else {}
         question = prepare_message({"role": "user", "content": content, "metadata": metadata})
         stored_id = self._stored_ids.get(message_id)

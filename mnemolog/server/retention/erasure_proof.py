@@ -177,7 +177,10 @@ async def _scan_stream(log: Facts, partition: int, name: str, event: int | None,
 
 
 def _make_footprint(scan: Scan, partition: int) -> Footprint:
-    """Return an erasure's footprint, as far as the erased stream itself shows it."""
+    """Return an erasure's footprint, as far as the erased stream itself shows it.
+
+    Raises NothingErased if a person's stream does not record an erasure.
+    """
     row_keys = {
         name_thing(scan.stream, fact["subject"]) for fact in scan.erased.values() if scan.means(fact["subject"])
     }
