@@ -84,7 +84,10 @@ class Relay:
         return response
 
     async def relay_events(self, upstream: ModelResponse, write: Callable[[bytes], Awaitable[None]]) -> None:
-        """Pass a stream on. If it breaks off, end it with an error event."""
+        """Pass a stream on. If it breaks off, end it with an error event.
+
+        The answer is stored before the event that ends it is sent.
+        """
         completion = self._completion
         try:
             async for lines in upstream.iterate_body():

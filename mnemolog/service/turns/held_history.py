@@ -202,7 +202,10 @@ class HeldHistory:
         await abandon(self._ports, self._ctx, left)
 
     async def _store(self, place: int, question: MessageRow | None) -> None:
-        """Store a message under a key of its ref. That stops concurrent calls, and outlives the receipts by a day."""
+        """Store a message under a key of its ref. That stops concurrent calls, and outlives the receipts by a day.
+
+        A reply that echoes an undone or erased text is withdrawn.
+        """
         message = self._messages[place]
         new = message.model_copy(update={"metadata": {**(message.metadata or {}), REF: message.ref}})
         key = proposal_id("held", self._chat.agent or "", self._chat.invoker or "", self._make_receipt(place))
