@@ -1,0 +1,55 @@
+"""Run a benchmark in a process of its own, at a tiny size.
+
+Most sizes are constants of the benchmarks, since figures are comparable only at one size. Tests override them by name.
+"""
+
+import ast
+import json
+import os
+import pkgutil
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+
+def run_benchmark(module, *arguments, constants=None, exit_codes=(0,), **settings):
+    """Return the output of `python -m MODULE`. `constants` has dotted names, and `settings` are mnemolog's."""
+    command = [sys.executable, "-m", __name__, module, repr(constants or {}), *map(str, arguments)]
+    environment = os.environ | {f"MNEMOLOG_{name.upper()}": str(value) for name, value in settings.items()}
+    result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode in exit_codes, result.stdout[-2_000:] + result.stderr[-4_000:]
+    return result.stdout
+
+
+def run_part(part, folder, *arguments, constants=None, **settings):
+    """Return the figures that `make bench` stores for a part. They go into copies of the results and the page."""
+    copies = {"bench.__main__.RESULTS": ROOT / "bench/results.json", "bench.page.PAGE": ROOT / "docs/speed.md"}
+    for original in copies.values():
+        (folder / original.name).write_bytes(original.read_bytes())
+    paths = {name: str(folder / original.name) for name, original in copies.items()}
+    run_benchmark("bench.__main__", part, "--note", "tiny", *arguments, constants=paths | (constants or {}), **settings)
+    results = json.loads((folder / "results.json").read_bytes()).values()
+    (figures,) = (result["figures"] for result in results if result["machine"].get("note") == "tiny")
+    return figures
+
+
+def read_table(output):
+    """Return the rows of a Markdown table by their first cell, each with its other cells by their heading."""
+    rows = [[cell.strip() for cell in line[1:-1].split("|")] for line in output.splitlines() if line.startswith("|")]
+    return {row[0]: dict(zip(rows[0][1:], row[1:], strict=True)) for row in rows[2:]}
+
+
+def _override(name, value):
+    owner_name, _, attribute = name.rpartition(".")
+    owner = pkgutil.resolve_name(owner_name)
+    setattr(owner, attribute, type(getattr(owner, attribute))(value))
+
+
+if __name__ == "__main__":
+    module_name, overrides = sys.argv.pop(1), sys.argv.pop(1)
+    for override in ast.literal_eval(overrides).items():
+        _override(*override)
+    sys.exit(import_module(module_name).main())

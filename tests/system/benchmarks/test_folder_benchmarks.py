@@ -1,0 +1,85 @@
+"""The benchmarks of a folder's speed run at a tiny size, and give a figure. No figure is judged."""
+
+import json
+import sys
+
+import pytest
+
+from tests.support import bench_data
+from tests.support.benchmarks import run_benchmark, run_part
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(sys.platform != "linux", reason="benchmarks read /proc"),
+]
+
+PARTS = {
+    "core": ("facts projected per second", {"_COMMANDS": 10, "_BATCHES": 1, "_COMMITS": 2}),
+    "appends": ("events per second, batches of 200", {"_ROUNDS": 2, "_TOGETHER": 32, "_BATCHES": 1}),
+    "growth": ("messages(last=20)", {"_MEMORIES": 8, "_MESSAGES": 20, "_PEOPLE": 1, "_ROUNDS": 2}),
+    "audit": ("imported per second", {"audit.__defaults__": [100], "_ROUND": 50}),
+    "model": ("A text of 160 words, int8", {"_ROUNDS": 1}),
+    "search": (
+        "memories per second until searchable, `add_many`",
+        {
+            "search.__defaults__": [[50]],
+            "_QUERIES": 2,
+            "_EARLY": 1,
+            "_WARM": 0,
+            "_EACH": 1,
+            "_ROUNDS": 1,
+            "_ADDED": {1: 2},
+        },
+    ),
+    "large": (
+        "facts filled in per second",
+        {"large.__defaults__": [400], "MEMORIES": 100, "FEWER": 50, "_AT_ONCE": 50, "_ROUNDS": 2},
+    ),
+    "people": (
+        "vectors indexed per second",
+        {"MEMORIES": 200, "OF_ONE": 20, "PEOPLE": 20, "_AT_ONCE": 100, "_ROUNDS": 2},
+    ),
+}
+"""For each part of `make bench`, the name of a figure, and tiny values for the constants of its module."""
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_a_part_of_make_bench_stores_its_figures(part, tmp_path):
+    figure, constants = PARTS[part]
+    figures = run_part(part, tmp_path, constants={f"bench.{part}.{name}": value for name, value in constants.items()})
+    assert figures[figure] > 0
+
+
+def test_relevance_stores_a_share_for_each_kind_of_search(tmp_path):
+    figures = run_part("relevance", tmp_path, model="hashing")
+    assert 0 < figures["tuning: by words"] <= 1
+
+
+def test_turns_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
+    constants = {
+        "bench.__main__.GROUPS": ["messages", "memories"],
+        "bench.turns.measure._ROUNDS": 1,
+        "bench.turns.measure._TURNS_TAKEN": 1,
+        "bench.turns.variants.CACHE": str(tmp_path / "cache"),
+        "bench.turns.variants._TEXTS": str(tmp_path / "texts.json"),
+    }
+    figures = run_part("turns", tmp_path, "--locomo", tmp_path / "locomo.json", "--sizes", 200, constants=constants)
+    assert all(figures[f"{work} 200"]["mnemolog"]["cpu"] > 0 for work in ("request", "cold turn", "search"))
+
+
+def test_peers_stores_a_ratio_for_each_peer(tmp_path):
+    figures = run_part("peers", tmp_path, "--sizes", 10)
+    assert all(figures["1"]["search"][peer]["cpu ratio"] > 0 for peer in ("chromadb", "mem0"))
+
+
+def test_retention_prints_a_figure_for_each_erasure():
+    output = run_benchmark("bench.retention", "--memories", 200, constants={"bench.retention._USUAL": 0.2})
+    assert "a session of 400 events" in output
+    assert "a space of 2 sessions" in output
+
+
+def test_hooks_prints_the_cost_of_each_hook():
+    figures = json.loads(run_benchmark("bench.hooks", "--sizes", 100, constants={"bench.hooks._ROUNDS": 1}))
+    assert min(figures["prompt hook"], figures["answer hook"], figures["context alone"]) > 0

@@ -1,0 +1,125 @@
+"""The benchmarks of recall, echoes, learning and masking run on tiny data, and find what was planted in it."""
+
+import json
+import re
+
+import pytest
+
+from tests.support import bench_data, models
+from tests.support.bench_data import make_sentence, write_files
+from tests.support.benchmarks import ROOT, read_table, run_benchmark
+
+pytestmark = pytest.mark.system
+
+
+def read_counts(output):
+    return {label: (int(part), int(total)) for label, part, total in re.findall(r"(.+): (\d+) of (\d+)", output)}
+
+
+def test_the_window_has_the_evidence_of_a_short_chat_and_a_longer_prefix_than_recent(tmp_path):
+    write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
+    output = run_benchmark("bench.window", tmp_path / "locomo.json", "--chats", 1, "--turns", 3, model="hashing")
+    rows = read_table(output)
+    assert float(rows["`window=8000`"]["Evidence"]) == 1
+    assert float(rows["`window=8000`"]["Prefix"]) > float(rows["`recent=10`"]["Prefix"])
+
+
+def test_recall_finds_the_evidence_in_locomo_and_a_quoted_preference(tmp_path):
+    stated = make_sentence()
+    files = {
+        "locomo": bench_data.make_locomo()[:6],
+        "koala": '{"prompt": "Write a poem."}\n' * 2,
+        "clinc": {"test": [["hello", "greeting"]]},
+        "sgd": [bench_data.make_dialogue()],
+        "prefeval/places.json": [{"preference": stated, "question": f"{stated[:-1]}?"}],
+    }
+    write_files(tmp_path, files)
+    options = [f"--{name}={tmp_path / name}" for name in ("koala", "clinc", "sgd", "prefeval")]
+    figures = json.loads(
+        run_benchmark("bench.recall.__main__", tmp_path / "locomo", *options, "--everyday", model="hashing")
+    )
+    assert figures["mnemolog, 10 hits: evidence"] == figures["PrefEval in 10 hits"] == 1
+    assert figures["tokens for small talk"] == 0
+
+
+def test_recall_finds_a_quoted_turn_of_beam(tmp_path):
+    write_files(tmp_path / "2", bench_data.make_beam_chat(3))
+    figures = json.loads(run_benchmark("bench.recall.__main__", tmp_path, model="hashing"))
+    assert figures["mnemolog, 10 hits: evidence"] == 1
+
+
+def test_questions_counts_a_missed_overview_and_a_found_booking(tmp_path):
+    resolution = {"Value": {"FutureResolution": {"date": "2019-03-02"}}}
+    case = {
+        "Input": "I leave tomorrow",
+        "Context": {"ReferenceDateTime": "2019-03-01T00:00:00"},
+        "Results": [resolution],
+    }
+    files = {
+        "wordings_checking.txt": f"What do you know about me?\n{make_sentence()}\n",
+        "data_full.json": {"test": [["what do i have to do today", "todo_list"], ["hello", "greeting"]]},
+        "sgd/test/1.json": [bench_data.make_dialogue()],
+        "realtalk/1.json": {},
+        "realtalk/2.json": {"session_1": [{"clean_text": "I will swim tomorrow."}]},
+        "bsd/test.json": [bench_data.make_business_scene()],
+        "ChatbotData.csv": "Q\n안녕\n고마워\n",
+        "Specs/English/DateParser.json": [case, case],
+    }
+    counts = read_counts(run_benchmark("bench.questions", write_files(tmp_path, files)))
+    assert counts["overview, missed"] == (1, 2)
+    assert counts["bookings, not found for their day"] == counts["English days, missed"] == (0, 1)
+
+
+@pytest.mark.timeout(900)
+def test_echoes_has_rows_of_each_group_and_misses_no_literal_echo(tmp_path):
+    for cases in (ROOT / "bench/echoes").glob("*.jsonl"):
+        write_files(tmp_path, {cases.name: cases.read_text("utf-8").splitlines()[0]})
+    constants = {
+        "bench.echoes.histories.__file__": str(tmp_path / "histories.py"),  # Its cases are read from beside it.
+        "bench.echoes.languages._XQUAD": {"en": "English"},
+        "bench.echoes.languages._EARLIER_TURNS": [0],
+        "bench.echoes.languages._SOURCES": 2,
+        "bench.echoes.languages._INNOCENT_ANSWERS": 2,
+        "bench.echoes.later_messages._DIALOGUES": 1,
+    }
+    rows = read_table(
+        run_benchmark("bench.echoes.__main__", bench_data.write_echo_sources(tmp_path), constants=constants)
+    )
+    assert {"coding", "SGD, steps", "coding, steps", "XQuAD, English", "BSD, Japanese"} <= rows.keys()
+    assert rows["LoCoMo"]["Echoes missed"].startswith("0.0 % of")
+    assert rows["LoCoMo"]["Innocent, taken"].startswith("0.0 % of")
+
+
+def test_learning_counts_the_facts_of_both_speakers(tmp_path):
+    bench_data.write_repository(tmp_path / "LoCoMo", {"data/locomo10.json": bench_data.make_locomo(4)})
+    output = run_benchmark("bench.learning.__main__", tmp_path, "--measure", "guards")
+    assert {"own facts, kept: 5", "foreign facts: 5", "foreign facts, kept: 0"} <= set(output.splitlines())
+
+
+def test_learning_asks_a_model_about_each_pair(tmp_path):
+    with models.serving() as model:
+        options = ("--measure", "pairs", "--url", model.reset().url, "--model", "small")
+        output = run_benchmark("bench.learning.__main__", tmp_path, *options, exit_codes=(0, 1))
+    assert re.search(r"^changed: [1-9]", output, re.MULTILINE), output
+
+
+def test_hook_contexts_replays_the_newer_transcript_and_finds_the_rules(tmp_path):
+    write_files(tmp_path, {f"{number}.jsonl": bench_data.make_transcript(number, 2) for number in range(2)})
+    figures = json.loads(run_benchmark("bench.hook_contexts", tmp_path, model="hashing"))
+    assert (figures["prompts"], figures["rules"]) == (2, 1)
+
+
+def test_masking_misses_no_hexadecimal_key_and_changes_no_message(tmp_path):
+    files = {"settings/shop": "API_KEY=\nPORT=8080\n", "transcripts/0": bench_data.make_transcript(0, 1)}
+    write_files(tmp_path, files)
+    output = run_benchmark("bench.masking", tmp_path / "settings", tmp_path / "transcripts", "--half", "tuning")
+    counts = read_counts(output)
+    assert (counts["missed: a secret's name, hexadecimal"], counts["changed: messages"]) == ((0, 5), (0, 2))
+
+
+def test_masking_in_other_languages_misses_no_german_password(tmp_path):
+    wheel = bench_data.write_translations(
+        tmp_path / "django.whl", "de", {"Password": "Passwort", "February": "Februar"}
+    )
+    output = run_benchmark("bench.masking_languages", wheel, constants={"bench.masking_languages._LANGUAGES": ["de"]})
+    assert read_counts(output)["missed: a password in ASCII"] == (0, 5)
