@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support import bench_data
-from tests.support.benchmarks import run_benchmark, run_part
+from tests.support.benchmarks import read_table, run_benchmark, run_part
 
 pytestmark = [
     pytest.mark.system,
@@ -83,3 +83,9 @@ def test_retention_prints_a_figure_for_each_erasure():
 def test_hooks_prints_the_cost_of_each_hook():
     figures = json.loads(run_benchmark("bench.hooks", "--sizes", 100, constants={"bench.hooks._ROUNDS": 1}))
     assert min(figures["prompt hook"], figures["answer hook"], figures["context alone"]) > 0
+
+
+def test_chat_prints_a_figure_in_each_row():
+    rows = read_table(run_benchmark("bench.chat", "--rounds", 2, "--streams", 2, "--events", 100, model="hashing"))
+    assert rows
+    assert all(any(map(str.isdigit, cell)) for row in rows.values() for cell in row.values())
