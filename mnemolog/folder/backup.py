@@ -27,7 +27,7 @@ from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.files import replace_path
+from mnemolog.files import fsync_folder, fsync_path, replace_path
 from mnemolog.folder.working_folder import create_working_folder
 from mnemolog.process.clock import now
 from mnemolog.process.progress_bar import ProgressBar
@@ -78,6 +78,8 @@ def create_backup(settings: Settings, target: Path, on_written: Callable[[], Non
         with create_working_folder(target) as work, ProgressBar(terminal_only=True) as bar:
             manifest, erasures, inconsistency = _write_backup(source, work, bar.update)
             _move_into_place(work, target)
+        with suppress(OSError):  # The folder that collects backups may allow writing only.
+            fsync_path(target.parent)
     except (OSError, sqlite3.OperationalError) as error:
         message = f"the backup {target} cannot be written: {error}"
         raise Unavailable(message) from error
@@ -89,8 +91,9 @@ def create_backup(settings: Settings, target: Path, on_written: Callable[[], Non
 
 
 def _move_into_place(work: Path, target: Path) -> None:
-    """Move a finished backup to `target` atomically, packing it first if `target` is a tar file."""
+    """Flush a finished backup to disk and move it to `target` atomically. A tar file is packed first."""
     if target.suffix != TAR:
+        fsync_folder(work)
         with suppress(FileNotFoundError):
             target.rmdir()  # Windows does not replace an empty folder
         replace_path(work, target)
@@ -101,6 +104,7 @@ def _move_into_place(work: Path, target: Path) -> None:
             tar.add(work / name, name)
         if (work / KEPT_FILE).exists():
             tar.add(work / KEPT_FILE, KEPT_FILE)
+    fsync_path(packed)
     replace_path(packed, target)
 
 

@@ -25,7 +25,7 @@ from mnemolog.domain.ports.usage import UsageFilter
 from mnemolog.domain.values.errors import Malformed, MnemologError, Unavailable
 from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.domain.values.times import from_text
-from mnemolog.files import fsync_path, replace_path
+from mnemolog.files import fsync_folder, replace_path
 from mnemolog.folder.backup import DATABASE, MANIFEST, TAR, BackupManifest, digest_of
 from mnemolog.folder.deciding import decide_all
 from mnemolog.folder.views import open_views
@@ -76,7 +76,7 @@ def restore_backup(
             if erasures is not None and _is_newer(erasures, manifest) and not reapplied.foreign:
                 keep_settings(work, erasures.settings)
             keep_settings(work, named or {})
-            _fsync_tree(work)
+            fsync_folder(work)
             with suppress(FileNotFoundError):
                 target.rmdir()
             replace_path(work, target)
@@ -168,9 +168,3 @@ async def _apply_erasures(
             await PeopleUpkeep(decide, store).resume_erasures()
         await log.scrub()
     return reapplied
-
-
-def _fsync_tree(folder: Path) -> None:
-    """Flush everything in a folder to disk, so that it is complete even after a power loss."""
-    for path in [*folder.iterdir(), folder]:
-        fsync_path(path)

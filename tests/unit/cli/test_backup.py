@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from pathlib import Path
 
@@ -227,3 +228,14 @@ def test_a_backup_and_a_restore_delete_nothing_beside_their_target(run: Run, dat
     assert run("restore", str(tmp_path / "monday"), "--force", where=tmp_path / "new").code == 0
     assert all((tmp_path / name / "mnemolog.db").exists() for name in neighbours)
     assert (tmp_path / "list.part").read_text() == "mine"
+
+
+@pytest.mark.parametrize("name", ["backup", "backup.tar"])
+def test_a_backup_is_flushed_to_disk_before_it_gets_its_name(run, data, tmp_path, monkeypatch, name):
+    bring(data, sample_commands.add_memory("likes tea"))
+    decided(run)
+    target, flushes = tmp_path / name, []
+    monkeypatch.setattr(os, "fsync", lambda fd: flushes.append((os.fstat(fd).st_ino, target.exists())))
+    assert run("backup", str(target)).code == 0
+    files = list(target.iterdir()) if target.is_dir() else [target]
+    assert {(file.stat().st_ino, False) for file in files} <= set(flushes)
