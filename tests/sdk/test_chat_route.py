@@ -323,6 +323,7 @@ def test_a_request_that_cannot_be_placed_is_refused_before_the_model_is_asked(ch
     for body in (b"{", b"[]", b'{"messages": ["Hello"]}'):
         assert http.post(PATH, content=body, headers={"mnemolog-conversation": "chat"}).status_code == 400
     assert "Mnemolog-Conversation" in http.post(PATH, json=make_body("Hello")).text
+    assert "Mnemolog-Timezone" in ask("Hello", headers={"mnemolog-timezone": "Mars/Olympus"}).text
     assert "Chat Completions" in http.post("/openai/v1/responses", json={}).json()["error"]["message"]
     assert "Mnemolog-User" in ask("Hello", headers={"mnemolog-user": ""}).text
     del http.headers["mnemolog-user"]

@@ -10,8 +10,10 @@ from mnemolog.gateway.call import Call
 from mnemolog.service.conversations.models import ConversationName
 from mnemolog.service.errors import invalid
 from mnemolog.service.models import DEFAULT_AGENT
+from mnemolog.timezones import parse_timezone
 
 USER, CONVERSATION, AGENT, TASK = "Mnemolog-User", "Mnemolog-Conversation", "Mnemolog-Agent", "Mnemolog-Task"
+TIMEZONE = "Mnemolog-Timezone"
 _NOT_KEPT = ("temporary:", "local:", "channel:")
 """How Open WebUI names its private chats, and its rooms with several people."""
 
@@ -28,6 +30,17 @@ def read_conversation(call: Call) -> ConversationName | None:
     if task or not name or name.startswith(_NOT_KEPT):
         return None
     return ConversationName(name=name, agent=agent or DEFAULT_AGENT)
+
+
+def read_timezone(call: Call) -> str | None:
+    """Return the name of the person's time zone, if the request has one. Raises ServiceError if it is unknown."""
+    if not (name := _read_header(call, TIMEZONE)):
+        return None
+    try:
+        parse_timezone(name)
+    except ValueError as error:
+        raise invalid(str(error), "header", TIMEZONE) from None
+    return name
 
 
 def parse_completion(raw: bytes) -> Json:

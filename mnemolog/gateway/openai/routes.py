@@ -14,7 +14,15 @@ from mnemolog.gateway import parsing
 from mnemolog.gateway.call import Call
 from mnemolog.gateway.openai.chat import Chat
 from mnemolog.gateway.openai.relay import Relay, read_response, render_failure
-from mnemolog.gateway.openai.requests import AGENT, CONVERSATION, TASK, USER, parse_completion, read_conversation
+from mnemolog.gateway.openai.requests import (
+    AGENT,
+    CONVERSATION,
+    TASK,
+    USER,
+    parse_completion,
+    read_conversation,
+    read_timezone,
+)
 from mnemolog.gateway.operations import Operation, Parameter
 from mnemolog.service.errors import STATUS, ServiceError
 
@@ -48,7 +56,7 @@ async def _add_memory(call: Call, relay: Relay, raw: bytes) -> bytes:
     if conversation is None:
         return raw
     turns = call.services.relayed_turns
-    turn = await turns.begin(call.context, conversation, body["messages"])
+    turn = await turns.begin(call.context, conversation, body["messages"], read_timezone(call))
     if turn.end is not None:
         relay.store_reply = partial(turns.finish, call.context, turn.end)
     return json.dumps({**body, "messages": turn.messages}, separators=(",", ":")).encode()

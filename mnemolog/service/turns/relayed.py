@@ -51,7 +51,9 @@ class RelayedTurns(UseCases):
     """The use cases of the chat route."""
 
     @use_case()
-    async def begin(self, ctx: Context, chat: ConversationName, messages: Sequence[Json]) -> RelayedTurn:
+    async def begin(
+        self, ctx: Context, chat: ConversationName, messages: Sequence[Json], timezone: str | None = None
+    ) -> RelayedTurn:
         """Store the newest question unless it is stored, put its context before it, and hide what was undone."""
         places = [place for place, message in enumerate(messages) if message["role"] in _COMPARED_ROLES][-MAX_LIMIT:]
         held = [_read_message(messages[place]) for place in places]
@@ -71,8 +73,8 @@ class RelayedTurns(UseCases):
             return RelayedTurn(shown)
         text, stored = held[questions[-1]].text, history.matches[questions[-1]]
         if stored and history.states[questions[-1]] == "stored":
-            question_id, context = stored["id"], await self._recall(ctx, chat, text, history)
-        elif is_new_request and (begun := await self._store_question(ctx, chat, held, history)):
+            question_id, context = stored["id"], await self._recall(ctx, chat, text, history, timezone)
+        elif is_new_request and (begun := await self._store_question(ctx, chat, held, history, timezone)):
             question_id, context = begun
         else:
             return RelayedTurn(shown)
@@ -100,13 +102,22 @@ class RelayedTurns(UseCases):
             unkeyed_ctx = replace(ctx, idempotency_key=None, request_bytes=None)
             await Turns(self.ports).finish(unkeyed_ctx, end.model_copy(update={"answer": message}))
 
-    async def _recall(self, ctx: Context, chat: ConversationName, text: str, history: HeldHistory) -> TurnContext:
+    async def _recall(
+        self, ctx: Context, chat: ConversationName, text: str, history: HeldHistory, timezone: str | None
+    ) -> TurnContext:
         owner = chat.model_dump(include={"user", "agent"})
-        request = ContextRequest(query=text, conversation=chat.name, skip_last=_count_skipped(history), **owner)
+        request = ContextRequest(
+            query=text, conversation=chat.name, skip_last=_count_skipped(history), timezone=timezone, **owner
+        )
         return await Recall(self.ports).context(ctx, request)
 
     async def _store_question(
-        self, ctx: Context, chat: ConversationName, held: Sequence[HeldMessage], history: HeldHistory
+        self,
+        ctx: Context,
+        chat: ConversationName,
+        held: Sequence[HeldMessage],
+        history: HeldHistory,
+        timezone: str | None,
     ) -> tuple[str, TurnContext] | None:
         """Store a pending question, and return its id and its context. None if it is too large to be stored."""
         interrupted_id = _find_interrupted(held, history)
@@ -115,6 +126,7 @@ class RelayedTurns(UseCases):
             question=held[-1].text,
             recent=0,
             skip_last=_count_skipped(history),
+            timezone=timezone,
             pending=True,
             metadata={ACCEPTS: interrupted_id} if interrupted_id else None,
         )

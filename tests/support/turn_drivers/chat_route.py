@@ -29,7 +29,6 @@ class ChatRouteDriver(Driver):
         "edit_of_the_first_question": "Every answer and branch stays, because a client may show any of them.",
         "hidden_after_erasure": "The client's messages have no ids, so an erased one looks new. Erase it in the "
         "client, too.",
-        "time_zone": "The route takes no zone, so dates are in UTC.",
     }
     notes = {"blocked_question": "The guard is the model's server, which refuses the request."}
 
@@ -86,7 +85,8 @@ class ChatRouteDriver(Driver):
 
     def _post(self, messages, reply):
         self._model.script = [reply]
-        return self._http.post("/openai/v1/chat/completions", json={"model": "small", "messages": messages})
+        body, headers = {"model": "small", "messages": messages}, {"mnemolog-timezone": self.timezone or ""}
+        return self._http.post("/openai/v1/chat/completions", json=body, headers=headers)
 
     def _reply(self, request):
         try:
