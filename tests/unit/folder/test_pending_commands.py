@@ -31,7 +31,7 @@ def names(taken: list[PendingCommand]) -> str:
     return "".join(one.record.headers["ce_id"] for one in taken)
 
 
-def test_who_was_answered_together_is_waited_for(
+def test_take_waits_for_as_many_commands_as_the_last_batch_had(
     loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As long as some come in, one after the other, and no longer than all have come."""
@@ -44,7 +44,9 @@ def test_who_was_answered_together_is_waited_for(
     assert names(box.take(0)) == "abcde"
 
 
-def test_nobody_waits_for_who_does_not_come(loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_take_waits_at_most_once_for_commands_that_do_not_come(
+    loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One look is enough; few that came together are not waited for at all."""
     box = PendingQueue()
     looks: list[float] = []
@@ -56,7 +58,7 @@ def test_nobody_waits_for_who_does_not_come(loop: asyncio.AbstractEventLoop, mon
         assert len(looks) == looked
 
 
-def test_a_wake_brings_nothing(loop: asyncio.AbstractEventLoop) -> None:
+def test_a_wake_ends_the_wait_without_a_command(loop: asyncio.AbstractEventLoop) -> None:
     """Whoever waits looks up, takes what is there, and has nothing else in his hands."""
     box = PendingQueue()
     box.wake()

@@ -38,7 +38,7 @@ def read(text: str, *, until: bool = False, zone: ZoneInfo = BERLIN) -> str:
         ("2026-12-16 UTC", "2026-12-16T00:00:00", "2026-12-16T23:59:59"),
     ],
 )
-def test_a_day_is_all_of_it_where_an_option_says_until_when(text: str, since: str, until: str) -> None:
+def test_a_date_means_its_end_for_until_and_its_start_otherwise(text: str, since: str, until: str) -> None:
     """Else its beginning; of today, what has been."""
     assert (read(text), read(text, until=True)) == (since, until)
 
@@ -63,7 +63,7 @@ def test_a_day_is_all_of_it_where_an_option_says_until_when(text: str, since: st
         ("1766016000", "2025-12-18T00:00:00"),
     ],
 )
-def test_a_time_is_that_moment_in_every_option(text: str, at: str) -> None:
+def test_an_exact_time_is_the_same_for_since_and_until(text: str, at: str) -> None:
     """In the zone that it names, or else in this machine's."""
     assert read(text) == read(text, until=True) == at
 
@@ -83,7 +83,7 @@ def test_hours_are_elapsed_time_and_days_follow_the_calendar_when_clocks_change(
         assert to_text(parse_moment(text, from_text(now), until=until, zone=BERLIN).at)[:19] == at
 
 
-def test_clocks_that_are_put_forward_and_back() -> None:
+def test_daylight_saving_gaps_and_overlaps_are_resolved() -> None:
     """2026-03-29 has no 02:30 in Berlin, 2026-10-25 has two; and both days are whole."""
     assert read("2026-03-29 02:30") == read("2026-03-29 03:30") == "2026-03-29T01:30:00"
     assert read("2026-10-25 02:30") == "2026-10-25T00:30:00"
@@ -98,13 +98,13 @@ def test_clocks_that_are_put_forward_and_back() -> None:
 @pytest.mark.parametrize(
     "text", ["soon", "2026-13-01", "25:00", "12/11/2026", "2026-12-16 14:30 Middle/Earth", "0000-01-01"]
 )
-def test_what_is_no_time_is_refused_with_examples(text: str) -> None:
+def test_an_invalid_time_is_rejected_with_examples(text: str) -> None:
     """A day that could be another one in the next country too."""
     with pytest.raises(BadConfiguration, match="--as-of must be a time such as 2026-12-18"):
         instant("--as-of", text)
 
 
-def test_what_had_to_be_understood_is_said(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_inexact_time_is_echoed_as_it_was_interpreted(capsys: pytest.CaptureFixture[str]) -> None:
     """An exact time is not, nor is a position."""
     instant("--since", "2026-12-16T14:30:00Z")
     assert moment("--as-of", "0:17").position is not None
@@ -114,7 +114,7 @@ def test_what_had_to_be_understood_is_said(capsys: pytest.CaptureFixture[str]) -
     assert capsys.readouterr() == ("", said)
 
 
-def test_whatever_is_written_is_a_time_or_refused() -> None:
+def test_random_text_is_parsed_as_a_time_or_rejected() -> None:
     """Seeded: words and figures in any order."""
     chance, refused = random.Random(7), 0
     words = [
