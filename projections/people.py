@@ -173,10 +173,13 @@ class StorePeople:
     async def _is_extraction_due(self, tenant: str, session: Row) -> bool:
         """Return whether a session is still in the index of due extractions, which is scored by `extraction_due`."""
         index = keys.index("extractions", tenant)
-        before = session["extraction_due"], keys.session(tenant, "")
-        partition = self._find_partition(session["id"])
-        page = await self._store.page(partition, index, limit=_PAGE_ROWS, after=before)
-        return any(row["id"] == session["id"] for _, _, row in page)
+        partition, due = self._find_partition(session["id"]), session["extraction_due"]
+        after = due, keys.session(tenant, "")
+        while after[0] == due and (page := await self._store.page(partition, index, limit=_PAGE_ROWS, after=after)):
+            if any(row["id"] == session["id"] for _, _, row in page):
+                return True
+            after = page[-1][:2]
+        return False
 
     async def _count_people(self, tenant: str, after: str, limit: int, prefix: str) -> Sequence[PersonListed]:
         """Return the next people with the sizes of their indexes, which include hidden rows."""

@@ -16,6 +16,7 @@ from mnemolog.domain.values.schema import Json
 from mnemolog.projections.people import StorePeople
 from mnemolog.workers.retention.eraser import proposals
 from tests.support.partitioned_queries import Deployment
+from tests.support.sample_commands import create_session, create_space, execute
 
 pytestmark = pytest.mark.unit
 
@@ -67,3 +68,22 @@ def test_a_copy_names_the_times_of_another_system_and_a_hold() -> None:
     assert (memory["created"][:10], memory["imported"][:10]) == ("2024-05-01", "1970-01-01")
     assert copy["hold"]["reason"] == "case 17"
     assert "A legal hold keeps all of this" in page(copy)
+
+
+def test_a_copy_shows_all_due_extractions_that_share_a_timestamp(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The timers of many sessions can fire at once, and their index entries then fill more than a page."""
+    monkeypatch.setattr("mnemolog.projections.people._PAGE_ROWS", 1)
+    strategies = [{"type": "extract_memories", "trigger": {"ttl": 1}, "opts": {"softDelete": False}}]
+
+    async def main() -> Json:
+        deployment = Deployment(1, ties=True)
+        await deployment.say(create_space("ann"))
+        for _ in range(5):
+            await deployment.say(create_session(deployment.ids["space"][0], "ann", lifecycle_strategies=strategies))
+        deployment.now += 5_000_000
+        for session in set(deployment.ids["session"]):
+            deployment.log._partitions[0].last_time = 0  # Kafka gives all commands of a batch one timestamp.
+            await deployment.say(execute(session, "extract_memories", deployment.now))
+        return await StorePeople(deployment.store).copy("acme", "ann")
+
+    assert [session["extraction"] for session in asyncio.run(main())["sessions"]] == ["due"] * 5
