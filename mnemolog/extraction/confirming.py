@@ -3,7 +3,8 @@
 A small model chooses the first candidate of a list, whatever that candidate says. Another model may give the same
 answer to every pair, so control questions with known answers follow. In doubt, both memories stay.
 
-Each question has two options. With three, SmolLM2-1.7B-Instruct called nearly every note outdated.
+Each question has two options. With three, SmolLM2-1.7B-Instruct called nearly every note outdated. Each
+example shifts that model's answers, so measure a change in both directions: `python -m bench.learning --measure pairs`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,13 @@ _IS_OUTDATED = _Question(
         ("The user owns a van.", "The user sold the van.", "outdated"),
         ("The user speaks Polish.", "The user speaks Greek.", "valid"),
         ("The user has a brother.", "The user collects stamps.", "valid"),
+        ("The user has gout.", "The user has eczema.", "valid"),
         ("The user is a baker.", "The user is a pilot now.", "outdated"),
+        ("The user lives in Quito.", "The user lives in Accra.", "outdated"),
+        ("The user likes rowing.", "The user no longer likes darts.", "valid"),
+        ("The user lives in Quito.", "The user's aunt lives in Accra.", "valid"),
+        ("The user likes figs.", "The user now likes kites.", "valid"),
+        ("The user has a bad knee.", "The user has low iron.", "valid"),
     ),
 )
 _IS_REPEATED = _Question(
