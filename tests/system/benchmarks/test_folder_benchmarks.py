@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support import bench_data
-from tests.support.benchmarks import read_table, run_benchmark, run_part
+from tests.support.benchmarks import read_table, require_peers, run_benchmark, run_part
 
 pytestmark = [
     pytest.mark.system,
@@ -70,7 +70,8 @@ def test_turns_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
 
 
 def test_peers_stores_a_ratio_for_each_peer(tmp_path):
-    figures = run_part("peers", tmp_path, "--sizes", 10)
+    require_peers()
+    figures = run_part("peers", tmp_path, "--sizes", 100)
     assert all(figures["1"]["search"][peer]["cpu ratio"] > 0 for peer in ("chromadb", "mem0"))
 
 

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support import bench_data, qdrants, redis_servers
-from tests.support.benchmarks import read_table, run_benchmark, run_part
+from tests.support.benchmarks import read_table, require_peers, run_benchmark, run_part
 
 pytestmark = [
     pytest.mark.system,
@@ -73,6 +73,9 @@ def test_kafka_size_reports_each_goal():
 
 
 def test_kafka_events_prints_a_row_for_each_system():
+    from bench.kafka_events import _PEER_PACKAGES
+
+    require_peers(_PEER_PACKAGES, "kafka-peers")
     rows = read_table(run_benchmark("bench.kafka_events", "speed", "--messages", 100, "--rounds", 1))
     assert rows.keys() == {"mnemolog", "quix-streams", "a bare loop"}
 
