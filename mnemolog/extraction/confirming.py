@@ -36,13 +36,7 @@ _IS_OUTDATED = _Question(
         ("The user owns a van.", "The user sold the van.", "outdated"),
         ("The user speaks Polish.", "The user speaks Greek.", "valid"),
         ("The user has a brother.", "The user collects stamps.", "valid"),
-        ("The user has gout.", "The user has eczema.", "valid"),
         ("The user is a baker.", "The user is a pilot now.", "outdated"),
-        ("The user lives in Quito.", "The user lives in Accra.", "outdated"),
-        ("The user likes rowing.", "The user no longer likes darts.", "valid"),
-        ("The user lives in Quito.", "The user's aunt lives in Accra.", "valid"),
-        ("The user likes figs.", "The user now likes kites.", "valid"),
-        ("The user has a bad knee.", "The user has low iron.", "valid"),
     ),
 )
 _IS_REPEATED = _Question(
