@@ -43,13 +43,14 @@ Now = Annotated[
 ]
 
 
-def _check_timezone(name: str) -> str:
+def check_timezone(name: str) -> str:
+    """Return the name of a time zone unchanged. Raises ValueError if there is no such zone."""
     parse_timezone(name)
     return name
 
 
 Timezone = Annotated[
-    Annotated[str, AfterValidator(_check_timezone)] | None,
+    Annotated[str, AfterValidator(check_timezone)] | None,
     Field(description="the IANA name of the person's time zone, such as `Asia/Seoul`"),
 ]
 

@@ -10,7 +10,7 @@ from mnemolog.gateway.call import Call
 from mnemolog.service.conversations.models import ConversationName
 from mnemolog.service.errors import invalid
 from mnemolog.service.models import DEFAULT_AGENT
-from mnemolog.timezones import parse_timezone
+from mnemolog.service.recall_times import check_timezone
 
 USER, CONVERSATION, AGENT, TASK = "Mnemolog-User", "Mnemolog-Conversation", "Mnemolog-Agent", "Mnemolog-Task"
 TIMEZONE = "Mnemolog-Timezone"
@@ -37,10 +37,9 @@ def read_timezone(call: Call) -> str | None:
     if not (name := _read_header(call, TIMEZONE)):
         return None
     try:
-        parse_timezone(name)
+        return check_timezone(name)
     except ValueError as error:
         raise invalid(str(error), "header", TIMEZONE) from None
-    return name
 
 
 def parse_completion(raw: bytes) -> Json:
