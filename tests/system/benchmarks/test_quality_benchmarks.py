@@ -118,8 +118,6 @@ def test_masking_misses_no_hexadecimal_key_and_changes_no_message(tmp_path):
 
 
 def test_masking_in_other_languages_misses_no_german_password(tmp_path):
-    wheel = bench_data.write_translations(
-        tmp_path / "django.whl", "de", {"Password": "Passwort", "February": "Februar"}
-    )
+    wheel = bench_data.write_translations(tmp_path / "django.whl", "de", {"Password": "Passwort", "February": "Feber"})
     output = run_benchmark("bench.masking_languages", wheel, constants={"bench.masking_languages._LANGUAGES": ["de"]})
     assert read_counts(output)["missed: a password in ASCII"] == (0, 5)
