@@ -27,7 +27,7 @@ from mnemolog.audit.verification.chain_walk import verify_extent
 from mnemolog.domain.ports.audit import OnProgress
 from mnemolog.domain.values.errors import Corrupt, Unavailable
 from mnemolog.domain.values.times import to_text
-from mnemolog.files import fsync_folder, fsync_path, replace_path
+from mnemolog.files import fsync_path, replace_path
 from mnemolog.folder.working_folder import create_working_folder
 from mnemolog.process.clock import now
 from mnemolog.process.progress_bar import ProgressBar
@@ -93,7 +93,10 @@ def create_backup(settings: Settings, target: Path, on_written: Callable[[], Non
 def _move_into_place(work: Path, target: Path) -> None:
     """Flush a finished backup to disk and move it to `target` atomically. A tar file is packed first."""
     if target.suffix != TAR:
-        fsync_folder(work)
+        for path in work.iterdir():
+            fsync_path(path)
+        with suppress(OSError):  # Some file systems cannot flush a folder.
+            fsync_path(work)
         with suppress(FileNotFoundError):
             target.rmdir()  # Windows does not replace an empty folder
         replace_path(work, target)
