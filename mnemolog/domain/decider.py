@@ -189,6 +189,7 @@ def _repeat(reader: StateReader, acceptance: Acceptance, envelope: Envelope) -> 
 def _seal_drafts(
     reader: StateReader, context: DecisionContext, drafts: Sequence[Draft], source: Position, trace: str
 ) -> Sealed | Rejected:
+    """Seal drafts in order, each continuing its stream's chain. If one fact is too large, reject the whole command."""
     heads: dict[str, StreamHead] = {}
     ordinal, last_time = reader.slot(context.slot)
     sealed: Sealed = []

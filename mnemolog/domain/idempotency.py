@@ -126,6 +126,7 @@ def same_target(reader: StateReader, acceptance: Acceptance, tenant: str, comman
 
 
 def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+    """Tell whether `first`, the first fact of an accepted command, is about this command's target."""
     # A creation and an update may have equal parts, so the version tells them apart. A put may be either.
     may_create_or_update = isinstance(command, memory.PutMemory)
     is_misplaced = (
@@ -170,6 +171,11 @@ def _has_same_first_fact(reader: StateReader, first: Answered, tenant: str, comm
 
 
 def _has_same_owner(reader: StateReader, first: Answered, tenant: str, command: Command) -> bool:
+    """Tell whether the stream of `first` has the owner, key, conversation or parent that a command names.
+
+    This serves commands that do not name their stream. An owner that has been erased since matches any command of the
+    right kind.
+    """
     if isinstance(command, Erase):
         return _is_same_thing(reader, first, tenant, command.target)
     if kind_of(first.stream) != _STREAM_KINDS.get(type(command)):

@@ -108,6 +108,7 @@ def _apply(state: _IntendedState, payload: Payload) -> _IntendedState | None:
 
 
 def _make_steps(facts: Sequence[Fact], state: _IntendedState, target: _IntendedState) -> list[SetText | SetStanding]:
+    """Return the steps from `state` to `target`: text first, then standing. Both expect the current version."""
     identifier = facts[-1].subject
     version = facts[-1].version + 1
     steps: list[SetText | SetStanding] = []

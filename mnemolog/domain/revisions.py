@@ -153,6 +153,7 @@ def _plan_withdrawal(facts: Sequence[Fact], move: Move) -> Command | None:
 
 
 def _plan_move(facts: Sequence[Fact], move: Move) -> Command | None:
+    """Return the command that reapplies a memory's change of standing; None if it is in effect or overruled."""
     trace = trace_intent(facts)
     intended_moves = [fact for fact, _ in trace if isinstance(fact.payload, MemoryRetired | MemoryRestored)]
     if move.to == "withdrawn" or is_overruled(intended_moves, move.at):

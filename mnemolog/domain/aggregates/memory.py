@@ -262,6 +262,7 @@ def evolve(reader: StateReader, state: MemoryState | None, fact: Fact, delta: De
 
 
 def _open(reader: StateReader, fact: Fact, added: MemoryAdded) -> MemoryState:
+    """Return a new memory's state, with the marks of its owner, its key and, if it was learned, its sources."""
     owner_names = fact.tenant, added.agent, added.invoker
     key = b"" if added.key is None else key_mark(reader, *owner_names, added.key)
     state = MemoryState(

@@ -191,6 +191,10 @@ def evolve(reader: StateReader, state: SessionState | None, fact: Fact, delta: D
 
 
 def _evolve_event(reader: StateReader, state: SessionState, fact: Fact, delta: Delta) -> SessionState:
+    """Return the session's counters after an event's fact, and put the event's concurrency token into `delta`.
+
+    An update or deletion of an event that the state does not have changes nothing.
+    """
     sequence = sequence_of(fact.subject)
     if isinstance(fact.payload, EventAppended):
         tokens = fact.payload.tokens
@@ -217,6 +221,10 @@ def _evolve_event(reader: StateReader, state: SessionState, fact: Fact, delta: D
 def _evolve_erased(
     reader: StateReader, state: SessionState, fact: Fact, erased: SessionErased, delta: Delta
 ) -> SessionState | Ended:
+    """Drop the erased events' tokens, and take the session's counters from the erasure, or end the session.
+
+    The erasure carries the counters because the erased facts can no longer be folded.
+    """
     for erased_fact in erased.took:
         if erased_fact.subject.startswith("event/"):
             delta.tokens[fact.stream, sequence_of(erased_fact.subject)] = None

@@ -149,6 +149,11 @@ class _SpaceImporter:
     def _change_session(
         self, identifier: str, change: SessionChanged | EventVersion | Extraction, *, is_new: bool
     ) -> Payload | Rejected:
+        """Return the payload for an imported event, session update or extraction step, or a rejection.
+
+        `is_new` means that no earlier step of this command has written the event or session. A session update is
+        rejected then, so an import never overwrites a stored session.
+        """
         target = commands.SessionTarget(space=self._target.space, user=self._target.user, session=identifier)
         state = self._sessions.get(identifier) or session.find_visible_session(self._reader, self._context, target)
         if isinstance(state, Rejected):

@@ -55,6 +55,7 @@ def purge(reader: StateReader, context: DecisionContext, name: str) -> Decision:
 
 
 def _erase_range(reader: StateReader, context: DecisionContext, name: str, room: int) -> Decision:
+    """Draft the next step of a space's erasure, as the module describes it. `room` limits the facts to erase."""
     written, is_complete = ranges.reach(reader, name, None)
     sessions = _list_sessions(reader, context, name, room)
     if is_complete and not sessions and len(written) <= room:

@@ -48,6 +48,7 @@ class _Drafts:
         self._by_index: dict[int | None, _Draft] = {}
 
     def add_event(self, event: Item) -> None:
+        """Merge a stream event into the drafts: whole calls and results, call fragments, or a piece of arguments."""
         name, payload = open_event(event)
         index = _get_index(payload) if name else None
         if name and read_event(event):

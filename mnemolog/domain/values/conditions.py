@@ -150,6 +150,10 @@ class _Parser:
         self._count = 0
 
     def parse_tests(self, key: str, clause: object, depth: int) -> Iterator[Comparison | AnyOf]:
+        """Yield the tests of a clause, all of which must match. Raises ValueError.
+
+        `key` is the dotted path to the clause, and "" at the top level.
+        """
         if not isinstance(clause, Mapping):
             if not key:
                 _refuse("", "must be an object of keys and values")

@@ -53,6 +53,7 @@ def locate(records: Iterable[FactRecord]) -> list[Append]:
 
 
 def _name_lists(record: FactRecord) -> Iterator[str]:
+    """Yield the names of the lists that index a fact or a tombstone."""
     stream = record.key.rpartition("@")[0]  # a tombstone has no headers
     tenant = tenant_of(stream)
     identifier = own_id(stream)

@@ -209,6 +209,7 @@ class Erasures(UseCases):
         return counts, []
 
     async def _count_thing(self, tenant: str, kind: ThingKind, request: ErasureRequest) -> _Preview:
+        """Return the counts of an entity's erasure with its cascade, and the people whose legal holds prevent it."""
         queries = self.ports.queries
         identifier = request.id or ""
         if not await queries.live(tenant, kind, identifier):
@@ -226,6 +227,11 @@ class Erasures(UseCases):
         return counts, []
 
     async def _erase_tenant(self, ctx: Context, deadline: float) -> Erasure:
+        """Hide a tenant's data from before the request in batches, and anonymize its usage records.
+
+        If the result is not `done`, its reason is `lag` (earlier commands are still being processed), `time`
+        (`deadline`, on the monotonic clock, has passed) or `hold` (a legal hold keeps some data).
+        """
         people, counts = self.ports.people, Counter(owners=0, spaces=0, hidden_before=0)
 
         def report(**extra_fields: object) -> Erasure:

@@ -119,6 +119,7 @@ class RecordPlanner:
             ids.add_lineage(row["learned"]["lineage"])
 
     def _note_message(self, row: MessageRow) -> None:
+        """Index a stored message by its fingerprint and, unless it is withdrawn, as a source of its pieces."""
         ids = self._get_ids(row["agent"])
         pieces = list_pieces(row)
         stored = _StoredMessage(
@@ -185,6 +186,10 @@ class RecordPlanner:
     # ---- messages ----------------------------------------------------------------------------------------------------
 
     def _plan_message(self, row: ExportedMessage, *, is_erased: bool) -> None:
+        """Plan the facts that a message lacks locally: its creation, its reading, and its withdrawal or reinstatement.
+
+        A message that was erased or withdrawn only locally stays so, and its pieces are marked as taken back.
+        """
         ids = self._get_ids(row.agent)
         stored = self._messages.get(_identify(row))
         if is_erased or (stored and stored.withdrawn and not row.withdrawn):
@@ -237,6 +242,10 @@ class RecordPlanner:
     # ---- memories ----------------------------------------------------------------------------------------------------
 
     def _plan_memory(self, row: ExportedMemory) -> None:
+        """Plan the changes by which a memory's exported history extends its local history.
+
+        Nothing is planned if the histories diverge, another memory has its key, or a new memory's piece was taken back.
+        """
         identity = _identify(row)
         stored = self._histories.get(identity)
         history = stored or []

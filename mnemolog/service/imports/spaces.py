@@ -68,6 +68,7 @@ class SpacePlanner:
                 self._stored_sessions[get_fingerprint(identifier)] = space, identifier
 
     async def _plan_space(self, row: ExportedSpace, user: str) -> None:
+        """Map an exported space to a stored space, by id or deduplication key, or else plan its creation for `user`."""
         tenant = self._ctx.tenant
         key = row.deduplication_key
         identifier = self._stored_spaces.get(get_fingerprint(row.id))
@@ -99,6 +100,7 @@ class SpacePlanner:
         return self._targets[exported]
 
     async def _plan_session(self, row: ExportedSession) -> None:
+        """Plan a new session with its events, or only the events after a stored session's last event."""
         label = f"session {row.id!r}"
         events = row.events
         if stored := self._stored_sessions.get(get_fingerprint(row.id)):
@@ -126,6 +128,7 @@ class SpacePlanner:
         return "extraction_due" not in (await self._ports.queries.session(self._ctx.tenant, space, identifier) or {})
 
     async def _open_session(self, row: ExportedSession, space: str, label: str) -> tuple[InSpace, str] | None:
+        """Plan a session's creation and updates; return its space and new id, or None if it cannot be imported."""
         if (target := await self._find_target(space)) is None:
             self._plan.kept += 1
             return None

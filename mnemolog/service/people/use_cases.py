@@ -186,6 +186,10 @@ class People(UseCases):
         await people.resume(ctx.tenant)
 
     async def _begin_erasure(self, ctx: Context, user: str, command: str | None) -> tuple[str, Extent]:
+        """Record a person's erasure up to the current end of the commands; return its id and extent.
+
+        Raises ServiceError if the person is under a legal hold, or if the views are up to date and nothing is found.
+        """
         people = self.ports.people
         backlog = await people.backlogs.take(user=user)
         edge = await people.edges.take(self.ports.command_ends)
@@ -198,7 +202,7 @@ class People(UseCases):
             if not (records or backlog or await self._find_searches(ctx, user) or await self._find_speech(ctx, user)):
                 raise await self._explain_absence(ctx, user)
         erasure = await people.begin(ctx, user, extent, records, backlog)
-        if self.ports.recorder is not None:  # blocks on a usage log write, which may run on this loop
+        if self.ports.recorder is not None:  # `forget` blocks on a usage log write, which may run on this loop
             await asyncio.to_thread(self.ports.recorder.forget, UsageFilter(ctx.tenant, invoker=user))
         return erasure
 
@@ -233,6 +237,7 @@ class People(UseCases):
         ]
 
     async def _find_searches(self, ctx: Context, user: str) -> list[Json]:
+        """Return a person's search texts from the usage log, including the records that are still buffered."""
         if not self.ports.search_texts:
             return []
         usage_filter = UsageFilter(ctx.tenant, invoker=user)

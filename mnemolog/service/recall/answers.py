@@ -85,6 +85,10 @@ class Answers(UseCases):
         return items
 
     async def _resolve(self, ctx: Context, identifier: str, version: int) -> GivenItem:
+        """Return a source of an answer with its current status, and its text at `version` if that is still known.
+
+        A source that the caller may not read is reported as erased, like a missing source.
+        """
         status: Status
         memory = await self.ports.queries.memory(ctx.tenant, identifier)
         if memory is not None and ctx.principal.sees(memory["invoker"]):

@@ -100,6 +100,7 @@ class _CorrectionFinder:
         return self._lineages[lineage]
 
     async def _find_stale_answers(self, answers: Sequence[MessageRow]) -> list[tuple[MessageRow, _Change]]:
+        """Pair each answer with each change of a memory whose old wording it still repeats."""
         retired: list[MemoryRow] = []
         for owner in {(row["agent"], row["invoker"]) for row in answers}:
             retired += await self._ports.provenance.find_superseded(self._tenant, *owner, limit=_MAX_RETIRED_MEMORIES)

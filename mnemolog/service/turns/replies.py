@@ -48,7 +48,7 @@ class Replies:
         regenerated = await self._read_regenerated()
         if regenerated is None:
             answer = await self._store_answer(reply, ANSWER_KEY)
-            # A regeneration erases only the answers before its own, so one that came in between has missed this one.
+            # A regeneration erases only the answers before its own, so a regeneration in between missed this answer.
             regenerated = await self._read_regenerated()
             if regenerated is None or regenerated["number"] >= answer.number:
                 return answer
@@ -117,6 +117,7 @@ class Replies:
         return isinstance(result, Rejected) and result.reason is Reason.KEY_REUSED
 
     async def _store_answer(self, reply: NewAnswer, key_part: str) -> Message:
+        """Store an answer idempotently. A retry returns the stored answer, even if its own text differs."""
         # An empty reply must not use up the key of the answer that follows it.
         keyed_ctx = extend_key(self._ctx, key_part if reply.text != NO_WORDS else f"{key_part} without words")
         try:
