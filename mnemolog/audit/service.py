@@ -156,6 +156,10 @@ class LogAudits:
     async def _read_memories(
         self, scope: Scope, as_of: str, on_progress: OnProgress, selection: Selection | None = None, *, embed: bool
     ) -> tuple[PastState, list[PastRow], _VectorsByKey]:
+        """Return a scope's past state, its memory rows, and their vectors if `embed` is set.
+
+        Raises InvalidQuestion for an invalid `as_of`, or for more than `_MAX_MEMORIES` memories.
+        """
         moment = _resolve_moment(as_of)
         question = AuditQuestion(scope.tenant, agent=scope.agent, invoker=scope.invoker)
 
@@ -178,6 +182,8 @@ class LogAudits:
     async def _run_in_thread(
         self, tenant: str | None, selection: Selection, work: Callable[[Facts], Awaitable[_T]]
     ) -> _T:
+        """Run `work` on the selected facts in a pool thread, after the tenant's earlier queries have finished."""
+
         async def run_query() -> _T:
             async with self._open_log() as log:
                 return await work(selection.reader(log))
@@ -196,6 +202,7 @@ class LogAudits:
         return await asyncio.shield(query_future)
 
     def _make_subject(self, question: AuditQuestion) -> AuditSubject:
+        """Return the owner, stream or tenant to read. Raises InvalidQuestion for incomplete or conflicting filters."""
         if (question.agent is None) != (question.invoker is None):
             message = "name both an agent and an invoker"
             raise InvalidQuestion(message)
@@ -224,6 +231,7 @@ class LogAudits:
         )
 
     async def _format_history(self, log: Facts, question: AuditQuestion, on_progress: OnProgress) -> Json:
+        """Read the facts that a query selects; return their entries, and the number of streams of unknown owner."""
         subject = self._make_subject(question)
 
         def is_wanted(record: FactRecord) -> bool:
@@ -267,6 +275,10 @@ class LogAudits:
         return sorted(hits, key=lambda hit: (-hit[0], hit[1].fields["content"] != query, str(hit[1].fields["id"])))
 
     def _embed(self, memories: Sequence[PastRow], texts: Mapping[str, bytes], on_progress: OnProgress) -> _VectorsByKey:
+        """Return each memory's vector by row key, embedding only the texts that are not cached.
+
+        `texts` maps a row key to the commitment of the fact that set its text, which is the cache key.
+        """
         vectors: dict[bytes, Sequence[float]] = {}
         missing: dict[str, list[bytes]] = {}
         for row in memories:

@@ -123,6 +123,10 @@ async def _drop_abandoned(earlier: EarlierViews, files: RedisFiles, condition: P
 async def _open_work(
     watch: Instrumentation, settings: Settings, log: KafkaLog, *_: object
 ) -> AsyncIterator[MonitoredWork]:
+    """Provide the work of projecting a partition. The store and two background tasks serve all partitions.
+
+    These tasks rewrite the files of Redis after erasures, and build the blocks that searches read.
+    """
     files = redis_files(settings)
     views = store(settings, files.note_drop)
     rewriting = asyncio.create_task(files.run(), name="mnemolog-redis-files")

@@ -162,6 +162,7 @@ async def open_index_work(
     serving = asyncio.create_task(serve_requests(lazy, messages, partitions), name="mnemolog-message-requests")
 
     async def work(condition: PartitionHealth) -> None:
+        """Index a partition's memories, and serve its requests for message vectors, until cancelled."""
         partition = condition.partition
 
         def note_batch(records: Sequence[FactRecord], seconds: float) -> None:

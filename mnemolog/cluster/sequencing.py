@@ -106,6 +106,11 @@ async def _decide(
     encode: Encode,
     settle_seconds: float = _SETTLE_SECONDS,
 ) -> None:
+    """Decide batches, with the eraser running alongside, until cancelled or either fails.
+
+    While the partition is idle, settle its position once after `settle_seconds`, and write a control record every
+    `mark_seconds`, so that Kafka keeps compacting.
+    """
     written_at = time.monotonic()
     settled = False
     decided = asyncio.Event()

@@ -191,6 +191,7 @@ class LogLoop:
             self._started.set()
 
     async def _run_rounds(self) -> None:
+        """Recover, run rounds until stopped, then close the log. After a disk error, recover again; raise on damage."""
         self._pipeline.checkpoints.start()
         await self._recover()
         self._started.set()

@@ -96,6 +96,10 @@ async def scrub_vectors(folder: FolderFiles, end: int, own_index: LazyIndex | No
 
 
 async def _purge_index(path: Path, erased_ids: Sequence[str], own_index: LazyIndex | None) -> None:
+    """Purge memories from the index at `path`, if there is one: through `own_index`, or else by opening the index.
+
+    Raises Unavailable if the index still cannot be opened after `_RELEASE_TIMEOUT_SECONDS`.
+    """
     from mnemolog.projections.qdrant_edge_index.folder import identity_in
     from mnemolog.projections.qdrant_edge_index.index import EdgeVectors
 

@@ -89,6 +89,7 @@ class SelfCheck:
         self._stopping.set()
 
     async def _run_forever(self) -> None:
+        """Run a round whenever the file has changed, the last round found faults, or `_RECHECK_SECONDS` have passed."""
         with ExitStack() as stack:
             database = None
             checked_version = -1

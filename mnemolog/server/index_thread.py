@@ -261,6 +261,7 @@ class IndexThread:
             self.loading.open()
 
     async def _follow(self, log: Log, store: Store, condition: PartitionHealth) -> None:
+        """Index a partition from its checkpoint until stopped, advancing the watermark that searches wait for."""
         partition = condition.partition
         record_batch = partial(self._watch.record_batch, "vectors", condition)
         budget = EmbeddingBudget(texts=self._count_allowed_texts)

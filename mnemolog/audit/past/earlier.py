@@ -53,6 +53,10 @@ async def read_earlier_values(log: Facts, partitions: Sequence[int], tenant: str
 def _find_replaced_values(
     records: Sequence[FactRecord], hiding: HidingReader
 ) -> Iterator[tuple[tuple[str, str], Json]]:
+    """Yield `(id, subject)` and the overwritten values for each visible write; `until` is the write's timestamp.
+
+    A write is skipped if it replaced only empty values.
+    """
     facts = [decode_fact(record, linked=False) for record in records]
     hidden = hiding.among(facts)
     latest_fields: dict[tuple[str, str], dict[str, Any]] = defaultdict(dict)

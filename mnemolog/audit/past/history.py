@@ -163,6 +163,10 @@ def select_owned_facts(records: Sequence[FactRecord], agent: str, invoker: str) 
 
 
 def _make_entry(fact: Fact, latest_fields: dict[tuple[str, str], dict[str, Any]]) -> HistoryEntry:
+    """Return a fact's entry, with its changes against `latest_fields`, which is then updated in place.
+
+    Secret fields are left out. An erasure has a count of erased facts instead of changes.
+    """
     erased_count = len(fact.payload.took) if isinstance(fact.payload, Erased) else 0
     changes: tuple[Change, ...] = ()
     if not erased_count:

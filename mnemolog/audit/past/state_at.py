@@ -198,6 +198,7 @@ class _Replay:
         self._texts: dict[str, bytes] = {}
 
     def take(self, record: FactRecord) -> None:
+        """Fold a selected fact that the moment covers; collect a later erasure for the list of lost entries."""
         if record.key == CONTROL_KEY or record.value is None:
             return
         covered = self._moment.covers(record)
@@ -235,6 +236,7 @@ class _Replay:
         }
 
     def then(self, hiding: HidingReader) -> PastState:
+        """Return the state at the moment. Entities that have been hidden or erased since are listed as lost."""
         state = PastState(facts=self._facts, texts=self._texts)
         rows = self._folded.rows
         erased_bounds = erased_below(fields for key, fields in rows.items() if _parse_kind(key) == "owner")
@@ -271,6 +273,10 @@ class _Replay:
         return "id" in row.fields or row.kind == "policy"
 
     def _list_lost(self, fact: Fact, erased: Erased) -> Iterator[LostEntry]:
+        """Yield an entry for each selected subject of which an erasure removed facts from the moment or earlier.
+
+        Timestamps decide if both are known. Otherwise ordinals do, and the entry may not be `sure`.
+        """
         slot = self._slots[fact.slot]
         attribution = Attribution(fact.time, fact.actor, fact.command)
         versions_by_subject: dict[str, list[tuple[int, bool]]] = {}

@@ -98,6 +98,7 @@ class Scan:
             self._content_headers[version] = record.headers
 
     def _note_erasure(self, record: FactRecord, value: bytes, *, is_own_stream: bool) -> None:
+        """Add an erasure's links to the slot. For the receipt's own stream, also record the erasure and its facts."""
         for erased_fact in canonical_json.reread(value)["body"]["took"]:
             link = bytes.fromhex(erased_fact["link"])
             # The erasure keeps the link of each fact that it removed, which closes the hole in the chain.

@@ -227,6 +227,7 @@ async def import_facts(log: Log, partitions: int, folder: Path, on_progress: OnP
 
 
 def _check_export(folder: Path, partitions: int, heads: dict[int, tuple[int, str]]) -> None:
+    """Raise Corrupt unless the export's chains are intact in the new partitioning and give the manifest's `heads`."""
     differences = Differences()
     walks = [ChainCheck(partition, partitions, differences) for partition in range(partitions)]
     for record in read(folder):

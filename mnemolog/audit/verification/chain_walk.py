@@ -174,6 +174,10 @@ class ChainCheck:
             self.position, self.last = position, record.headers["command"]
 
     def _check_fact(self, record: FactRecord, value: bytes) -> None:
+        """Check a fact's headers and order, and add its link to its stream's chain and its slot's tree.
+
+        Mismatches are recorded as differences. Raises KeyError, ValueError or TypeError if the record is no fact.
+        """
         headers = record.headers
         sealed = _get_sealed_headers(headers)
         kind, time, _, tenant, name, version_text, slot_text, ordinal_text, command, *_ = sealed

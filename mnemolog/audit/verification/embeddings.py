@@ -63,6 +63,7 @@ class EmbeddingCheck:
         return self._wrong_ids
 
     def _compare_batch(self) -> None:
+        """Embed the batch's texts, and record the wrong vectors. Vectors that are only close await `_find_swapped`."""
         batch, self._batch = self._batch, []
         unequal = []
         for (point, text), vector in zip(batch, self._embed([text for _, text in batch]) if batch else [], strict=True):

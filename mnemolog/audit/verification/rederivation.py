@@ -241,6 +241,11 @@ class Derivation:
     async def _derive_command(
         self, command: CommandRecord, source: Position, facts: _FactPager, oldest: Position
     ) -> None:
+        """Decide a command again, and compare the result with its facts in the log.
+
+        The facts are only folded if the command has no value or no slot, its rules are unknown, or its slot is torn.
+        `oldest` is the position of the first retained command.
+        """
         records = await facts.below(Position(source.epoch, source.offset + 1))
         if records and _parse_source(records[0]) < source:
             own_start = next((n for n, record in enumerate(records) if _parse_source(record) >= source), len(records))

@@ -181,6 +181,7 @@ async def _describe_differences(
 
 
 def _compare_row(row: StoredRow, folded: FoldedViews) -> str:
+    """Return a sentence on how a stored row differs from the fold of the log, or "" if it does not."""
     expected_fields = folded.rows.get(row.key)
     if expected_fields is None:
         return f"row {row.key} exists, but not according to the log"

@@ -171,6 +171,10 @@ def _read_database(source: Path, salvage: Salvage, report: RepairReport, on_prog
 
 
 def _recover_facts(settings: Settings, salvage: Salvage, report: RepairReport) -> None:
+    """Recover lost facts from their commands, then from the views, and record the losses in `report`.
+
+    Raises Corrupt if pages are damaged and neither a fact nor a command is left.
+    """
     tables = set(report.damaged_pages.values())
     index_damaged = tables >= {"facts", "facts_key"} or (SCHEMA in tables and salvage.has_lost_facts())
     report.end_unknown = index_damaged or report.damaged_frames > 0

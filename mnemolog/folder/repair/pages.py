@@ -125,6 +125,10 @@ class RecordReader:
                     yield from self._read_stray_page(number)
 
     def _read_tree(self, root: int, name: str, *, with_records: bool) -> Iterator[Record]:
+        """Walk a b-tree depth first, and yield its records if `with_records` is set.
+
+        A page that is unreadable, is reached twice or has an unreadable record is noted as damage to the tree `name`.
+        """
         page_stack = [root]
         while page_stack:
             number = page_stack.pop()
@@ -190,6 +194,7 @@ class _TreePage:
                 yield None
 
     def _read_cell(self, start: int) -> Record:
+        """Return the record whose payload size is at offset `start`, following its overflow pages."""
         size, start = _read_varint(self._page, start)
         rowid = None
         usable = len(self._page)
@@ -216,6 +221,7 @@ class _TreePage:
 
 
 def _parse_values(payload: bytes) -> tuple[Any, ...]:
+    """Decode the columns of a record in SQLite's format. Raises ValueError if they do not fill the payload exactly."""
     header_end, position = _read_varint(payload, 0)
     values: list[Any] = []
     start = header_end

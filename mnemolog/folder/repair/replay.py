@@ -76,6 +76,7 @@ class _SlotReplay:
         self._last_fact: Fact | None = None
 
     def run(self) -> list[FactRecord]:
+        """Return the records of the slot's lost facts that deciding their commands again has recovered."""
         recovered: list[FactRecord] = []
         facts = map(decode_fact, self._salvage.read_slot(self._slot))
         next_fact = next(facts, None)

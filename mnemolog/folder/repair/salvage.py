@@ -83,6 +83,7 @@ class Salvage:
                 self._take_row(record.rowid - 1, record.values)
 
     def _take_row(self, offset: int, values: tuple[Any, ...]) -> None:
+        """Store a table row by its shape: as a control record, a tombstone, a fact, a command or a view's row."""
         match values:
             case (None, str() as key, None, bytes() | str() as headers, bytes()) if key == CONTROL_KEY:
                 self._advance(Position.parse(unpack_headers(headers, key)["position"]))
@@ -111,6 +112,7 @@ class Salvage:
         return bool(self.database.execute(sql, (key, fields)).rowcount)
 
     def _take_entry(self, values: tuple[Any, ...]) -> None:
+        """Store a record without a rowid by its shape: a fact's key, the checkpoint, a usage record or a last use."""
         match values:
             case (str() as key, int() as rowid):
                 self._note_record(rowid - 1, key, _LISTED)

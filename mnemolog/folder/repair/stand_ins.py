@@ -102,6 +102,7 @@ def find_subject(stream: str, key: str) -> str | None:
 
 
 def _make_opening(stream: str, subject: str, row: Row) -> Payload | None:
+    """Return the payload that creates a row's entity; None if the row has no content or its kind has no such fact."""
     match kind_of(stream):
         case "memory" if "content" in row:
             fields = {"created": _format_time(row.get("known")), "expires": _format_time(row.get("expires"))}
@@ -144,6 +145,8 @@ def make_changes(stream: str, facts: Iterable[Fact], rows: Rows) -> Iterator[Dra
 
 
 def _compare_rows(kind: str, present: Row, target: Row) -> Iterator[Payload]:
+    """Yield the payloads that change the row `present` into `target`."""
+
     def select_changed(payload: type[Payload]) -> dict[str, Any]:
         names = (name for name in payload.model_fields if (present.get(name) or None) != (target.get(name) or None))
         return {name: target.get(name) for name in names}
@@ -172,6 +175,7 @@ def _compare_rows(kind: str, present: Row, target: Row) -> Iterator[Payload]:
 
 
 def _compare_memories(present: Row, target: Row) -> Iterator[Payload]:
+    """Yield the payloads that change a memory's row into `target`: a restoration first, a retirement last."""
     expires = _format_time(target.get("expires"))
     values = {
         "content": target["content"],

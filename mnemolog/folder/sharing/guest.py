@@ -137,6 +137,10 @@ class Guest:
         return connection
 
     def _accept_greeting(self, connection: Connection) -> None:
+        """Read the holder's greeting, and raise unless its version, exclusivity and embedding settings suit this guest.
+
+        Raises HolderGone if the holder has been asked to make way, so that the caller can try again.
+        """
         header, _ = connection.receive()
         if header["version"] != get_version():
             reason = f"runs mnemolog {header['version']}, not {get_version()}: restart both with one version"

@@ -157,6 +157,7 @@ class Dispatcher:
         return program
 
     async def _answer_call(self, call: Call) -> HolderReply:
+        """Answer the channel's own operations here; dispatch any other call as an operator's or as a program's."""
         if call.operation == OPEN:
             self._parts.apply_kept_settings()
             tenant = call.tenant or ("" if call.actor == OPERATOR else choose_tenant(self._folder))

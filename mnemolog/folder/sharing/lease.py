@@ -417,6 +417,10 @@ class _SharedFolder:
             starting.release()
 
     def _hold_here(self, settings: Settings, reserved_for: int | None) -> None:
+        """Become the holder on a thread of this process, and wait for its start. Do nothing if the lock is taken.
+
+        A frozen folder is opened read-only, without the lock.
+        """
         from mnemolog.server.data_folder import FolderFiles, SequencingLock
 
         folder = FolderFiles(settings.data)

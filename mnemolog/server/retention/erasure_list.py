@@ -246,6 +246,7 @@ def _rank(record: ErasureRecord) -> tuple[str, bool, ErasureRecord]:
 
 
 def _make_commands(record: ErasureRecord) -> Iterator[Command]:
+    """Yield the commands that reapply a listed revocation, soft delete or erasure."""
     identifier = own_id(record.stream)
     entry = None if record.subject == identifier else record.subject
     match record.how, kind_of(record.stream):

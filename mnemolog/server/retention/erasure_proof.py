@@ -140,6 +140,11 @@ class Inspector:
         return Remainder("views", rows.total(), "they follow the log within seconds", None, sorted(+rows))
 
     async def _search_vectors(self, identifiers: Sequence[str], unseen: list[str]) -> Sequence[Remainder]:
+        """Count the vectors of these ids in the open and the closed indexes; return [] if no index was searched.
+
+        The error of an index that cannot be searched is appended to `unseen`.
+        """
+
         async def search(open_index: OpenIndex) -> int:
             index = open_index()
             try:

@@ -85,6 +85,7 @@ class RetentionLoop:
             await asyncio.sleep(self._pause)
 
     async def _look(self) -> None:
+        """Run one pass: fire due timers, continue people's erasures, sweep if a night has passed, update metrics."""
         self._log_report("timers", await self._run_and_count("timers", self._tick()))
         now = self._clock()
         if self._people is not None:
