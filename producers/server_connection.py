@@ -107,6 +107,10 @@ class ServerConnection:
             self._client.close()
 
     def _authorization(self, *, user: bool) -> dict[str, str]:
+        """Return the `Authorization` header, if there are credentials. An OAuth token is fetched and cached as needed.
+
+        With both an API token and a client, `user` selects the API token.
+        """
         credentials = self._credentials
         if credentials.token and (user or not credentials.client_id):
             return {"Authorization": f"Token {credentials.token}"}

@@ -112,6 +112,11 @@ class OwnerCache(Generic[_T]):
         return moved_partitions
 
     async def _check(self, scope: Scope, entry: _Entry[_T], *, has_moved: bool = True) -> None:
+        """Evict an entry that has been idle too long or may contain erased data; measure it again otherwise.
+
+        It is validated only if its partition's checkpoint `has_moved`, or if it is suspect. A failed read counts as
+        invalid.
+        """
         entry.idle += 1
         is_valid = entry.idle <= _IDLE_CHECKS
         if is_valid and (has_moved or entry.is_suspect):

@@ -185,6 +185,7 @@ class OwnedRows:
         return entries
 
     async def _count(self, source: Source) -> int:
+        """Count the rows of an index that no unfinished erasure hides, from index sizes where that is possible."""
         hidden_sources = [
             Source(source.partition, keys.by_owner(self.what, self.tenant, *owner), owner=owner)
             for owner in self.hidden

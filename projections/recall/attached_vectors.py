@@ -102,6 +102,7 @@ class _Matrix:
         return any(await self._vectors.store.attachments(self._partition, _VECTOR, sample))
 
     async def find_embedded(self) -> None:
+        """Load the stored vectors that the table lacks, and write a block for each span that is now fully embedded."""
         table = self._table
         seal = self._vectors.seal
         spans = self._spans_without_block

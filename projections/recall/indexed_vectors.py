@@ -88,6 +88,10 @@ class _Points:
             page_size = _PAGE_MESSAGES
 
     async def compare(self, query: PreparedQuery) -> Cosines:
+        """Fetch the query's cosines: for all embedded messages in a small table, else for candidates and a sample.
+
+        The sample's mean and variance stand in for the messages that are not compared.
+        """
         table = self._table
         vectors = query.list_vectors()
         places = sample = np.flatnonzero(table.embedded)

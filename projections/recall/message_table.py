@@ -114,6 +114,7 @@ class MessageTable:
         self._append_columns([columns])
 
     def _append_columns(self, blocks: Sequence[Fields]) -> None:
+        """Append the blocks' messages, mapping each block's conversation and speaker numbers to the table's."""
         start = len(self)
         conversations = [self.conversation]
         speakers = [self.speaker]

@@ -88,6 +88,7 @@ class PastSearch:
     async def _find_nearest_unchanged(
         self, vector: Sequence[float], top: int, candidate_ids: Sequence[str] | None
     ) -> list[VectorHit]:
+        """Search today's index for memories unchanged since the moment, widening until `top` or all are found."""
         unchanged_places = np.flatnonzero(self._is_unchanged)
         count = top
         while len(unchanged_places):

@@ -50,6 +50,7 @@ class FitnessCheck:
         self._valid_until = time.monotonic() + self._valid_seconds
 
     async def _check_settings(self, key: str) -> None:
+        """Raise Unavailable if the key's node may evict keys, or is an unsafe Kvrocks. If INFO is denied, warn once."""
         try:
             async with self._wire.link(key) as link:
                 if link.is_kvrocks:

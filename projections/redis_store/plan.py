@@ -179,6 +179,7 @@ def _load(key: str, stored: bytes | None) -> _Row:
 
 
 def _fold(row: _Row, op: RowOp) -> None:
+    """Apply an op to a row in memory."""
     match op:  # The most frequent come first, and without captures, which would double their cost.
         case Rank():
             row.fields = row.fields or {}

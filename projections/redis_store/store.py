@@ -139,6 +139,7 @@ class RedisStore:
         return outcome
 
     async def _apply(self, partition: int, follows: int, ops: Sequence[Op], checkpoint: Checkpoint) -> Applied:
+        """Run the optimistic transaction of `apply`. Raises Unavailable after `_ATTEMPTS` conflicts or redirections."""
         empty_partition: PartitionKeys | None = None  # keys without a checkpoint, although their version is live
         for _ in range(_ATTEMPTS):
             redis_keys = await self._versions.names(partition)

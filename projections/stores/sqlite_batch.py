@@ -133,6 +133,7 @@ class Batch:
     # ---- 2. change ---------------------------------------------------------------------------------------------------
 
     def _change(self, row: _TouchedRow, op: RowOp) -> None:
+        """Apply an op to a loaded row in memory. Only `Move` uses the database, to look up and create indexes."""
         match op:
             case Put(_, fields):
                 row.fields = _get_fields(row) | dict(fields)
@@ -172,6 +173,7 @@ class Batch:
             self._db.executemany(sql, rows)
 
     def _store(self) -> None:
+        """Write the net changes of all loaded rows, and delete orphaned attachments, stale blocks and empty indexes."""
         size_changes: dict[int, int] = dict.fromkeys(self._new_index_ids, 0)
         removed_places = []
         unranked_rows = []

@@ -141,6 +141,7 @@ def _drop_erased(fact: Fact, erased: SessionErased, tenant: str, identifier: str
 
 
 def _view_event(fact: Fact, tenant: str, session: str) -> Sequence[Op]:
+    """Return the view changes for an appended, updated or deleted event."""
     sequence = sequence_of(fact.subject)
     key = keys.event(tenant, session, sequence)
     match fact.payload:

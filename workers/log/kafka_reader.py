@@ -105,6 +105,7 @@ class PartitionReader:
         return self._consumer
 
     async def _read(self, start: int, limit: int, known_end: int) -> Sequence[FetchedRecord]:
+        """Do the steps of `read`, with its lock held. Raises KafkaError, or Unavailable if the broker stays silent."""
         consumer = await self._open()
         wait_start = time.monotonic()
         records = self._fetched[bisect_left(self._fetched, start, key=lambda record: record.offset) :]
@@ -113,8 +114,8 @@ class PartitionReader:
         if not consecutive or (records and wait_start - self._fetched_at > _FRESH_SECONDS):
             records = []
             consumer.seek(self._tp, start)
-        self._fetched, self._start, self._next = [], start, -1  # stays so if this read fails
-        reused = bool(records)  # they may reach the end: then there is nothing to wait for
+        self._fetched, self._start, self._next = [], start, -1  # the cache stays empty if this read fails
+        reused = bool(records)  # cached records may already reach the end, so the first fetch does not wait
         size = limit * _RECORD_BYTES
         previous_poll = consumer.last_poll_timestamp(self._tp)
         expects_marker = self._unmarked or known_end > self._known_end

@@ -103,6 +103,10 @@ class Sequencer:
         return Transaction(self.state.position, self.state.last_command, control=True, inbox_positions=str(self._inbox))
 
     def _sequence_record(self, record: CommandRecord, envelope: Envelope | Exception, batch: _Batch) -> None:
+        """Decide a record, fold its facts into the state, and add its results to `batch`.
+
+        A decision with facts is vetoed if the record is an inbox duplicate, or if the facts would delete held data.
+        """
         state = self.state
         source = Position(state.position.epoch, record.offset)
         visible_position = state.position

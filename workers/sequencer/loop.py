@@ -147,6 +147,7 @@ class SequencerLoop:
     async def _commit(
         self, commands: Sequence[CommandRecord], make_transaction: Callable[[Sequencer], Transaction]
     ) -> Transaction:
+        """Make a transaction and commit it to the log; then adapt the read limit, and save the state if that is due."""
         sequencer = self._require_sequencer()
         state = self.state
         sequencer.rules = self._rules

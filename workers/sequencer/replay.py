@@ -95,6 +95,10 @@ def _advance(state: State, position: Position, command: str) -> None:
 
 
 async def _check_command_log(log: Log, partition: int, state: State, *, accept_loss: bool) -> None:
+    """Raise Corrupt if the facts came from another command log, or if undecided commands were deleted from it.
+
+    With `accept_loss`, deleted commands are only logged, and the state's position skips them.
+    """
     first, end = await log.bounds(partition)
     position = state.position.offset
     if position > end:

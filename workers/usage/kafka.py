@@ -2,8 +2,8 @@
 
 1. Each gateway writes its own keys. A deleted record gets a tombstone under its key.
 2. A query reads the partitions that may have an answer from beginning to end: only auditors ask, and seldom.
-3. Kafka starts a new segment, and compacts the old ones, only when something is appended: `mark` does that for
-   partitions that get no usage records.
+3. Kafka starts a new segment, and compacts the old ones, only when something is appended: `append_empty_records` does
+   that for partitions that get no usage records.
 4. The last use of a credential has a key of its own, which begins with `use/`.
 """
 
@@ -130,6 +130,7 @@ class KafkaUsage:
         return partition_of(slot_of(use.tenant), self._cluster.partitions)
 
     async def _send(self, records: Sequence[tuple[int, bytes, bytes | None]]) -> None:
+        """Send `(partition, key, value)` records, and wait for their delivery. Raises Unavailable."""
         if not records:
             return
         producer: AIOKafkaProducer | None = None
@@ -189,6 +190,7 @@ class KafkaUsage:
 def _take_record(
     selections: Sequence[UsageFilter], latest_records: dict[bytes, UsageRecord], fetched: ConsumerRecord
 ) -> None:
+    """Update `latest_records`, the newest matching usage record of each key, with a fetched record."""
     key = fetched.key
     value = fetched.value
     if key is None or key == _MARK or key.startswith(_USE):
