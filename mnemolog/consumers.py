@@ -107,6 +107,7 @@ def decode_record(
 
 
 def _decode_fact(key: str, body: dict[str, Any], headers: Mapping[str, str]) -> Change | Erasure:
+    """Return a fact as an `Erasure` or a `Change`. A fact of an unknown type has `fields`, but no `payload`."""
     kind = headers["ce_type"]
     stream = headers["stream"]
     common: dict[str, Any] = {

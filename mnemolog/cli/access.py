@@ -189,6 +189,7 @@ def _format_cell(value: object) -> str:
 
 
 def _format_list(rows: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
+    """Return credentials as JSON or as one line each. On a terminal with `rich`, print a table and return ""."""
     if as_json:
         return json.dumps([dict(row) for row in rows], indent=2) + "\n"
     if rows and read_by_a_person():

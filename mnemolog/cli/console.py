@@ -31,6 +31,7 @@ def add_console(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(settings: Settings, options: argparse.Namespace) -> int:
+    """Print a link to the server's console. If a folder has no server, serve it on loopback until Ctrl-C."""
     url = address(settings.data)
     if url is None and settings.runtime == "kafka":
         url = f"http://{settings.host}:{settings.port}"

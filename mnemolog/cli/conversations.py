@@ -52,6 +52,7 @@ def _list_conversations(memory: Memory, options: argparse.Namespace) -> None:
 
 
 def _show_conversation(memory: Memory, options: argparse.Namespace) -> None:
+    """Print the named conversation's messages. Raises NotFound, or Invalid if several agents use the name."""
     conversations = [
         conversation
         for conversation in memory.conversations(**find_owner(options))

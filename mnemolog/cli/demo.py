@@ -142,6 +142,7 @@ def _show_sessions(sdks: _Sdks, server: DemoServer | ServerProcess) -> None:
 
 
 def _show_search(sdks: _Sdks, server: DemoServer | ServerProcess) -> Any:
+    """Demonstrate memories and semantic search with SAP's SDK; return its client for the later steps."""
     sap = sdks.sap
     _say("4. Memories, and a search by meaning, through SAP's SDK")
     credential = run_json("clients", "create", "--tenant", "acme", "--data", str(server.data))

@@ -91,6 +91,10 @@ async def _print_preview(
     requests: Sequence[Json],
     dependent_ids: Mapping[str, Sequence[str]],
 ) -> None:
+    """Print how much the requests would erase, and whose legal holds keep data.
+
+    `dependent_ids` has, by request id, the memories to which that erasure cascades.
+    """
     first, *_ = previews = [await calls.fetch(ErasurePreview, "erasures.preview", request) for request in requests]
     if first.kind in {"owner", "tenant"}:
         spaces = {"spaces": first.spaces} if first.kind == "tenant" else {}

@@ -105,6 +105,7 @@ def _drop_unseen(items: list[ErasureItem], code: str) -> int:
 
 
 def _format_plan(plan: ErasurePlan, erased: Erased | None) -> Iterator[str]:
+    """Yield the warnings, then the counts if the plan was applied, or else its items and how to apply it."""
     yield from (f"Warning: {warning}" for warning in plan.warnings)
     if erased is not None and (plan.items or erased.memories or erased.messages):
         yield f"Erased for good: memories {erased.memories}, messages {erased.messages}."

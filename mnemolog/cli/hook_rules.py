@@ -31,6 +31,7 @@ def add_rules(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(_: Settings, options: argparse.Namespace) -> int:
+    """Print the project's rules, or drop the rule that `--drop` names. Raises MnemologError if none was dropped."""
     if not options.data and not options.to:
         _adopt_installed_options(options)
     memory = locate_memory(options.data, options.to)

@@ -42,6 +42,7 @@ def add_hooks(parser: argparse.ArgumentParser) -> None:
 
 
 def _install(_: Settings, options: argparse.Namespace) -> int:
+    """Write the hooks into the agent's settings, remove those of earlier releases, and report the changes."""
     # The entry names the memory, so that no project's variables can send the prompts elsewhere.
     memory = locate_memory(options.data, options.to)
     if isinstance(memory, Path):

@@ -256,6 +256,7 @@ def _parse_number(text: str) -> int:
 
 
 async def _copy_topics(old: Cluster, new: Cluster) -> tuple[int, int]:
+    """Copy the facts and the usage log to the new topics; return the numbers of facts and of usage records."""
     source = KafkaLog(old)
     target = KafkaLog(new)
     source_usage = KafkaUsage(old)

@@ -54,6 +54,7 @@ def read_choices(options: argparse.Namespace) -> dict[str, list[str]]:
 
 
 def _run_undo(settings: Settings, options: argparse.Namespace) -> int:
+    """Print the plan of an undo; with `--apply`, apply it and print the result. Raises Invalid, NotFound."""
     choices = read_choices(options)
     if options.writer is None and options.conversation is None and options.of is None:
         message = "say what to undo: --conversation NAME, --writer ACTOR, or --of ID to reverse an earlier undo"
@@ -82,6 +83,7 @@ def _to_json(value: Any) -> Any:
 
 
 def _format_undo(undo: Undone, options: argparse.Namespace) -> Iterator[str]:
+    """Yield the lines of a plan or an applied undo, ending with how to apply or reverse it."""
     echoes = {change.id for change in undo.changes if change.echo}
     staying = [answer for answer in undo.answers if answer.id not in echoes]
     has_choices = echoes or any(answer.possible for answer in staying)

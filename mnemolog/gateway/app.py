@@ -237,6 +237,7 @@ class _Endpoint:
         await response(scope, receive, send)
 
     async def _serve(self, request: Request) -> Response:
+        """Authenticate, rate-limit and authorize a request, then run its operation. Any error becomes a response."""
         operation = self._methods["GET" if request.method == "HEAD" else request.method]
         gateway = self._gateway
         path: str = request.scope["path"]

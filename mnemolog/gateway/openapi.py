@@ -82,6 +82,7 @@ def document(operations: Sequence[Operation], version: str) -> dict[str, Any]:
 
 
 def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
+    """Return an OpenAPI Operation Object, and add its referenced schemas to `schemas`."""
     declared_parameters = [*operation.parameters]
     declared_parameters += {"read": [_READ], "write": [_WRITE], "none": []}[operation.effect]
     path_names = _PATH_PARAMETER.findall(operation.path)
@@ -134,6 +135,11 @@ def _add_result(model: type, schemas: dict[str, Any]) -> str:
 
 
 def _describe_responses(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
+    """Return an operation's responses by status, and add their models to `schemas`.
+
+    Besides its declared errors, an authenticated operation gets those of authentication, rate limits, validation and
+    outages.
+    """
     success: dict[str, Any] = {"description": _STATUS_DESCRIPTIONS[operation.status]}
     if operation.answer is not None:
         name = _add_result(operation.answer, schemas)

@@ -102,6 +102,7 @@ class _Hook(threading.Thread):
         return {"systemMessage": f"mnemolog: memory is off: {reason}"} if is_first else {}
 
     def _answer_event(self) -> None:
+        """Read the event from standard input, handle it, and set `output` to the context and the person's notices."""
         options = self._options
         event = _read_event()
         name = event["hook_event_name"]

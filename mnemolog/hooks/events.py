@@ -104,6 +104,10 @@ class Conversation:
         return self._rules.set_apart(self._recall_pinned([]))
 
     def _take_prompt(self) -> str:
+        """Begin a prompt's turn, and return the context for the agent.
+
+        A command that lists or drops rules returns its instruction instead. A prompt without typed text begins no turn.
+        """
         notes = self._notes
         is_typed = self._event.get("source") in _PERSONS_SOURCES
         prompt = prepare_text(extract_typed(self._event.get("prompt") or "")) if is_typed else ""
@@ -112,7 +116,8 @@ class Conversation:
         if repeated_turn is None:
             self._history.catch_up()
             self._pin_rule()
-        # The answer to a notification may finish the person's task. A conversation without one is the agent's chore.
+        # The answer to a notification may finish the person's task, so it is stored. It is skipped only if the person
+        # has typed nothing in this conversation, which is then the agent's own chore.
         notes.skips_answer = not prompt and not notes.turns and not notes.has_begun
         order = parse_rule_order(prompt)
         if instruction := self._handle_rule_order(order):
@@ -130,6 +135,7 @@ class Conversation:
         return "\n".join(filter(None, [missed_context, context, _RULE_NOTE * is_rule]))
 
     def _begin_turn(self, prompt: str, turn: TurnNote) -> str:
+        """Store a prompt, and return its context. If the call is rejected, store the prompt alone and re-raise."""
         notes = self._notes
         notes.question = None
         notes.save()  # if this hook times out, the answer must not be attached to an earlier question
@@ -141,7 +147,7 @@ class Conversation:
         notes.add_message()
         try:
             begun = self._recall("turns.begin", request, turn["key"], is_first=self._is_first_turn())
-        except Refused:  # The search may have failed, and storing needs none.
+        except Refused:  # The search may have failed, and storing the prompt needs no search.
             self._note_question(turn, self._append({"role": "user", "text": prompt, **metadata}, turn["key"]))
             raise
         self._note_question(turn, begun["question"])
@@ -262,6 +268,7 @@ class Conversation:
         return None if prompt["withdrawn"] else dict(prompt)
 
     def _store_answer(self, answer: str) -> dict[str, Any] | None:
+        """Store an answer with its given sources; return the message, or None if the prompt was erased."""
         key = self._make_key(answer)
         given = self._notes.list_known()[-_GIVEN_LIMIT:]
         seen_ids = [*(source["id"] for source in given), *self._notes.list_own_ids()]
@@ -278,7 +285,7 @@ class Conversation:
                 self._caller.call_with_retry("turns.finish", request | _make_metadata(marks) | self._owner, key)
             )
         except Refused as error:
-            if error.reason != "not-found":  # The answer to an erased prompt may repeat it.
+            if error.reason != "not-found":  # The answer to an erased prompt is dropped: it may repeat the prompt.
                 raise
         return None
 

@@ -77,6 +77,7 @@ def _replace_key(settings: OwnSettings, key: str | None) -> OwnSettings:
 
 
 def _read_settings(folder: Path) -> OwnSettings:
+    """Read and validate the environment's settings without the cache, and persist those that the folder keeps."""
     from mnemolog.settings.environment import read_program_settings
     from mnemolog.settings.kept import keep_settings
     from mnemolog.settings.settings import OF_PROGRAM, Settings

@@ -206,6 +206,10 @@ def _is_too_long(reply: EndpointReply) -> bool:
 
 
 def _build_request(model: str, prompt: Prompt, dialect: _Dialect, *, vary: bool) -> Json:
+    """Return a chat completion request with the options that the endpoint's dialect accepts.
+
+    `vary` raises the temperature from 0 to 0.5, if the dialect has a temperature.
+    """
     turns = []
     for question, answer in prompt.examples:
         turns += [("user", question), ("assistant", answer)]

@@ -73,6 +73,10 @@ class IssuerProvider:
             raise _report_unavailable(error) from None
 
     async def _fetch_description(self) -> Mapping[str, Any]:
+        """Return the discovery document, from the cache if it is fresh.
+
+        Raises Unavailable if the fetch fails, and without a new fetch during the backoff after a failure.
+        """
         async with self._fetching:
             now = time.monotonic()
             if self._description is not None and now - self._fetched_at < _LIFETIME_SECONDS:

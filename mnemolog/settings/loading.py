@@ -128,6 +128,7 @@ def _explain_unusable(source: str) -> str:
 
 
 def _from_file(file: Path | None) -> list[tuple[str, str, Any]]:
+    """Return `(source, name, value)` for each setting in a TOML file. Raises BadConfiguration."""
     if file is None:
         return []
     text = ""

@@ -85,6 +85,10 @@ def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
 
 
 def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
+    """Return the export files in a zip archive, including those in a Privacy Portal export's nested chat archives.
+
+    Raises Malformed for a damaged archive, an Office document, or files that unpack to more than `MAX_UNPACKED` bytes.
+    """
     archive = archives.enter_context(_open_archive(path, str(path)))
     if "[Content_Types].xml" in archive.namelist():
         message = f"{path} is an Office document; save it as CSV or Markdown"

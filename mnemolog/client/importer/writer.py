@@ -171,6 +171,7 @@ class _Writer:
         return self._source
 
     def add_item(self, item: Chat | ExportedMemory | Skipped, user: str | None, agent: str | None) -> None:
+        """Import a chat or a memory, or count a skipped item. Nothing is imported for a project with the hooks off."""
         project = item.project
         if project and project.is_off:
             self.report.private += not isinstance(item, Skipped)
@@ -226,6 +227,7 @@ class _Writer:
             self._import_person(PersonExport(user=user, memories=memories), user, agent)
 
     def _import_person(self, export: PersonExport, user: str, agent: str | None) -> None:
+        """Import a person's export, or only count it in a dry run. An invalid export is reported as a problem."""
         report = self.report
         events = sum(len(session.events) for session in export.sessions)
         report.conversations += len({(row.agent, row.group) for row in export.messages})
@@ -250,6 +252,7 @@ class _Writer:
             report.add_problem(problem)
 
     def add_chat(self, chat: Chat, agent: str) -> None:
+        """Store the messages that a chat's conversation lacks. A chat's project takes precedence over `agent`."""
         self.report.conversations += 1
         self.report.messages += len(chat.messages)
         place = f"conversation {chat.name[:100]!r}"
@@ -361,6 +364,7 @@ class _Writer:
         self._origins.add((user, agent, origin))
 
     def add_memory(self, item: ExportedMemory) -> None:
+        """Count a memory, and queue it for the next batch if it needs a write. Report an invalid memory."""
         identity = item.user, item.agent, item.key
         place = f"memory {item.key[:100]!r}"
         # A key that comes twice must be planned against what its first occurrence has stored.

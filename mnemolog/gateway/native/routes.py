@@ -45,6 +45,7 @@ def make_operation(name: str, route: Route) -> Operation:
         parameters.append(RESUME)
 
     async def handle(call: Call) -> Response:
+        """Merge the arguments from query, body and path, and call the use case. Conflicting values are rejected."""
         # An argument counts wherever it is sent: ignoring one could widen a list or an erasure.
         query = parsing.query(call.request)
         arguments = {field: _parse_value(query, field, fields[field]) for field in query if field in fields}

@@ -64,6 +64,7 @@ def narrow_filter(wanted: Mapping[str, Any], skipped: Collection[str]) -> dict[s
 
 
 def _narrow_field(name: str, field_filter: Any) -> Iterator[dict[str, Any]]:
+    """Yield conditions that every value matching a field's filter meets. Untranslatable operators yield nothing."""
     path = f"value.{name}"
     if isinstance(field_filter, list):
         field_filter = {"$in": field_filter}  # an equal list has one of these items

@@ -140,6 +140,7 @@ class MnemologStore(BaseStore):
                 return None
 
     async def _write(self, op: PutOp) -> None:
+        """Store an item, under its person if its namespace names one; delete it if the value is None."""
         namespace = tuple(op.namespace)
         if op.value is None:
             for find in (self._find_plain, self._find_personal):  # in this order, no older copy shows again
@@ -268,6 +269,7 @@ class MnemologStore(BaseStore):
         return [person.user for person in people if person.memories and person.user.startswith(prefix)]
 
     async def _list_namespaces(self, op: ListNamespacesOp) -> list[Namespace]:
+        """Return a sorted page of the matching namespaces that have items, each cut to `max_depth` labels."""
         conditions, end = op.match_conditions or (), op.offset + op.limit
         path = next((condition.path for condition in conditions if condition.match_type == "prefix"), ())
         sources = await self._find_sources(tuple(takewhile(lambda label: label != "*", path)))

@@ -61,6 +61,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
 
 
 def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[ExportedMessage | Skipped]:
+    """Yield the messages and asides of a session's steps, without the branches that the person has rewound."""
     parsed = [_parse_step(step, source) for step in steps]
     # Parallel tools fork the tree, too. Only a second prompt at the same step ends a branch.
     prompts = [

@@ -156,6 +156,7 @@ def _mark_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
 
 
 def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
+    """Group `(line, is_code)` pairs into paragraphs and list items, each with its section. A block may be empty."""
     block = _Block(_Section())
     after_gap = False
     for line, is_code in lines:

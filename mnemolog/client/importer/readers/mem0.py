@@ -54,6 +54,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
 
 
 def _parse_memory(row: Fields, source: Source) -> Item:
+    """Return a row as a memory, or Skipped if it is inactive or has no text. Further fields become metadata."""
     text = find_name(row, "memory", "content", "text")
     if row.get("state") in ("deleted", "archived", "paused") or row.get("event") == "DELETE":
         return Skipped(cause="deleted")
