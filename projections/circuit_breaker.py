@@ -2,7 +2,7 @@
 
 1. After a timeout, a `CircuitBreaker` opens and rejects calls to that server at once. A background probe closes the
    breaker again, so no caller waits to find out whether the server is back.
-2. A `WaitBudget` is one timeout for all calls of a search, because a slow server may answer each call just in time.
+2. A `WaitBudget` is one timeout for all calls of a request, because a slow server may answer each call just in time.
 """
 
 from __future__ import annotations
@@ -85,8 +85,8 @@ _budget: ContextVar[WaitBudget | None] = ContextVar("wait_budget", default=None)
 
 @contextmanager
 def share_wait_budget() -> Iterator[None]:
-    """Give all calls in the body one budget, also those of the tasks that it starts."""
-    token = _budget.set(WaitBudget())
+    """Give all calls in the body one budget, also those of the tasks that it starts. An enclosing budget is kept."""
+    token = _budget.set(get_wait_budget())
     try:
         yield
     finally:

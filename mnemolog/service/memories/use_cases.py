@@ -21,6 +21,7 @@ from mnemolog.domain.values.conditions import Condition, parse
 from mnemolog.domain.values.errors import Unavailable, Unready
 from mnemolog.domain.values.outcomes import Accepted, Reason
 from mnemolog.domain.values.schema import Json
+from mnemolog.projections.circuit_breaker import share_wait_budget
 from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument, not_found_error, rejection_error
 from mnemolog.service.memories.expired_keys import retire_former_holders
@@ -239,13 +240,14 @@ class Memories(UseCases):
         Raises ServiceError if search is unavailable, or if a strict search cannot cover all memories.
         """
         question = _make_question(request)
-        try:
-            return await self.ports.search.find(scope, question)
-        except (Unavailable, TimeoutError):
-            reasons = await self.ports.ready()
-        # The index only lags. Unless the caller asked for a strict search, search the memories indexed so far.
-        if request.strict is None and "search" not in reasons:
-            return await self.ports.search.find(scope, replace(question, strict=False))
+        with share_wait_budget():  # A slow index must not cost the fallback a second timeout.
+            try:
+                return await self.ports.search.find(scope, question)
+            except (Unavailable, TimeoutError):
+                reasons = await self.ports.ready()
+            # The index only lags. Unless the caller asked for a strict search, search the memories indexed so far.
+            if request.strict is None and "search" not in reasons:
+                return await self.ports.search.find(scope, replace(question, strict=False))
         detail = reasons.get("search", "the search index has not come to the last change of these memories yet")
         # Waiting does not help if the model cannot be loaded. The long delay keeps clients from retrying.
         if detail.startswith(NOT_LOADED):

@@ -1,0 +1,27 @@
+"""A search pays one timeout for a slow index, although it falls back to a second, lenient attempt."""
+
+import pytest
+
+from mnemolog.projections.qdrant_index.guard import QdrantGuard
+from mnemolog.projections.vectors.freshness import Freshness
+
+pytestmark = pytest.mark.unit
+
+
+def test_the_fallback_of_a_search_gets_no_second_timeout(call, monkeypatch):
+    call("memories.add", text="Is allergic to peanuts.", user="ann")
+    call("memories.search", query="peanuts", user="ann")
+    now, guard = 0.0, QdrantGuard(None, 50)
+
+    async def answer_after(seconds):
+        nonlocal now
+        now += seconds
+
+    async def poll_slow_index(*_):
+        while True:
+            await guard(10, answer_after)
+
+    monkeypatch.setattr("mnemolog.projections.circuit_breaker.monotonic", lambda: now)
+    monkeypatch.setattr(Freshness, "wait_until_fresh", poll_slow_index)
+    found = call("memories.search", query="peanuts", user="ann")
+    assert (len(found["items"]), found["missing"], now) == (1, 1, 50)
