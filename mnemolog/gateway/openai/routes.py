@@ -18,6 +18,7 @@ from mnemolog.gateway.openai.requests import (
     AGENT,
     CONVERSATION,
     TASK,
+    TIMEZONE,
     USER,
     parse_completion,
     read_conversation,
@@ -90,6 +91,7 @@ OPENAI = (
             Parameter(USER, "the person, unless the token is one person's; percent-encoded", _TEXT, "header"),
             Parameter(CONVERSATION, "the chat; if it is empty, the memory is left out", _TEXT, "header", required=True),
             Parameter(AGENT, "the agent", _TEXT, "header"),
+            Parameter(TIMEZONE, "the person's time zone, such as `Asia/Seoul`", _TEXT, "header"),
             Parameter(TASK, "if it is not empty, the request is no turn, and the memory is left out", _TEXT, "header"),
         ),
         body={
