@@ -6,6 +6,7 @@ that a list names as gone, but that a log has again.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -40,6 +41,7 @@ from mnemolog.domain.values.streams import own_id
 from mnemolog.domain.values.times import from_text
 from mnemolog.files import open_atomically
 
+_log = logging.getLogger(__name__)
 _HIDING_TYPES = select_types(OnRestore.HIDE)
 ACCESS = frozenset(
     kind.TYPE for kind in (ClientCreated, ClientRevoked, TokenCreated, TokenRevoked, KeyCreated, KeyRevoked)
@@ -235,11 +237,18 @@ async def write(
 def _read_replaced(path: Path, newer: Erasures, *, force: bool) -> Erasures | None:
     """Return the existing list at `path` if it is of the same log as `newer`. Raises ForeignList unless `force`.
 
-    An unreadable or incomplete list counts as none.
+    A damaged list counts as none, with a warning, so that it cannot stop a scheduled job for good.
     """
+    if not path.exists() or not path.stat().st_size:
+        return None
     try:
         earlier = read(path)
     except Malformed:
+        _log.warning(
+            "the list of erasures %s is damaged, and is replaced; if this log was ever restored, keep an earlier list"
+            " for the backups from before that restore",
+            path,
+        )
         return None
     if earlier.origins is None:  # format 1 has no identity, so its links are compared
         foreign = bool(earlier.links) and earlier.links.keys().isdisjoint(newer.links)

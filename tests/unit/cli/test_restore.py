@@ -363,7 +363,7 @@ def test_a_restored_folder_learns_again_what_the_lost_one_would(run: Run, data: 
     }
 
 
-def test_a_list_replaces_only_a_list(run: Run, data: Path) -> None:
+def test_a_list_replaces_only_a_list(run: Run, data: Path, caplog: pytest.LogCaptureFixture) -> None:
     """A slip of the shell's completion must not cost a backup, or the database. A list that was cut short may go."""
     with Memory(data) as memory:
         memory.delete(memory.add("A draft.", user="ann").id)
@@ -375,7 +375,8 @@ def test_a_list_replaces_only_a_list(run: Run, data: Path) -> None:
     for size in (0, 90):
         Path("list").touch()
         os.truncate("list", size)
-        assert run("erasures", "list", "list").err == ""
+        assert run("erasures", "list", "list").code == 0
+        assert ("is damaged, and is replaced" in caplog.text) == bool(size)
         restore(run, target=f"restored-{size}")
 
 
