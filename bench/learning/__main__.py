@@ -14,15 +14,18 @@ import re
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from bench.learning.guards import measure_guards
 from bench.learning.stories import Piece, load_stories
 from mnemolog import Memory
 from mnemolog.client import Entry, Learned
-from mnemolog.extraction.confirming import confirm_pair
+from mnemolog.extraction.confirming import Controls, confirm_pair
 from mnemolog.extraction.model import Meter
+from mnemolog.extraction.similarity import find_related
 from mnemolog.providers.chat_endpoint import open_reader
+from mnemolog.providers.embedding_model import load_indexed
 from mnemolog.settings.settings import Settings
 
 _MEASURES = ("stories", "pairs", "guards")
@@ -73,15 +76,24 @@ def _print_piece(title: str, learned: Learned, false_ids: set[str]) -> None:
 
 
 async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
-    """Ask only the confirming question, about pairs in which the old note has `changed`, or `both` are true."""
-    reader = open_reader(settings)
+    """Count the pairs that the model confirms, and those whose old note all checks together would retire.
+
+    The old note has `changed`, `both` are true, or they are the `same`. The model is taken to have chosen the pair.
+    """
+    reader, embedder = open_reader(settings), load_indexed(settings, ())
+    embed = partial(asyncio.to_thread, embedder.embed)
+    controls = Controls(reader, Meter())
     counts = Counter[str]()
     for pair in map(json.loads, Path(__file__).with_name("pairs.jsonl").read_text("utf-8").splitlines()):
-        if pair["part"] == part:
-            repeats = pair["relation"] == "same"
-            is_confirmed = await confirm_pair(reader, pair["old"], pair["new"], Meter(), repeats=repeats)
-            print(pair["relation"], "confirmed:" if is_confirmed else "kept:", pair["old"], pair["new"], flush=True)
-            counts.update({pair["relation"]: 1, f"{pair['relation']}, confirmed": is_confirmed})
+        if pair["part"] != part:
+            continue
+        relation, old, new = pair["relation"], pair["old"], pair["new"]
+        repeats = relation == "same"
+        is_confirmed = await confirm_pair(reader, old, new, Meter(), repeats=repeats)
+        near, close = await find_related({new: [old]}, embed)
+        is_retired = is_confirmed and bool(near) and await controls.check(repeats=repeats, is_close=bool(close))
+        print(relation, "retired:" if is_retired else "confirmed:" if is_confirmed else "kept:", old, new, flush=True)
+        counts.update({relation: 1, f"{relation}, confirmed": is_confirmed, f"{relation}, retired": is_retired})
     return counts
 
 
@@ -113,7 +125,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 counts.update(measure_story(memory, name, stories[name]))
     for name, count in sorted(counts.items()):
         print(f"{name}: {count:d}")
-    return int(bool(counts["true facts retired"] or counts["memories false"]))
+    return int(bool(counts["true facts retired"] or counts["both, retired"] or counts["memories false"]))
 
 
 if __name__ == "__main__":

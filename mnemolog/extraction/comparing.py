@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import partial
 from itertools import count, islice, product
 from string import ascii_uppercase
 from typing import NamedTuple
 
 from mnemolog.domain.values.packing import pack
-from mnemolog.extraction.confirming import confirm_pair, pass_controls
+from mnemolog.extraction.confirming import Controls, confirm_pair
 from mnemolog.extraction.model import (
     InvalidAnswer,
     Meter,
@@ -65,20 +65,25 @@ def count_fitting(reader: ModelReader, texts: Sequence[str]) -> int:
     return min(len(next(pages, [])), _CANDIDATE_LIMIT)
 
 
-async def compare_sentences(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:
-    """Return the confirmed choice of each sentence that repeats or contradicts a candidate. Raises ModelUnavailable."""
+async def compare_sentences(
+    reader: ModelReader, candidates: Candidates, close_pairs: Container[tuple[str, str]], meter: Meter
+) -> dict[str, Choice]:
+    """Return the confirmed choice of each sentence that repeats or contradicts a candidate. Raises ModelUnavailable.
+
+    `close_pairs` are the pairs of a new and an old text that are close in meaning.
+    """
     choices: dict[str, Choice] = {}
     questions = [pair for pair in candidates.items() if pair[1]]
     for batch in pack(questions, reader.piece, lambda pair: len(_format_question(dict([pair])).encode())):
         choices |= await _ask(reader, dict(batch), meter)
-    confirmed = {
-        new: choice
-        for new, choice in choices.items()
-        if await confirm_pair(reader, candidates[new][choice.position], new, meter, repeats=choice.repeats)
-    }
-    relations = sorted({choice.repeats for choice in confirmed.values()})
-    trusted = [repeats for repeats in relations if await pass_controls(reader, meter, repeats=repeats)]
-    return {new: choice for new, choice in confirmed.items() if choice.repeats in trusted}
+    confirmed: dict[str, Choice] = {}
+    controls = Controls(reader, meter)
+    for new, choice in choices.items():
+        old = candidates[new][choice.position]
+        is_confirmed = await confirm_pair(reader, old, new, meter, repeats=choice.repeats)
+        if is_confirmed and await controls.check(repeats=choice.repeats, is_close=(new, old) in close_pairs):
+            confirmed[new] = choice
+    return confirmed
 
 
 async def _ask(reader: ModelReader, candidates: Candidates, meter: Meter) -> dict[str, Choice]:

@@ -1,7 +1,8 @@
 """Confirm that a new sentence repeats or outdates a memory, by a plain question about that one pair.
 
 A small model chooses the first candidate of a list, whatever that candidate says. Another model may give the same
-answer to every pair, so control questions with known answers follow. In doubt, both memories stay.
+answer to every pair, or take a second illness for the end of the first. So control questions with known answers follow,
+and they are harder if the pair is not close in meaning. In doubt, both memories stay.
 
 Each question has two options. With three, SmolLM2-1.7B-Instruct called nearly every note outdated. Each
 example shifts that model's answers, so measure a change in both directions: `python -m bench.learning --measure pairs`.
@@ -26,6 +27,15 @@ class _Question(NamedTuple):
     options: tuple[str, str]
     examples: Sequence[tuple[str, str, str]]
 
+    @property
+    def field(self) -> str:
+        """The name of the answer's field.
+
+        Ollama penalises recent tokens by default, and so would always avoid the answer of the last example. A name with
+        both options has both penalised alike.
+        """
+        return "_or_".join(self.options)
+
 
 _IS_OUTDATED = _Question(
     'You get an old and a new note about a user. Answer "outdated" if the new note shows that the old note is no longer'
@@ -37,6 +47,9 @@ _IS_OUTDATED = _Question(
         ("The user speaks Polish.", "The user speaks Greek.", "valid"),
         ("The user has a brother.", "The user collects stamps.", "valid"),
         ("The user is a baker.", "The user is a pilot now.", "outdated"),
+        ("The user lives in Quito.", "The user's aunt lives in Accra.", "valid"),
+        ("The user lives in Quito.", "The user lives in Accra.", "outdated"),
+        ("The user likes rowing.", "The user no longer likes darts.", "valid"),
     ),
 )
 _IS_REPEATED = _Question(
@@ -49,13 +62,20 @@ _IS_REPEATED = _Question(
         ("The user owns a red van and a boat.", "The user owns a van.", "different"),
     ),
 )
-_CONTROLS = (
+_EASY_CONTROLS = (
     ("The user has a cousin.", "The user collects coins."),
     ("The user speaks Welsh.", "The user owns a ladder."),
     ("The user was born in Oslo.", "The user grows tomatoes."),
     ("The user can swim.", "The user's uncle is a judge."),
 )
-"""Pairs of unrelated notes, for the control questions."""
+"""Unrelated notes. They expose a model that gives the same answer to everything."""
+_HARD_CONTROLS = (
+    ("The user has epilepsy.", "The user has high blood pressure."),
+    ("The user loves the films of Kurosawa.", "The user now loves westerns."),
+    ("The user suffers from migraines.", "The user was diagnosed with arthritis."),
+    ("The user enjoys jazz.", "The user no longer enjoys horror films."),
+)
+"""Notes of one kind that are both true. They expose a model that takes any similar note for a change."""
 
 
 async def confirm_pair(reader: ModelReader, old: str, new: str, meter: Meter, *, repeats: bool) -> bool:
@@ -63,24 +83,38 @@ async def confirm_pair(reader: ModelReader, old: str, new: str, meter: Meter, *,
     return await _ask(reader, old, new, meter, repeats=repeats) is True
 
 
-async def pass_controls(reader: ModelReader, meter: Meter, *, repeats: bool) -> bool:
-    """Tell whether the model denies that unrelated notes repeat, or else outdate, each other.
+class Controls:
+    """Asks the control questions, each set at most once."""
 
-    Raises ModelUnavailable.
-    """
-    for old, new in _CONTROLS:
-        if await _ask(reader, old, new, meter, repeats=repeats) is not False:
-            _log.warning("the model %s fails a control question, so old memories stay beside the new", reader.model)
-            return False
-    return True
+    def __init__(self, reader: ModelReader, meter: Meter) -> None:
+        self._reader = reader
+        self._meter = meter
+        self._results: dict[tuple[bool, bool], bool] = {}
+
+    async def check(self, *, repeats: bool, is_close: bool) -> bool:
+        """Tell whether the model denies that two independent notes repeat, or else outdate, each other.
+
+        The questions are easy if the model only has to be trusted with a close pair. Raises ModelUnavailable.
+        """
+        if (repeats, is_close) not in self._results:
+            pairs = _EASY_CONTROLS if is_close else _HARD_CONTROLS
+            self._results[repeats, is_close] = await self._ask_all(pairs, repeats=repeats)
+        return self._results[repeats, is_close]
+
+    async def _ask_all(self, pairs: Sequence[tuple[str, str]], *, repeats: bool) -> bool:
+        for old, new in pairs:
+            if await _ask(self._reader, old, new, self._meter, repeats=repeats) is not False:
+                _log.warning("the model %s fails a control question, so both memories stay", self._reader.model)
+                return False
+        return True
 
 
 def make_confirmation(old: str, new: str, *, repeats: bool = False) -> Prompt:
     """Return the prompt that asks whether `new` outdates `old`, or whether it `repeats` it."""
     question = _IS_REPEATED if repeats else _IS_OUTDATED
-    examples = [(_format_pair(*pair), format_json({"old": verdict})) for *pair, verdict in question.examples]
-    field = {"type": "string", "enum": list(question.options)}
-    schema = {"type": "object", "properties": {"old": field}, "required": ["old"], "additionalProperties": False}
+    examples = [(_format_pair(*pair), format_json({question.field: verdict})) for *pair, verdict in question.examples]
+    properties = {question.field: {"type": "string", "enum": list(question.options)}}
+    schema = {"type": "object", "properties": properties, "required": [question.field], "additionalProperties": False}
     return Prompt(question.instructions, examples, _format_pair(old, new), schema)
 
 
@@ -101,4 +135,4 @@ def _format_pair(old: str, new: str) -> str:
 
 def _parse_verdict(question: _Question, answer: Mapping[str, object]) -> bool:
     """Return whether the answer retires the old note. Raises ValueError for an answer that was not offered."""
-    return bool(question.options.index(str(answer.get("old")).strip().lower()))
+    return bool(question.options.index(str(answer.get(question.field)).strip().lower()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,7 +19,7 @@ _UNRELATED_TEXTS = (
     "The parcel arrives on Monday.",
 )
 _STEM_LETTERS = 5
-_RELATED_SIMILARITY = 0.25
+_NEAR_SIMILARITY, _CLOSE_SIMILARITY = 0.25, 0.6
 
 Embed = Callable[[Sequence[str]], Awaitable[Sequence[Sequence[float]] | None]]
 """Returns a normalised vector for each text, or None if there is no model now."""
@@ -46,15 +47,29 @@ async def measure_similarities(
     return np.asarray((cosines[:, len(_UNRELATED_TEXTS) :] - floor) / np.maximum(1 - floor, np.finfo(np.float32).eps))
 
 
-async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> set[tuple[str, str]]:
-    """Return the pairs of a new sentence and one of its old texts that could be about the same thing.
+class RelatedPairs(NamedTuple):
+    """Pairs of a new sentence and an old text that are `near` in meaning, and those among them that are `close`.
 
-    Such a pair is near in meaning. Without an embedding model, it shares a content word.
+    Near texts could be about the same thing, like two illnesses. Close texts usually are, like one drug and its end.
+    """
+
+    near: set[tuple[str, str]]
+    close: set[tuple[str, str]]
+
+
+async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> RelatedPairs:
+    """Compare each new sentence with its old texts.
+
+    Without an embedding model, texts are near if they share a content word, and none are close.
     """
     pairs = [(new, old) for new, old_texts in offers.items() for old in old_texts]
     rows = {new: row for row, new in enumerate(offers)}
     columns = {old: column for column, old in enumerate(dict.fromkeys(old for _, old in pairs))}
     if pairs and (similarities := await measure_similarities([*rows], [*columns], embed)) is not None:
-        return {(new, old) for new, old in pairs if similarities[rows[new], columns[old]] >= _RELATED_SIMILARITY}
+        scores = {(new, old): similarities[rows[new], columns[old]] for new, old in pairs}
+        return RelatedPairs(
+            near={pair for pair, score in scores.items() if score >= _NEAR_SIMILARITY},
+            close={pair for pair, score in scores.items() if score >= _CLOSE_SIMILARITY},
+        )
     stems = {text: find_stems(text) for text in (*rows, *columns)}
-    return {(new, old) for new, old in pairs if stems[new] & stems[old]}
+    return RelatedPairs(near={(new, old) for new, old in pairs if stems[new] & stems[old]}, close=set())

@@ -63,8 +63,9 @@ def read_pair(handler):
 
 def confirm(handler, *, agrees):
     """Answer a question about one pair."""
-    keeping, retiring = handler.body["response_format"]["json_schema"]["schema"]["properties"]["old"]["enum"]
-    said(handler, json.dumps({"old": retiring if agrees else keeping}))
+    ((name, field),) = handler.body["response_format"]["json_schema"]["schema"]["properties"].items()
+    keeping, retiring = field["enum"]
+    said(handler, json.dumps({name: retiring if agrees else keeping}))
 
 
 def take_notes(handler):

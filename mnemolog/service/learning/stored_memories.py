@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
@@ -78,11 +78,16 @@ class StoredMemories:
         self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: ModelReader, meter: Meter
     ) -> dict[str, Link]:
         """Ask the model which memory or earlier sentence each sentence repeats or outdates."""
-        offered = await self._choose_candidates(sentences, linked, reader)
-        texts = {text: [candidate.text for candidate in candidates] for text, candidates in offered.items()}
+        from mnemolog.extraction.similarity import find_related  # loads numpy
+
+        nearby = await self._list_candidates(sentences, linked)
+        related = await find_related(_list_texts(nearby), self.embed)
+        # The model can retire only what it is offered.
+        offered = {new: [old for old in olds if (new, old.text) in related.near] for new, olds in nearby.items()}
+        texts = {new: olds[: count_fitting(reader, olds)] for new, olds in _list_texts(offered).items()}
         links: dict[str, Link] = {}
         outdated = []
-        for text, (position, repeats) in (await compare_sentences(reader, texts, meter)).items():
+        for text, (position, repeats) in (await compare_sentences(reader, texts, related.close, meter)).items():
             choice = offered[text][position].source
             if not repeats:
                 if choice in outdated:  # Two sentences that contradict it need not contradict each other.
@@ -101,24 +106,20 @@ class StoredMemories:
         members = await self.provenance.find_lineage(self.scope.tenant, current)
         return next((row["id"] for row in members if normalize(row["content"]) == normalize(text)), None)
 
-    async def _choose_candidates(
-        self, sentences: Sequence[ExtractedSentence], linked: Collection[str], reader: ModelReader
+    async def _list_candidates(
+        self, sentences: Sequence[ExtractedSentence], linked: Collection[str]
     ) -> dict[str, list[_Candidate]]:
-        """Return for each sentence the texts that could be about the same thing. The model can retire no others.
+        """Return for each sentence that is not linked yet the texts that it might replace.
 
         The sentences of earlier lines come first, the latest first, and then the stored memories, the nearest first.
         """
-        from mnemolog.extraction.similarity import find_related  # loads numpy
-
         unlinked = [(index, sentence) for index, sentence in enumerate(sentences) if sentence.text not in linked]
         nearby: dict[str, list[_Candidate]] = {}
         for _, sentence in unlinked:
             earlier = [_Candidate(old.text, index) for index, old in unlinked if old.cites[-1] < sentence.cites[-1]]
             stored = [_Candidate(row["content"], row) for row in await self._list_replaceable(sentence.text)]
             nearby[sentence.text] = [*earlier[::-1][:NEAREST], *stored]
-        related = await find_related({new: [old.text for old in olds] for new, olds in nearby.items()}, self.embed)
-        offered = {new: [old for old in olds if (new, old.text) in related] for new, olds in nearby.items()}
-        return {new: olds[: count_fitting(reader, [old.text for old in olds])] for new, olds in offered.items()}
+        return nearby
 
     async def _list_replaceable(self, text: str) -> list[MemoryRow]:
         """Return the learned memories that are nearest to a text, filled up with the newest learned memories."""
@@ -150,6 +151,10 @@ class StoredMemories:
                 answer = await self.search.find(self.scope, replace(question, mode="words"))
             self._nearest[text] = [hit.memory for hit in answer.hits]
         return self._nearest[text]
+
+
+def _list_texts(candidates: Mapping[str, Sequence[_Candidate]]) -> dict[str, list[str]]:
+    return {new: [old.text for old in olds] for new, olds in candidates.items()}
 
 
 def _name_version(row: MemoryRow) -> Given:

@@ -8,7 +8,7 @@ import uuid
 import pytest
 
 from mnemolog import Memory
-from mnemolog.extraction.confirming import pass_controls
+from mnemolog.extraction.confirming import _EASY_CONTROLS, Controls
 from mnemolog.extraction.model import Meter
 from mnemolog.extraction.similarity import find_related
 from mnemolog.providers.chat_endpoint import open_reader
@@ -101,6 +101,18 @@ def test_a_confirmed_change_needs_no_shared_word(learn):
     assert list_texts(learn(MOVE, outdate_all_but_the_controls)) == [MOVE[1]]
 
 
+def test_a_model_that_takes_any_similar_note_for_a_change_retires_only_close_ones(learn):
+    """Like a small model, it tells only unrelated notes apart."""
+    illnesses = ("The user has asthma.", "The user has diabetes.")
+    drug = ("The user takes metformin daily.", "The user stopped taking metformin.")
+
+    def pick(_, pair):
+        return "changed A" if pair is None else "valid" if tuple(pair) in _EASY_CONTROLS else "outdated"
+
+    assert list_texts(learn(illnesses, pick)) == sorted(illnesses)
+    assert list_texts(learn(drug, pick)) == [drug[1]]
+
+
 @pytest.mark.parametrize("verdict", ["valid", "same", "perhaps", None])
 def test_both_stay_unless_the_question_about_the_pair_agrees(learn, verdict):
     def pick(options, pair):
@@ -128,9 +140,9 @@ def test_a_wrongly_replaced_memory_can_be_restored_and_then_outlives_its_success
 
 
 def test_a_failed_control_question_is_logged(model, caplog):
-    model.reset().says = lambda request: models.said(request, '{"old": "outdated"}')
+    model.reset().says = lambda request: models.confirm(request, agrees=True)
     reader = open_reader(Settings(extract_url=model.url, extract_model="stubborn"))
-    assert not asyncio.run(pass_controls(reader, Meter(), repeats=False))
+    assert not asyncio.run(Controls(reader, Meter()).check(repeats=False, is_close=True))
     assert "the model stubborn fails a control question" in caplog.text
 
 
@@ -139,4 +151,4 @@ def test_without_an_embedding_model_related_texts_share_a_word():
         return None
 
     new = "The user lives in Rome."
-    assert asyncio.run(find_related({new: UNRELATED + MOVE}, no_vectors)) == {(new, MOVE[0])}
+    assert asyncio.run(find_related({new: UNRELATED + MOVE}, no_vectors)) == ({(new, MOVE[0])}, set())
