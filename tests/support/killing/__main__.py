@@ -1,6 +1,7 @@
 """`make kill`: every process killed under load, again and again (`python -m tests.support.killing --runs 10`).
 
 Each run kills one process, waits until the others have taken over, and then judges the whole log and all views.
+The load does not wait for the deployment, so choose a `--rate` that the machine can sustain, such as 100 on two cores.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+
+import httpx
 
 from deploy.stack.kafka import Broker
 from tests.support import qdrants
@@ -71,7 +74,7 @@ def _strike_once(deployment: Deployment, name: str, run: int, options: argparse.
     began = time.monotonic()
     try:
         still, rate, facts = strike(deployment, ACTS[name], options.rate)
-    except AssertionError as error:
+    except (AssertionError, httpx.HTTPStatusError) as error:
         _say(f"{name} {run}/{options.runs}: WRONG: {error}")
         return False
     _say(
