@@ -33,6 +33,7 @@ _PAUSE_SECONDS = 0.25
 _TIMEOUT_SECONDS = 600
 _CALM_WRITES = 60
 _OUTAGE_SECONDS = 30
+_FAILING_BROKERS = 3
 _KAFKA_DEFAULTS = {
     "broker.heartbeat.interval.ms": "2000",
     "broker.session.timeout.ms": "9000",
@@ -98,12 +99,12 @@ class Writers:
 
 def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tuple[str, float]]:
     """Yield each failure with the longest wait in seconds. All copies are in sync before each."""
-    for number, broker in enumerate(brokers, 1):
+    for number, broker in enumerate(brokers[:_FAILING_BROKERS], 1):
         wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} is killed", writers.measure_wait(broker.kill)
         broker.start()
 
-    for number, broker in enumerate(brokers, 1):
+    for number, broker in enumerate(brokers[:_FAILING_BROKERS], 1):
         wait_until(lambda: _is_in_sync(brokers))
         yield f"broker {number} hangs", writers.measure_wait(partial(_send_signal, broker, signal.SIGSTOP))
         _send_signal(broker, signal.SIGCONT)
@@ -116,7 +117,7 @@ def measure_failures(brokers: Sequence[Broker], writers: Writers) -> Iterator[tu
 
 
 def _restart_each(brokers: Sequence[Broker]) -> None:
-    for broker in brokers:
+    for broker in brokers[:_FAILING_BROKERS]:
         broker.stop()
         broker.start()
         wait_until(lambda: _is_in_sync(brokers))

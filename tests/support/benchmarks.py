@@ -12,6 +12,8 @@ import sys
 from importlib import import_module
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -34,6 +36,16 @@ def run_part(part, folder, *arguments, constants=None, **settings):
     results = json.loads((folder / "results.json").read_bytes()).values()
     (figures,) = (result["figures"] for result in results if result["machine"].get("note") == "tiny")
     return figures
+
+
+def require_peers(*arguments):
+    """Install the products that a benchmark compares with, or skip the test, since a download can fail."""
+    from bench.peers import install_peers
+
+    try:
+        install_peers(*arguments)
+    except subprocess.CalledProcessError:
+        pytest.skip("the peers of a benchmark could not be installed")
 
 
 def read_table(output):

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.support import bench_data
-from tests.support.benchmarks import read_table, run_benchmark, run_part
+from tests.support.benchmarks import read_table, require_peers, run_benchmark, run_part
 
 pytestmark = [
     pytest.mark.system,
@@ -67,6 +67,12 @@ def test_turns_stores_the_cost_of_a_turn_and_of_a_search(tmp_path):
     }
     figures = run_part("turns", tmp_path, "--locomo", tmp_path / "locomo.json", "--sizes", 200, constants=constants)
     assert all(figures[f"{work} 200"]["mnemolog"]["cpu"] > 0 for work in ("request", "cold turn", "search"))
+
+
+def test_peers_stores_a_ratio_for_each_peer(tmp_path):
+    require_peers()
+    figures = run_part("peers", tmp_path, "--sizes", 100)
+    assert all(figures["1"]["search"][peer]["cpu ratio"] > 0 for peer in ("chromadb", "mem0"))
 
 
 def test_retention_prints_a_figure_for_each_erasure():

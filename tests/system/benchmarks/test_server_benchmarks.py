@@ -1,11 +1,12 @@
-"""The benchmarks of Kafka and Redis run at a tiny size, and give a figure. No figure is judged."""
+"""The benchmarks of Kafka, Redis, Kvrocks and Qdrant run at a tiny size, and give a figure. No figure is judged."""
 
+import json
 import sys
 
 import pytest
 
-from tests.support import bench_data
-from tests.support.benchmarks import run_benchmark, run_part
+from tests.support import bench_data, qdrants, redis_servers
+from tests.support.benchmarks import read_table, require_peers, run_benchmark, run_part
 
 pytestmark = [
     pytest.mark.system,
@@ -45,6 +46,12 @@ def test_a_part_of_make_bench_stores_its_figures(part, tmp_path):
     assert figures[figure] > 0
 
 
+def test_qdrant_finds_in_a_small_collection_what_an_exact_search_finds(tmp_path):
+    constants = {"bench.qdrant.measure_qdrant.__defaults__": [50], "bench.qdrant._QUERIES": 2, "bench.qdrant._QUIET": 1}
+    figures = run_part("qdrant", tmp_path, constants=constants, qdrant=qdrants.shared_server())
+    assert figures["recall of the first ten, other texts"] == 1
+
+
 def test_turns_prints_the_memory_of_a_gateway(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
     constants = {
@@ -54,3 +61,46 @@ def test_turns_prints_the_memory_of_a_gateway(tmp_path):
     }
     options = ("--locomo", tmp_path / "locomo.json", "--only", "gateway")
     assert "MiB" in run_benchmark("bench.__main__", "turns", *options, constants=constants, model="hashing")
+
+
+def test_kafka_size_reports_each_goal():
+    # Fixed costs outweigh so few messages, so a goal may be missed.
+    output = run_benchmark(
+        "bench.kafka_size", 100, "--starved", 0, constants={"bench.kafka_size._GETS": 2}, exit_codes=(0, 1)
+    )
+    assert "Redis scripts for a GET" in output
+    assert "100 messages; all processes took" in output
+
+
+def test_kafka_events_prints_a_row_for_each_system():
+    from bench.kafka_events import _PEER_PACKAGES
+
+    require_peers(_PEER_PACKAGES, "kafka-peers")
+    rows = read_table(run_benchmark("bench.kafka_events", "speed", "--messages", 100, "--rounds", 1))
+    assert rows.keys() == {"mnemolog", "quix-streams", "a bare loop"}
+
+
+def test_kafka_events_prints_the_size_of_a_snapshot():
+    figures = json.loads(run_benchmark("bench.kafka_events", "writes", "--history", 10, "--messages", 10))
+    assert figures["bytes of the snapshot for a message"] > 0
+
+
+def test_kafka_events_prints_the_time_of_a_takeover():
+    rows = read_table(run_benchmark("bench.kafka_events", "takeover", "--histories", 10, "--pause", 0, "--rounds", 1))
+    assert float(rows["10"]["Seconds without writes"]) > 0
+
+
+def test_kafka_failures_loses_no_acknowledged_write():
+    constants = {"_CALM_WRITES": 2, "_OUTAGE_SECONDS": 1, "_FAILING_BROKERS": 1, "_KAFKA_DEFAULTS": {}}
+    output = run_benchmark(
+        "bench.kafka_failures", constants={f"bench.kafka_failures.{name}": value for name, value in constants.items()}
+    )
+    assert "each acknowledged write is stored once: True" in output
+
+
+def test_kvrocks_prints_a_column_for_each_server(tmp_path):
+    redis_servers.shared_kvrocks()  # Skips the test where Kvrocks is not installed.
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
+    options = ("--people", 1, "--turns", 1, "--cache", 1, "--sizes", 0.2)
+    output = run_benchmark("bench.kvrocks", tmp_path / "locomo.json", *options, constants={"bench.kvrocks._ROUNDS": 1})
+    assert output.count("| Redis | Kvrocks |") == 2
