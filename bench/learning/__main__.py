@@ -14,7 +14,6 @@ import re
 import tempfile
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import partial
 from pathlib import Path
 
 from bench.learning.guards import measure_guards
@@ -81,7 +80,10 @@ async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
     The old note has `changed`, `both` are true, or they are the `same`. The model is taken to have chosen the pair.
     """
     reader, embedder = open_reader(settings), load_indexed(settings, ())
-    embed = partial(asyncio.to_thread, embedder.embed)
+
+    async def embed(texts: Sequence[str]) -> Sequence[Sequence[float]]:
+        return embedder.embed(texts)
+
     controls = Controls(reader, Meter())
     counts = Counter[str]()
     for pair in map(json.loads, Path(__file__).with_name("pairs.jsonl").read_text("utf-8").splitlines()):
