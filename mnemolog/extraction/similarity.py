@@ -51,6 +51,7 @@ class RelatedPairs(NamedTuple):
     """Pairs of a new sentence and an old text that are `near` in meaning, and those among them that are `close`.
 
     Near texts could be about the same thing, like two illnesses. Close texts usually are, like one drug and its end.
+    Texts that begin alike are never close: "has a degree in physics" and "has a degree in music" only look so.
     """
 
     near: set[tuple[str, str]]
@@ -69,7 +70,12 @@ async def find_related(offers: Mapping[str, Sequence[str]], embed: Embed) -> Rel
         scores = {(new, old): similarities[rows[new], columns[old]] for new, old in pairs}
         return RelatedPairs(
             near={pair for pair, score in scores.items() if score >= _NEAR_SIMILARITY},
-            close={pair for pair, score in scores.items() if score >= _CLOSE_SIMILARITY},
+            close={pair for pair, score in scores.items() if score >= _CLOSE_SIMILARITY and not _begin_alike(*pair)},
         )
     stems = {text: find_stems(text) for text in (*rows, *columns)}
     return RelatedPairs(near={(new, old) for new, old in pairs if stems[new] & stems[old]}, close=set())
+
+
+def _begin_alike(first: str, second: str) -> bool:
+    """Tell whether two sentences have the same first word after their subject."""
+    return len({tuple(re.findall(r"\w+", _SUBJECT.sub("", text).casefold())[:1]) for text in (first, second)}) == 1

@@ -104,12 +104,14 @@ def test_a_confirmed_change_needs_no_shared_word(learn):
 def test_a_model_that_takes_any_similar_note_for_a_change_retires_only_close_ones(learn):
     """Like a small model, it tells only unrelated notes apart."""
     illnesses = ("The user has asthma.", "The user has diabetes.")
+    degrees = ("The user has a degree in physics.", "The user has a degree in music.")
     drug = ("The user takes metformin daily.", "The user stopped taking metformin.")
 
     def pick(_, pair):
         return "changed A" if pair is None else "valid" if tuple(pair) in _EASY_CONTROLS else "outdated"
 
     assert list_texts(learn(illnesses, pick)) == sorted(illnesses)
+    assert list_texts(learn(degrees, pick)) == sorted(degrees)
     assert list_texts(learn(drug, pick)) == [drug[1]]
 
 
