@@ -375,7 +375,8 @@ def test_a_list_replaces_only_a_list(run: Run, data: Path, caplog: pytest.LogCap
     for size in (0, 90):
         Path("list").touch()
         os.truncate("list", size)
-        assert run("erasures", "list", "list").code == 0
+        listed = run("erasures", "list", "list")
+        assert (listed.code, listed.err) == (0, "")
         assert ("is damaged, and is replaced" in caplog.text) == bool(size)
         restore(run, target=f"restored-{size}")
 
