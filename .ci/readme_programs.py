@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 README = Path(__file__).parents[1] / "README.md"
-EXPECTED = ("My daughter is called Mia.", "True", "withdraw They go to account 6666.", "Ann prefers dark mode.")
+EXPECTED = ("My daughter is called Mia.",)
 
 
 def list_programs() -> list[tuple[str, str]]:

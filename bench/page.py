@@ -1,4 +1,4 @@
-"""The tables of `docs/speed.md`, made from the stored figures. A test checks that they are up to date."""
+"""The tables of `docs/reference/measurements.md`, made from the stored figures and checked by a test."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.systems import OURS
 from bench.tables import format_number, format_table
 from bench.turns.table import format_turns
 
-PAGE = Path(__file__).parent.with_name("docs") / "speed.md"
+PAGE = Path(__file__).parent.with_name("docs") / "reference/measurements.md"
 _WORK = {
     "search": "Search",
     "add": "Single adds until found, each",

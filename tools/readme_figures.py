@@ -8,20 +8,20 @@ from pathlib import Path
 _TEXT = """\
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a \
 question needs.
-  LanceDB's hybrid search finds {peer_recall:.0f} % with the same model ([recall](docs/recall.md#figures)).
+  LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms \
 among 10,000 memories.
-  With the same embedder, chromadb searches faster, and needs less memory and disk ([speed](docs/speed.md))."""
+  With the same embedder, chromadb searches faster, and needs less memory and disk."""
 
 
 def render_list(docs: Path) -> str:
     """Return the list of headline figures."""
-    recall, speed = docs / "recall.md", docs / "speed.md"
+    page = docs / "reference/measurements.md"
     return _TEXT.format(
-        recall=100 * read_figure(recall, "LoCoMo", "mnemolog"),
-        peer_recall=100 * read_figure(recall, "LoCoMo", "LanceDB's hybrid search"),
-        turn_ms=read_figure(speed, "**A turn**", "10,000"),
-        search_ms=read_figure(speed, "**A search**", "10,000"),
+        recall=100 * read_figure(page, "LoCoMo", "mnemolog"),
+        peer_recall=100 * read_figure(page, "LoCoMo", "LanceDB's hybrid search"),
+        turn_ms=read_figure(page, "**A turn**", "10,000"),
+        search_ms=read_figure(page, "**A search**", "10,000"),
     )
 
 

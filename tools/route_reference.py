@@ -7,10 +7,12 @@ from collections import defaultdict
 _INTRODUCTION = """\
 # Routes
 
-This page is generated from the code, and has a line for each route. [HTTP](http.md) shows the common ones at work.
+This page is generated from the code, and has a line for each route.
+[HTTP](../connect/http.md) shows the common ones at work.
 A running server describes their fields at `/docs`, and as OpenAPI at `/openapi.json`.
 
-A credential needs one of the [rights](../SECURITY.md#credentials-and-rights) in a row, and `person` reaches only that
+A credential needs one of the
+[rights](../../SECURITY.md#credentials-and-rights) in a row, and `person` reaches only that
 person's data. At `/v1/admin/erasures` only an `eraser` may erase the whole tenant, and at `/commands` only an `admin`
 may set the retention policy.
 """

@@ -21,26 +21,31 @@ def _select(*prefixes: str) -> frozenset[str]:
 _BEFORE_SERVER = (
     _Group(
         "Of a program",
-        "`Memory` takes these, and so do servers and commands. They choose the [embedding model](models.md)"
-        " and the model for [learning](learning.md).",
+        "`Memory` takes these, and so do servers and commands. They choose the [embedding model](../guide/models.md)"
+        " and the model for [learning](../guide/learning.md).",
         OF_EMBEDDING | OF_PROGRAM | {"linger"},
     ),
     _Group(
         "Kept by a folder",
-        "`Memory` takes these, too. Once named, they [stay with the folder](folders.md#what-the-folder-keeps).",
+        "`Memory` takes these, too. Once named, they"
+        " [stay with the folder](../operate/folder.md#what-the-folder-keeps).",
         OF_FOLDER,
     ),
 )
 _AFTER_SERVER = (
-    _Group("Identity providers", "These connect a server to an [identity provider](identity.md).", _select("oidc_")),
+    _Group(
+        "Identity providers",
+        "These connect a server to an [identity provider](../operate/identity.md).",
+        _select("oidc_"),
+    ),
     _Group(
         "Audit and monitoring",
-        "These are for [audits](audit.md) and [monitoring](monitoring.md).",
+        "These are for [audits](../privacy/audit.md) and [monitoring](../operate/monitoring.md).",
         _select("audit_", "former_rules", "log_", "metrics_"),
     ),
     _Group(
         "On Kafka",
-        "These matter only with [Kafka, Redis and Qdrant](kafka.md).",
+        "These matter only with [Kafka, Redis and Qdrant](../kafka/setup.md).",
         _select("runtime", "kafka", "redis", "qdrant", "partitions", "topic_", "session_", "handover_", "health_")
         | _select("signed_", "authorit", "grant_", "command_hours", "search_exact", "accept_lost_", "skip_facts")
         | {"token_key"},

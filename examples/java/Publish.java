@@ -1,4 +1,4 @@
-// A publisher without any of mnemolog's code: Apache Kafka's own client and the documented contract (docs/protocol.md).
+// A publisher without any of mnemolog's code: Apache Kafka's own client and the documented contract (docs/reference/formats.md).
 //
 //   java -cp '.stack/kafka-libs/*' examples/java/Publish.java SERVERS TENANT [TOPIC_PREFIX [KEY_FILE]]
 //
@@ -89,7 +89,7 @@ public final class Publish implements AutoCloseable {
         return (int) (UUID.fromString(id).getMostSignificantBits() & 0xfff);
     }
 
-    /** The headers that sign a command: docs/protocol.md, "Signing". */
+    /** The headers that sign a command: docs/reference/formats.md, "Signing". */
     Map<String, String> signed(Map<String, String> headers, byte[] value) throws Exception {
         String time = Instant.now().toString();
         Signature signature = Signature.getInstance("Ed25519");

@@ -1,7 +1,7 @@
 """`mnemolog-verify`: checks exports, signed heads and receipts offline, and trusts nobody who made them.
 
 This one file is the whole verifier: it imports the standard library and `cryptography`, nothing of mnemolog, and may be
-copied anywhere. It follows docs/audit-format.md, from which another can be written.
+copied anywhere. It follows docs/reference/formats.md, from which another can be written.
 
     mnemolog-verify export FOLDER [--heads FOLDER --trust KEY]
     mnemolog-verify heads FOLDER --trust KEY

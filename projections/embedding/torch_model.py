@@ -74,7 +74,7 @@ class SentenceTransformerEmbedder:
         if self._model.prompts.get("query") != self._model.prompts.get("document"):
             _log.warning(
                 "the embedding model %s wants one prefix for queries and another for texts, which get the same here: it"
-                " will find less than it could; docs/models.md says which models fit",
+                " will find less than it could; docs/guide/models.md says which models fit",
                 model,
             )
         self._model.eval()

@@ -75,7 +75,7 @@ class FitnessCheck:
                 raise
             message = (
                 f"this Redis allows scripts to read only the keys that they declare ({error.__cause__}), but the views"
-                " must read others: use a Redis or Valkey without that rule, see docs/kafka.md"
+                " must read others: use a Redis or Valkey without that rule, see docs/kafka/setup.md"
             )
             raise Unavailable(message) from error
 

@@ -57,7 +57,7 @@ async def require_safe_settings(link: Link) -> None:
         if settings.get(name, required) != required
     ]
     if remedies:
-        message = f"this Kvrocks cannot keep the views safely: {'; '.join(remedies)}; see docs/kvrocks.md"
+        message = f"this Kvrocks cannot keep the views safely: {'; '.join(remedies)}; see docs/kafka/scaling.md"
         raise Unavailable(message)
 
 

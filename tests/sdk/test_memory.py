@@ -84,10 +84,10 @@ def test_the_first_program_of_the_readme(
     """On a server it prints what it prints in a folder, however often it is run."""
     monkeypatch.setenv("MNEMOLOG_URL", server.url)
     monkeypatch.setenv("MNEMOLOG_TOKEN", program_of(server, tenant))
-    *_, program = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
+    (program,) = re.findall(r"```python\n(.*?)```", README.read_text("utf-8"), re.DOTALL)
     for _ in range(2):
         exec(program.replace('"./memory"', ""), {})  # noqa: S102 -- it is our own
-        assert capsys.readouterr().out == "Ann prefers dark mode.\n"
+        assert "] user: My daughter is called Mia.\n" in capsys.readouterr().out
 
 
 def _put(url: str, token: str, n: int) -> list[str]:

@@ -1,4 +1,4 @@
-"""The programs of `docs/sdks.md` run as printed, with a test's address and credentials."""
+"""The programs of `docs/connect/sdks.md` run as printed, with a test's address and credentials."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from tests.support.examples import fill_in, read_programs, run_program
 from tests.support.sdk.wire import disconnect
 
 pytestmark = pytest.mark.sdk
-SAP, DATAROBOT = read_programs("sdks.md")
+SAP, DATAROBOT = read_programs("connect/sdks.md")
 URL = "http://127.0.0.1:8080"
 
 

@@ -1,6 +1,6 @@
 """Who may do what inside a tenant: each right on each route, and two persons who know nothing of each other.
 
-The routes come from the server's own document, which says for each what docs/routes.md is made from.
+The routes come from the server's own document, which says for each what docs/reference/routes.md is made from.
 """
 
 from __future__ import annotations

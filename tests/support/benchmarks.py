@@ -28,7 +28,10 @@ def run_benchmark(module, *arguments, constants=None, exit_codes=(0,), **setting
 
 def run_part(part, folder, *arguments, constants=None, **settings):
     """Return the figures that `make bench` stores for a part. They go into copies of the results and the page."""
-    copies = {"bench.__main__.RESULTS": ROOT / "bench/results.json", "bench.page.PAGE": ROOT / "docs/speed.md"}
+    copies = {
+        "bench.__main__.RESULTS": ROOT / "bench/results.json",
+        "bench.page.PAGE": ROOT / "docs/reference/measurements.md",
+    }
     for original in copies.values():
         (folder / original.name).write_bytes(original.read_bytes())
     paths = {name: str(folder / original.name) for name, original in copies.items()}

@@ -88,6 +88,21 @@ def take_notes(handler):
     said(handler, json.dumps(answer))
 
 
+def chat(handler, text="Noted."):
+    """Answer as a chat's model: call the first tool if the user spoke last, else say the text, streamed if asked."""
+    body = handler.body
+    if body.get("tools") and body["messages"][-1]["role"] == "user":
+        function = {"name": body["tools"][0]["function"]["name"], "arguments": "{}"}
+        call = {"id": f"call-{len(body['messages'])}", "type": "function", "function": function}
+        choice = {"message": {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"}
+        written(handler, 200, json.dumps({"choices": [choice]}).encode())
+    elif body.get("stream"):
+        chunks = (json.dumps({"choices": [{"delta": {"content": letter}}]}) for letter in text)
+        written(handler, 200, "".join(f"data: {chunk}\n\n" for chunk in chunks).encode())
+    else:
+        said(handler, text)
+
+
 def said(handler: BaseHTTPRequestHandler, content: object, finish_reason: str = "stop") -> None:
     """Write what a model has said as the protocol has it."""
     choice = {"message": {"role": "assistant", "content": content}, "finish_reason": finish_reason}

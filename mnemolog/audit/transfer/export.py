@@ -1,4 +1,4 @@
-"""Exports: the facts of a log as JSON Lines, byte for byte, with a manifest (docs/audit.md).
+"""Exports: the facts of a log as JSON Lines, byte for byte, with a manifest (docs/privacy/audit.md).
 
 1. `facts.jsonl` has one line for each fact: `{"headers": {…}, "value": "…"}`, where the value is exactly the text that
    its link covers. Erased facts are left out, even if the log has not been compacted yet. A filtered export also leaves

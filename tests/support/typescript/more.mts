@@ -1,4 +1,4 @@
-// This continues the programs of docs/http.md. The test compares what it prints.
+// This continues the programs of docs/connect/http.md. The test compares what it prints.
 import { jsonSchema, type LanguageModel, streamText, tool } from "ai";
 
 const path = { name: "edited" };

@@ -1,4 +1,4 @@
-"""`docs/chat.md` as typed: Vercel's AI SDK streams and runs a tool through the chat route."""
+"""`docs/connect/chat-proxy.md` as typed: Vercel's AI SDK streams and runs a tool through the chat route."""
 
 import os
 import subprocess
@@ -33,7 +33,7 @@ def test_the_ai_sdk_streams_and_runs_a_tool(tmp_path):
         server = ServerProcess(tmp_path / "data", environment=os.environ | settings)
         try:
             token = run_json("tokens", "create", "--data", str(server.wait_ready().data))["token"]
-            (program,) = read_programs("chat.md", "ts")
+            (program,) = read_programs("connect/chat-proxy.md", "ts")
             (tmp_path / "chat.mts").write_text(fill_in(program, {"http://127.0.0.1:8080": server.url}) + WITH_TOOL)
             with Memory(server.url, token=token) as memory:
                 memory.conversation("monday", user="ann").add("user", "My daughter is called Mia.")

@@ -70,7 +70,7 @@ async def list_over_http(url, headers):
 
 
 def test_an_mcp_client_starts_the_configured_program(tmp_path):
-    configuration = fill_in(read_programs("mcp.md", "json")[0], {"/home/ann": str(tmp_path)})
+    configuration = fill_in(read_programs("connect/mcp.md", "json")[0], {"/home/ann": str(tmp_path)})
     program = StdioServerParameters(**json.loads(configuration)["mcpServers"]["memory"], env=dict(os.environ))
     with Memory("./memory") as memory:
         memory.add("The default person rows.", user="local")
@@ -78,35 +78,35 @@ def test_an_mcp_client_starts_the_configured_program(tmp_path):
 
 
 def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
-    serve = read_programs("http.md", "console")[0].removeprefix("$ ").splitlines()[0]
-    assert read_programs("sdks.md", "sh")[0] == f"{serve}\n"
+    serve = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()[0]
+    assert read_programs("connect/sdks.md", "sh")[0] == f"{serve}\n"
     with start_command(serve) as lines:
         url, token = re.findall(r"=(\S+)", wait_for_line(lines, "MNEMOLOG_TOKEN="))
 
-        (client,) = [program for program in read_programs("client.md") if SERVER in program]
+        (client,) = [program for program in read_programs("guide/users.md", "py") if SERVER in program]
         with run_program(fill_in(client, {SERVER: url, "…": token}), Memory=Memory)["memory"] as memory:
             assert memory.count(user="ann") == 1
 
-        link = re.search(r"http\S+", run_shell(*read_programs("console.md", "sh")))[0]
+        link = re.search(r"http\S+", run_shell(*read_programs("operate/console.md", "sh")))[0]
         assert link.startswith(url)
         assert httpx2.get(link, follow_redirects=True, timeout=60).status_code == 200
 
-        own_token = re.search(r"MNEMOLOG_TOKEN=(\S+)", run_shell(*read_programs("mcp.md", "sh")))[1]
-        configuration = fill_in(read_programs("mcp.md", "json")[1], {SERVER: url, "TOKEN": own_token})
+        own_token = re.search(r"MNEMOLOG_TOKEN=(\S+)", run_shell(*read_programs("connect/mcp.md", "sh")))[1]
+        configuration = fill_in(read_programs("connect/mcp.md", "json")[1], {SERVER: url, "TOKEN": own_token})
         entry = json.loads(configuration)["mcpServers"]["memory"]
         assert asyncio.run(list_over_http(entry["url"], entry["headers"])) == ["Ann likes tea."]
-        codex = tomllib.loads(fill_in(*read_programs("mcp.md", "toml"), {SERVER: url}))
+        codex = tomllib.loads(fill_in(*read_programs("connect/mcp.md", "toml"), {SERVER: url}))
         assert codex["mcp_servers"]["memory"]["url"] == entry["url"]
 
 
 def test_a_variable_sets_the_port():
     port = str(free_port())
-    with start_command(fill_in(*read_programs("configuration.md", "sh"), {"8081": port})) as lines:
+    with start_command(fill_in(*read_programs("reference/settings.md", "sh"), {"8081": port})) as lines:
         assert f":{port} " in wait_for_line(lines, "mnemolog serves")
 
 
 def test_the_settings_for_an_identity_provider_are_valid():
-    settings = "".join(block for block in read_programs("identity.md", "sh") if block.startswith("MNEMOLOG_"))
+    settings = "".join(block for block in read_programs("operate/identity.md", "sh") if block.startswith("MNEMOLOG_"))
     shown = run_shell(f"set -a\n{settings}mnemolog config check\nmnemolog config show")
     assert "realm_access.roles" in shown
 
@@ -115,7 +115,7 @@ def test_the_variables_name_a_language_model():
     with Memory("./memory") as memory:
         memory.conversation("monday", user="ann").add("user", "I have a cat.")
     with models.serving() as model:
-        settings = fill_in(*read_programs("learning.md", "sh"), {OLLAMA: model.reset().url, "=…": "=made-up"})
+        settings = fill_in(*read_programs("guide/learning.md", "sh"), {OLLAMA: model.reset().url, "=…": "=made-up"})
         run_shell(f"{settings}mnemolog learn --data ./memory")
     headers, body = model.asked[0]
     assert (headers["authorization"], body["model"]) == ("Bearer made-up", "llama3.2")
@@ -129,7 +129,7 @@ def test_the_variables_name_an_embeddings_endpoint():
         vectors = [{"index": index, "embedding": [0.6, 0.8]} for index in range(len(requests[-1]["input"]))]
         request.reply(json.dumps({"data": vectors}).encode())
 
-    (script,) = [block for block in read_programs("models.md", "sh") if OLLAMA in block]
+    (script,) = [block for block in read_programs("guide/models.md", "sh") if OLLAMA in block]
     with served(embed) as url:
         run_shell(fill_in(script, {OLLAMA: f"{url}/v1", "=…": "=made-up"}))
     assert requests[0]["model"] == "all-minilm"
@@ -140,8 +140,9 @@ def test_the_tutorials_chat_runs_twice():
     Path("chat.py").write_text(read_programs("tutorial.md")[0])
     with models.serving() as model:
         model.says = lambda request: models.said(request, "Mia.")
-        script = fill_in(*read_programs("tutorial.md", "sh"), {"http://localhost:11434/v1": model.url})
-        assert run_shell(script) == "Mia.\nMia.\n"
+        settings = fill_in(read_programs("tutorial.md", "sh")[0], {"http://localhost:11434/v1": model.url})
+        commands = [block.splitlines()[0].removeprefix("$ ") for block in read_programs("tutorial.md", "console")[:2]]
+        assert run_shell(settings + "\n".join(commands)).endswith("</recalled>\nMia.\n")
     assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True]
 
 
@@ -149,8 +150,8 @@ def test_the_tutorials_chat_runs_twice():
 def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
     pytest.importorskip("openai")
     pytest.importorskip("fastapi")
-    Path("app.py").write_text(*read_programs("web-application.md"))
-    page = (Path(__file__).parents[3] / "docs" / "web-application.md").read_text("utf-8")
+    Path("app.py").write_text(*read_programs("guide/web-application.md"))
+    page = (Path(__file__).parents[3] / "docs" / "guide/web-application.md").read_text("utf-8")
     port = str(free_port())
     with models.serving() as model:
         model.says = lambda request: request.reply(b'data: {"choices": [{"delta": {"content": "Noted."}}]}\n\n')
@@ -160,7 +161,7 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
         with start_command(re.search(r"`(uvicorn app:app[^`]*)`", page)[1]) as lines:
             for _ in range(2):
                 wait_for_line(lines, "Application startup complete")
-            script = fill_in(*read_programs("web-application.md", "sh"), {":8000": f":{port}"})
+            script = fill_in(*read_programs("guide/web-application.md", "sh"), {":8000": f":{port}"})
             assert run_shell(script) == "Noted." * 3
     assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True, False]
 
@@ -175,7 +176,7 @@ def test_a_damaged_page_is_repaired_without_loss():
     content[damaged] = bytes(page_bytes)
     database.write_bytes(content)
 
-    command, shown = read_programs("repair.md", "console")[0].removeprefix("$ ").split("\n", 1)
+    command, shown = read_programs("operate/repair.md", "console")[0].removeprefix("$ ").split("\n", 1)
     printed = run_shell(command)
     assert matches(re.sub(r"\d+", "…", shown), printed), printed
     with Memory("repaired") as memory:

@@ -1,4 +1,4 @@
-"""`docs/http.md` as typed: curl, and a TypeScript program with types from `/openapi.json`."""
+"""`docs/connect/http.md` as typed: curl, and a TypeScript program with types from `/openapi.json`."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from tests.support.examples import fill_in, read_programs
 
 pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[3]
-*CURL, TYPESCRIPT = read_programs("http.md", "sh")
+*CURL, TYPESCRIPT = read_programs("connect/http.md", "sh")
 
 
 @pytest.fixture
@@ -69,7 +69,7 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
     (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
     (tmp_path / "package.json").write_text("{}")
     more = (ROOT / "tests/support/typescript/more.mts").read_text("utf-8")
-    (tmp_path / "app.mts").write_text("".join([*read_programs("http.md", "ts"), more]))
+    (tmp_path / "app.mts").write_text("".join([*read_programs("connect/http.md", "ts"), more]))
     call = {"id": "c1", "type": "function", "function": {"name": "list_teas", "arguments": "{}"}}
     texts = ["Assam and Sencha.", "We have Assam and Sencha."]
     replies = iter([{"content": None, "tool_calls": [call]}, *({"content": text} for text in texts)])
@@ -81,7 +81,7 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
 
         model.says = reply
         printed = run_script(script, OPENAI_BASE_URL=model.url, OPENAI_API_KEY="unused", MODEL="any")
-    (shown,) = read_programs("http.md", "text")
+    (shown,) = read_programs("connect/http.md", "text")
     assert shown in printed
     assert model.questions[1] == "Assam, Sencha"
     assert printed.partition(shown)[2].splitlines() == [
@@ -97,8 +97,8 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
 def test_the_requests_of_other_pages_publish_and_audit(tmp_path):
-    (publish,) = [block for block in read_programs("publishing.md", "sh") if block.startswith("curl")]
-    (audit,) = [block.partition("$ curl")[2] for block in read_programs("audit.md", "console")]
+    (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if block.startswith("curl")]
+    (audit,) = [block.partition("$ curl")[2] for block in read_programs("privacy/audit.md", "console")]
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
     try:
         create = ["tokens", "create", "--tenant", "acme", "--data", str(server.wait_ready().data)]

@@ -18,9 +18,9 @@ from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
-PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("publishing.md")[:4]
-(KAFKAJS,) = read_programs("publishing.md", "js")
-(CONSUMER,) = read_programs("consuming.md")
+PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("kafka/publishing.md")[:4]
+(KAFKAJS,) = read_programs("kafka/publishing.md", "js")
+(CONSUMER,) = read_programs("kafka/consuming.md")
 KAFKA = "localhost:9092"
 UNSIGNED = {"acme": "free"}
 
@@ -88,11 +88,11 @@ def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis,
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
-    for program in read_programs("../README.md"):
-        run_program(program)
+    with Memory("./memory") as memory:
+        memory.add("Ann prefers dark mode.", user="ann")
     export_printed(run_shell("mnemolog tokens create --data ./memory"))
     monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", f"t{uuid.uuid4().hex[:8]}.")
-    settings, topics, moving, processes = read_programs("kafka.md", "sh")
+    settings, topics, moving, processes = read_programs("kafka/setup.md", "sh")
     settings = fill_in(settings, {KAFKA: kafka.servers, "redis://localhost:6379/0": redis.url})
     export_printed(run_shell(f"{settings}env"))
     run_shell(topics + moving)
@@ -102,19 +102,15 @@ def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis,
         assert gateway.stdout.readline().startswith(b"mnemolog serves ")
         memory = running.enter_context(Memory())
         assert [entry.text for entry in memory.list(user="ann")] == ["Ann prefers dark mode."]
-        verify, shown = read_programs("kafka.md", "console")[0].removeprefix("$ ").split("\n", 1)
+        verify, shown = read_programs("kafka/setup.md", "console")[0].removeprefix("$ ").split("\n", 1)
         assert matches(shown, run_shell(verify))
 
-        Path("commands.jsonl").write_text(*read_programs("publishing.md", "json"))
-        (publish,) = [block for block in read_programs("publishing.md", "sh") if block.startswith("mnemolog")]
+        Path("commands.jsonl").write_text(*read_programs("kafka/publishing.md", "json"))
+        (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if block.startswith("mnemolog")]
         run_shell(fill_in(publish, {KAFKA: kafka.servers}))
-        create, search = re.findall(r"^\$ (.*)", *read_programs("publishing.md", "console"), re.MULTILINE)
+        create, search = re.findall(r"^\$ (.*)", *read_programs("kafka/publishing.md", "console"), re.MULTILINE)
         export_printed(run_shell(create.removeprefix(".venv/bin/")))
         assert "Ann rows on Sundays." in run_shell(search)
 
-        run_shell(fill_in(*read_programs("kafka-backup.md", "sh"), {"/backups/": ""}))
+        run_shell(fill_in(*read_programs("kafka/recovery.md", "sh"), {"/backups/": ""}))
     assert "Ann rows on Sundays." in Path("2026-11-25", "facts.jsonl").read_text("utf-8")
-
-
-def test_the_readme_has_the_publisher_that_is_tried_here():
-    assert read_programs("../README.md", "py") == [PUBLISHER]

@@ -184,7 +184,7 @@ def test_guarantee_7_erasing_a_tenant_covers_waiting_inbox_records_and_spares_la
 
 
 def test_the_manual_leads_from_an_event_to_its_new_id(stack, capsys):
-    page = (Path(__file__).parents[3] / "docs" / "publishing.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs" / "kafka/publishing.md").read_text("utf-8")
     (program,) = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "Consumer(" in block]
     program = program.replace("localhost:9092", stack.cluster.servers).replace('"acme"', '"local"')
     exec(re.sub(r'"(memory\.(inbox|outcomes))"', rf'"{stack.cluster.prefix}\1"', program), {})  # noqa: S102

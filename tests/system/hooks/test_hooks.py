@@ -330,7 +330,7 @@ def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
 
 def test_the_guide_runs(sandbox):
     """Each command prints what the page shows; "…" stands for anything."""
-    page = "".join(read_programs("coding-agents.md", "console"))
+    page = "".join(read_programs("connect/coding-agents.md", "console")[:3])
     steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert len(steps) > 5
     for command, shown in steps:

@@ -42,7 +42,7 @@ def sandbox(tmp_path):
 
 def test_the_page_runs(sandbox):
     """Each command prints what the page shows; "…" stands for anything."""
-    page = "".join(read_programs("hooks-setup.md", "console"))
+    page = "".join(read_programs("connect/coding-agents.md", "console")[3:])
     steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert steps
     for command, shown in steps:

@@ -1,4 +1,4 @@
-"""A running deployment is upgraded by the steps of docs/kafka-upgrading.md, while that release's client uses it."""
+"""A running deployment is upgraded by the steps of docs/kafka/upgrading.md, while that release's client uses it."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Every role on a Kafka that lets nobody in by default, with exactly the rules of docs/kafka-security.md."""
+"""Every role on a Kafka that lets nobody in by default, with exactly the rules of docs/kafka/security.md."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from tests.support.system.sequencers import everything
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(400)]
-PAGE = Path(__file__).parents[3] / "docs" / "kafka-security.md"
+PAGE = Path(__file__).parents[3] / "docs" / "kafka/security.md"
 ROW = re.compile(r"^\| (\w+) \| (topic|group|transactional id) (\S+) \| ([\w, ]+) \|$", re.MULTILINE)
 TYPES = {
     "topic": ResourceType.TOPIC,

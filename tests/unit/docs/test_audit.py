@@ -1,4 +1,4 @@
-"""docs/audit.md as typed, in an empty directory."""
+"""docs/privacy/audit.md as typed, in an empty directory."""
 
 import re
 import shlex
@@ -11,7 +11,7 @@ from mnemolog.cli.main import main
 
 pytestmark = pytest.mark.unit
 
-PAGE = Path(__file__).parents[3] / "docs" / "audit.md"
+PAGE = Path(__file__).parents[3] / "docs" / "privacy/audit.md"
 
 
 def test_every_command_of_the_page_runs_and_tells_its_story(tmp_path, monkeypatch, capsys):

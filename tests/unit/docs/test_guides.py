@@ -1,4 +1,4 @@
-"""Each page of the manual runs as typed, on the folder that the README's programs make, and prints what it shows."""
+"""Each page of the manual runs as typed, in an empty folder, and prints what it shows."""
 
 import io
 import json
@@ -15,6 +15,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
+from tests.support import models
 from tests.support.examples import join_lines, matches, read_programs, run_program
 from tests.support.files import find_files
 
@@ -23,22 +24,20 @@ ROOT = Path(__file__).parents[3]
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
 LINE_CHARACTERS = 88
 RUN_ELSEWHERE = {
-    "audit.md": "unit/docs/test_audit.py",
-    "chat.md": "system/chat/test_chat_page.py",
-    "client.md": "unit/docs/test_client.py",
-    "coding-agents.md": "system/hooks/test_hooks.py",
-    "consuming.md": "system/docs/test_kafka_pages.py",
-    "hooks-setup.md": "system/hooks/test_hooks_setup.py",
-    "http.md": "system/docs/test_http_page.py",
-    "integrations.md": "unit/docs/test_integrations.py",
-    "kafka-backup.md": "system/docs/test_kafka_pages.py",
-    "kafka.md": "system/docs/test_kafka_pages.py",
-    "learning.md": "unit/service/learning/test_learning_rules.py",
-    "publishing.md": "system/docs/test_kafka_pages.py",
-    "server.md": "unit/docs/test_server.py",
-    "testing.md": "unit/docs/test_first_guides.py",
+    "privacy/audit.md": "unit/docs/test_audit.py",
+    "connect/chat-proxy.md": "system/chat/test_chat_page.py",
+    "connect/coding-agents.md": "system/hooks/test_hooks.py",
+    "kafka/consuming.md": "system/docs/test_kafka_pages.py",
+    "connect/http.md": "system/docs/test_http_page.py",
+    "connect/frameworks.md": "unit/docs/test_integrations.py",
+    "kafka/recovery.md": "system/docs/test_kafka_pages.py",
+    "kafka/setup.md": "system/docs/test_kafka_pages.py",
+    "guide/learning.md": "unit/service/learning/test_learning_rules.py",
+    "kafka/publishing.md": "system/docs/test_kafka_pages.py",
+    "operate/server.md": "unit/docs/test_server.py",
+    "guide/testing.md": "unit/docs/test_first_guides.py",
     "tutorial.md": "unit/docs/test_tutorial.py",
-    "web-application.md": "unit/docs/test_first_guides.py",
+    "guide/web-application.md": "unit/docs/test_first_guides.py",
 }
 """The pages with a test of their own, mostly because they need a server or a language model."""
 NOT_RUN = re.compile(
@@ -50,7 +49,10 @@ NOT_RUN = re.compile(
     re.MULTILINE,
 )
 """The blocks that cannot run on a folder alone. `test_documents.py` checks that their commands parse."""
-NEED_MEANING = {"recall.md"}
+NEED_MEANING = {"guide/recall.md", "guide/memories.md"}
+"""The pages whose output depends on a real embedding model. The others run with `hashing`."""
+NEED_A_FOLDER = {"operate/backup.md", "privacy/erasure.md"}
+"""The pages for a reader who has a data folder already. The README's program makes it."""
 READERS_FILES = {
     "secret.txt": "hunter2\n",
     "mem0.json": json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}),
@@ -76,11 +78,13 @@ def list_steps(page):
     return steps
 
 
-PAGES = sorted(page.name for page in ROOT.glob("docs/*.md") if page.name not in RUN_ELSEWHERE and list_steps(page.name))
+ALL_PAGES = sorted(page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/**/*.md"))
+PAGES = [page for page in ALL_PAGES if page not in RUN_ELSEWHERE and list_steps(page)]
 
 
 def run_command(line):
     """Run a line in this process, which is quicker than a shell. It may have variables and read from a file."""
+    line = line.replace("$(date +%F)", "2026-12-26")
     words = [os.path.expandvars(word) for word in shlex.split(line, comments=True)]
     with pytest.MonkeyPatch.context() as patch:
         while "=" in words[0]:
@@ -92,7 +96,14 @@ def run_command(line):
 
 
 @pytest.fixture
-def run_page(tmp_path, monkeypatch, capsys):
+def model():
+    with models.serving() as model:
+        model.says = models.chat
+        yield model
+
+
+@pytest.fixture
+def run_page(tmp_path, monkeypatch, capsys, model):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     Path("export").mkdir()
@@ -100,15 +111,21 @@ def run_page(tmp_path, monkeypatch, capsys):
         Path(name).write_text(text, "utf-8")
     shutil.make_archive("export", "zip", "export")
 
-    def run(page, *, readme=True):
+    for name, value in {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any"}.items():
+        monkeypatch.setenv(name, value)
+    names = {}
+
+    def run(page):
+        """Run the steps in order. The programs of a page share their variables."""
         if page not in NEED_MEANING:
             monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-        for program in read_programs("../README.md") if readme else ():
-            run_program(program)
-        capsys.readouterr()
+        if page in NEED_A_FOLDER:
+            run_program(*read_programs("../README.md"))
+            capsys.readouterr()
+
         for language, code, shown in list_steps(page):
             if language == "python":
-                run_program(code)
+                names.update(run_program(code, **names))
             else:
                 for line in join_lines(code):
                     run_command(line)
@@ -119,23 +136,28 @@ def run_page(tmp_path, monkeypatch, capsys):
                 monkeypatch.setenv(name, value)
             assert shown is None or matches(shown, printed), f"{code}\nprints:\n{printed}"
 
-    return run
+    yield run
+    for value in names.values():
+        if isinstance(value, Memory):
+            value.close()
 
 
-@pytest.mark.parametrize("page", sorted(set(PAGES) - {"coming-from.md", "privacy-requests.md", "upgrading.md"}))
+@pytest.mark.parametrize(
+    "page", sorted(set(PAGES) - {"guide/importing.md", "privacy/requests.md", "operate/upgrading.md"})
+)
 def test_a_page_prints_what_it_shows(run_page, page):
     run_page(page)
 
 
 def test_the_data_of_mem0_and_chromadb_reach_their_people(run_page):
-    run_page("coming-from.md")
+    run_page("guide/importing.md")
     with Memory("./memory") as memory:
         assert [entry.text for entry in memory.list(user="bob")] == ["Likes tea"]
         assert [(entry.key, entry.text) for entry in memory.list(user="cy")] == [("n1", "Likes cake")]
 
 
 def test_after_a_privacy_request_only_the_copies_have_the_texts(run_page, tmp_path):
-    run_page("privacy-requests.md")
+    run_page("privacy/requests.md")
     assert sorted(Path(file).name for file in find_files(tmp_path, b"called Mia")) == ["ann.json", "ann.txt"]
     assert not re.search(r"\bann\b", Path("receipt.json").read_text("utf-8"))
 
@@ -145,7 +167,7 @@ def test_a_folder_of_an_earlier_release_is_upgraded(run_page, release):
     with tarfile.open(ROOT / "tests" / "golden" / "backups" / f"{release}.tar.xz") as archive:
         archive.extractall(filter="data")
     Path("folder").rename("memory")
-    run_page("upgrading.md", readme=False)
+    run_page("operate/upgrading.md")
     for folder in ("memory", "restored"):
         with Memory(folder) as memory:
             assert [hit.text for hit in memory.search_messages("tea", user="bob")] == ["I like tea."]
@@ -158,7 +180,7 @@ def test_a_page_that_is_left_out_has_its_own_test(page, test):
 
 def test_no_line_of_code_is_wider_than_the_site():
     """What a command prints may be wider: the site wraps it."""
-    pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *ROOT.glob("docs/*.md")]
+    pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *ROOT.glob("docs/**/*.md")]
     too_wide = [
         f"{page.relative_to(ROOT)}: {line}"
         for page in pages

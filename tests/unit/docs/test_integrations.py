@@ -1,4 +1,4 @@
-"""The programs of `docs/integrations.md` run as printed, with the real frameworks and a scripted language model."""
+"""The programs of `docs/connect/frameworks.md` run as printed, with the real frameworks and a scripted model."""
 
 import asyncio
 import json
@@ -10,7 +10,7 @@ from tests.support.examples import read_programs, run_program
 from tests.support.web import served
 
 pytestmark = pytest.mark.unit
-OPENAI, LANGCHAIN, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("integrations.md")
+OPENAI, LANGCHAIN, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("connect/frameworks.md")
 
 
 @pytest.fixture

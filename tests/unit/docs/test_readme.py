@@ -50,10 +50,12 @@ def test_each_way_in_finds_what_the_programs_have_stored(tmp_path, monkeypatch, 
     subprocess.run(find_command("models"), check=True)
     for program in read_programs("../README.md"):
         run_program(program)
-    prompt, undo, _ = read_programs("../README.md", "text")
-    fact = "Ann prefers dark mode."
+    (prompt,) = [block for block in read_programs("../README.md", "text") if "<recalled" in block]
     printed = capsys.readouterr().out
-    assert matches(f"{prompt}True\n{undo}{fact}\n", printed), printed
+    assert matches(prompt, printed), printed
+    fact = "Ann prefers dark mode."
+    with Memory("./memory") as memory:
+        memory.add(fact, user="ann")
     assert "My daughter is called Mia." in subprocess.check_output(find_command("search"), text=True)
     with start_command("console") as console:
         link = next(line for line in console if line.startswith("http")).strip()

@@ -1,4 +1,4 @@
-"""`docs/server.md` as typed: the README's folder gets a server, and a program finds its data there."""
+"""`docs/operate/server.md` as typed: a folder gets a server, and a program finds its data there."""
 
 import os
 import re
@@ -21,10 +21,9 @@ def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
-    for program in read_programs("../README.md"):
-        run_program(program)
-    capsys.readouterr()
-    create, serve = (join_lines(block)[0].removeprefix("$ ") for block in read_programs("server.md", "console"))
+    with Memory("./memory") as memory:
+        memory.add("Ann prefers dark mode.", user="ann")
+    create, serve = (join_lines(block)[0].removeprefix("$ ") for block in read_programs("operate/server.md", "console"))
 
     created = subprocess.check_output(["/bin/sh", "-c", create], text=True)
     assert "tenant  local\n" in created
@@ -33,10 +32,10 @@ def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
     with subprocess.Popen(["/bin/sh", "-c", f"exec {serve}"], stdout=subprocess.PIPE, text=True) as server:
         try:
             assert server.stdout.readline().startswith(f"mnemolog serves {os.environ['MNEMOLOG_URL']} from ")
-            run_program(*read_programs("server.md"))
-            assert [capsys.readouterr().out] == read_programs("server.md", "text")
+            run_program(*read_programs("operate/server.md"))
+            assert [capsys.readouterr().out] == read_programs("operate/server.md", "text")
 
-            subprocess.run(["/bin/sh", "-ec", *read_programs("server.md", "sh")], check=True)
+            subprocess.run(["/bin/sh", "-ec", read_programs("operate/server.md", "sh")[0]], check=True)
             with Memory() as revoked, pytest.raises(MnemologError, match="token"):
                 revoked.list(user="ann")
         finally:

@@ -65,7 +65,7 @@ def test_each_golden_record_is_valid_by_its_schema(path: Path) -> None:
 
 
 def prefixed(*parts: bytes) -> bytes:
-    """Return parts, each preceded by its length, as docs/protocol.md says it."""
+    """Return parts, each preceded by its length, as docs/reference/formats.md says it."""
     return b"".join(len(part).to_bytes(4, "big") + part for part in parts)
 
 
@@ -155,7 +155,7 @@ def test_each_outcome_is_valid_by_its_schema(result: Accepted | Rejected) -> Non
 
 
 def test_the_routing_vectors_are_what_the_page_says() -> None:
-    """Computed anew, with the rule in docs/protocol.md and none of our code."""
+    """Computed anew, with the rule in docs/reference/formats.md and none of our code."""
     found = document("routing-vectors.json")
     assert found["hashed"]
     for vector in found["hashed"]:

@@ -46,7 +46,7 @@ def test_the_site_builds_strictly(pages: Path) -> None:
 def test_metrics_routes_and_schemas_have_generated_pages(pages: Path) -> None:
     """Figures, routes and schemas are listed from the code."""
     assert "| `mnemolog_commands_total` | counter | `kind`, `result` |" in (pages / "metrics.md").read_text("utf-8")
-    assert "| `POST /v1/memories` |" in (pages / "routes.md").read_text("utf-8")
+    assert "| `POST /v1/memories` |" in (pages / "reference/routes.md").read_text("utf-8")
     assert "(schemas/facts/memory.memory-added.v1.json)" in (pages / "schemas.md").read_text("utf-8")
 
 
@@ -60,7 +60,7 @@ def test_a_link_that_leads_nowhere_is_refused(tmp_path: Path) -> None:
         "deploy/README",
         "examples/README",
         "bench/README",
-        "docs/adr/README",
+        "docs/README",
     ):
         (tmp_path / f"{name}.md").parent.mkdir(exist_ok=True)
         (tmp_path / f"{name}.md").write_text("#\n")
