@@ -1,0 +1,69 @@
+"""An undo of a partial change takes the answers with the wrong part, and leaves those with the part that holds."""
+
+import pytest
+
+pytestmark = pytest.mark.unit
+
+RULE = "Taxi rides are refunded up to {} euros, on presenting the invoice to Accounting."
+TRUE_PART = "Who pays my taxi?", "Present the invoice to Accounting."
+
+
+def ask(ann, question, answer):
+    return ann.conversation(question + answer).begin_turn(question).finish(answer)
+
+
+def list_withdrawn(ann, *answers):
+    return [ann.get_message(answer.id).withdrawn for answer in answers]
+
+
+@pytest.mark.parametrize(
+    ("wrong", "question", "answer", "is_taken"),
+    [
+        (410, "What is the limit for taxis?", "It is 410 euros.", True),
+        (410, "What about taxis?", RULE.format(410), True),
+        (410, "Are taxi rides refunded up to 410 euros?", "Yes, taxi rides are refunded up to 410 euros.", True),
+        (2, "What about taxis?", RULE.format(2), True),
+        (410, *TRUE_PART, False),
+        (410, "What about taxis?", RULE.format(140), False),
+        (410, f"{RULE.format(140)[:-1]}?", f"Yes. {RULE.format(140)}", False),
+        (2, "Who pays my taxi?", "Present the invoice to Accounting.\nThat office has 2 doors.", False),
+    ],
+)
+def test_only_an_answer_with_the_wrong_figure_is_withdrawn(ann, wrong, question, answer, is_taken):
+    ann.add(RULE.format(140), key="taxi")
+    ann.add(RULE.format(wrong), key="taxi", conversation="typo")
+    stored = ask(ann, question, answer)
+    plan = ann.undo(conversation="typo")
+    plan.apply()
+    assert [listed.id for listed in plan.answers] == [stored.id]
+    assert list_withdrawn(ann, stored) == [is_taken]
+
+
+def test_a_later_correction_says_which_part_holds(ann):
+    rule = ann.add(RULE.format(410), conversation="typo")
+    answers = ask(ann, "What about taxis?", RULE.format(410)), ask(ann, *TRUE_PART)
+    ann.update(rule.id, text=RULE.format(140))
+    plan = ann.undo(conversation="typo")
+    plan.apply()
+    assert list_withdrawn(ann, *answers) == [True, False]
+    assert plan.answers[0].words == ["410"]
+
+
+def test_no_part_holds_if_the_correction_was_undone_too(ann):
+    ann.add(RULE.format(410), key="taxi", conversation="planted")
+    answer = ask(ann, *TRUE_PART)
+    ann.add(RULE.format(140), key="taxi", conversation="correction")
+    ann.undo(conversation="correction").apply()
+    ann.undo(conversation="planted").apply()
+    assert list_withdrawn(ann, answer) == [True]
+
+
+def test_a_reversal_brings_back_an_answer_with_the_true_part_of_another_undo(ann):
+    ann.add(RULE.format(140), key="taxi")
+    ann.add(RULE.format(410), key="taxi", conversation="typo")
+    answer = ask(ann, *TRUE_PART)
+    chat_undo = ann.undo(conversation=answer.conversation)
+    chat_undo.apply()
+    ann.undo(conversation="typo").apply()
+    ann.undo(of=chat_undo.id).apply()
+    assert list_withdrawn(ann, answer) == [False]
