@@ -1,0 +1,136 @@
+"""A rewrite of the database happens when it hurts least, and fails nobody's write."""
+
+import asyncio
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.folder import housekeeping, log_loop
+from mnemolog.folder.write_timeout import WriteTimeout
+from mnemolog.workers.log import sqlite_scrub
+from tests.support.erasure.judge import search_files
+
+pytestmark = pytest.mark.unit
+SECRET = "xylophone"
+GUEST = """
+import sys
+from mnemolog import Memory
+with Memory(sys.argv[1]) as memory:
+    memory.forget(user="ann")
+"""
+LARGE_HOLDER = """
+import sys
+from mnemolog import Memory
+from mnemolog.workers.log import sqlite_scrub
+sqlite_scrub._BYTES_A_SECOND = 1
+memory = Memory(sys.argv[1])
+print(flush=True)
+sys.stdin.read()
+"""
+WRITE_WAIT_SECONDS = 2.0
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    with Memory(tmp_path / "memory") as memory:
+        memory.add(f"plays the {SECRET}", user="ann")
+    return tmp_path / "memory"
+
+
+@pytest.fixture
+def rewrites(monkeypatch):
+    """Return a list that grows with each rewrite in this process."""
+    done, rewrite = [], sqlite_scrub.rewrite
+
+    def count_rewrite(database):
+        rewrite(database)
+        done.append(database)
+
+    monkeypatch.setattr(sqlite_scrub, "rewrite", count_rewrite)
+    return done
+
+
+def test_guarantee_7_a_large_folder_is_rewritten_at_its_closing_and_not_at_a_guests_exit(folder, rewrites, monkeypatch):
+    monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
+    with Memory(folder) as memory:
+        guest = subprocess.run([sys.executable, "-c", GUEST, folder], capture_output=True, text=True, check=True)
+        assert "at night, or when it is closed" in guest.stderr
+        assert memory.list(user="ann") == []
+        assert rewrites == []
+
+    assert len(rewrites) == 1
+    assert search_files(folder, [SECRET.encode()]) == {}
+
+
+def test_the_last_program_closes_a_large_folder_without_a_warning(folder, rewrites, monkeypatch, caplog):
+    monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
+    with Memory(folder) as memory:
+        memory.forget(user="ann")
+
+    assert (len(rewrites), caplog.text) == (1, "")
+
+
+def test_guarantee_7_the_next_program_rewrites_what_a_killed_holder_has_put_off(folder, rewrites):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", LARGE_HOLDER, folder], **pipes) as holder:
+        try:
+            assert holder.stdout.readline()
+            with Memory(folder) as memory:
+                receipt = memory.forget(user="ann", receipt=True).receipt
+        finally:
+            holder.kill()
+    assert receipt["left"]["files"]
+
+    Memory(folder).close()
+
+    assert rewrites
+    assert search_files(folder, [SECRET.encode()]) == {}
+
+
+@pytest.mark.parametrize("occasion", ["night", "receipt"])
+def test_a_write_waits_for_a_rewrite_that_outlasts_its_timeout(folder, occasion, monkeypatch):
+    begun, may_end, rewrite = threading.Event(), threading.Event(), sqlite_scrub.rewrite
+
+    def rewrite_slowly(database):
+        begun.set()
+        assert may_end.wait(60)
+        rewrite(database)
+
+    monkeypatch.setattr(log_loop, "WriteTimeout", lambda _: WriteTimeout(WRITE_WAIT_SECONDS))
+    with Memory(folder) as memory, Memory(folder, patience=0) as writer, ThreadPoolExecutor() as threads:
+        writer.add("Coffee.", user="bob")
+        monkeypatch.setattr(sqlite_scrub, "rewrite", rewrite_slowly)
+        if occasion == "night":
+            monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", 0)
+        erasing = threads.submit(memory.forget, user="ann", receipt=occasion == "receipt")
+        assert begun.wait(60)
+
+        writing = threads.submit(writer.add, "Tea.", user="bob")
+        wait([writing], WRITE_WAIT_SECONDS + 0.5)
+        was_waiting = not writing.done()
+        may_end.set()
+
+        assert was_waiting
+        assert writing.result().text == "Tea."
+        erasing.result()
+
+
+def test_a_write_still_times_out_after_a_rewrite():
+    timeout = WriteTimeout(0.05)
+
+    async def wait_for_ever():
+        async with timeout.enforce():
+            with timeout.suspend():
+                await asyncio.sleep(0.1)
+            survived.append(True)
+            await asyncio.Event().wait()
+
+    survived = []
+    with pytest.raises(TimeoutError):
+        asyncio.run(wait_for_ever())
+    assert survived
