@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import httpx2
 
 from mnemolog import http_client
+from mnemolog.domain.model_apis import finish_reasons
 from mnemolog.domain.values.errors import MnemologError
 from mnemolog.domain.values.schema import Json
 
@@ -178,9 +179,9 @@ def _find_error(body: Any) -> Json | None:
             return {"message": message}
         case {"error": dict(error)} | [{"error": dict(error)}] | {"choices": [{"error": dict(error)}, *_]}:
             return error
-        case {"choices": [{"finish_reason": "error" | "insufficient_system_resource"}, *_]}:
+        case {"choices": [{"finish_reason": reason}, *_]} if finish_reasons.is_failure(reason):
             return {"message": "the provider has failed"}
-        case {"choices": [{"finish_reason": "content_filter"}, *_]}:
+        case {"choices": [{"finish_reason": reason}, *_]} if finish_reasons.is_refusal(reason):
             return {"code": HTTPStatus.FORBIDDEN.value, "type": "content_filter"}
         case _:
             return None

@@ -31,6 +31,14 @@ def test_unset_options_keep_the_defaults() -> None:
     assert load({"port": None, "data": None}) == Settings()
 
 
+@pytest.mark.parametrize("name", ["chat_url", "embed_url", "extract_url"])
+@pytest.mark.parametrize("space", [" ", "\r", "\t\n", "\xa0"])
+def test_white_space_around_a_models_url_is_stripped(name: str, space: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(f"MNEMOLOG_{name.upper()}", f"{space}http://127.0.0.1:11434/v1{space}")
+    others = {"extract_url": {"extract_model": "small"}, "embed_url": {"model": "api:small"}}.get(name, {})
+    assert getattr(load(others), name) == "http://127.0.0.1:11434/v1"
+
+
 def test_options_override_variables_and_variables_override_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -64,6 +72,9 @@ def test_options_override_variables_and_variables_override_the_file(
         ("MNEMOLOG_TOKEN_SECONDS", "0", "1 or more"),
         ("MNEMOLOG_COMMAND_DAYS", "0", "1 or more"),
         ("MNEMOLOG_QDRANT", "127.0.0.1:6333", "a URL like http://127.0.0.1:6333"),
+        ("MNEMOLOG_CHAT_URL", "http://127.0.0.1:11434 /v1", "a URL like"),
+        ("MNEMOLOG_CHAT_URL", "http://127.0.0.1:11434/v1 /", "a URL like"),
+        ("MNEMOLOG_CHAT_URL", "http://127.0.0.1:11434/\tv1", "a URL like"),
     ],
 )
 def test_a_wrong_variable_is_named_with_what_it_must_be(
