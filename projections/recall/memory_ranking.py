@@ -139,12 +139,17 @@ class MemoryRanking:
         eligible, on_topic = self._filter.eligible, self._filter.on_topic
         candidates, highest_left = await self._score_among(query, count, eligible)
         if on_topic is None:
-            return candidates, highest_left is None
+            return candidates, self._is_exhausted(highest_left)
         is_settled = highest_left is None or highest_left < WEIGHTS.memory_outside_period
         on_topic_candidates, highest_left = await self._score_among(query, count, on_topic)
         strong = [candidate for candidate in candidates if candidate.score >= WEIGHTS.memory_outside_period]
         by_name = {candidate.name: candidate for candidate in (*strong, *on_topic_candidates)}
-        return list(by_name.values()), is_settled and highest_left is None
+        return list(by_name.values()), is_settled and self._is_exhausted(highest_left)
+
+    def _is_exhausted(self, highest_left: float | None) -> bool:
+        """Return whether no other memory can be a hit, given an upper bound for their scores."""
+        least_score = self._question.least_score
+        return highest_left is None or (least_score is not None and highest_left < least_score)
 
     async def _score_among(
         self, query: Encoding | None, count: int, among: Mask | None
@@ -171,14 +176,17 @@ class MemoryRanking:
         farthest = min(nearest_cosines.values(), default=1.0)
         share = WEIGHTS.memory_meaning * max(query.readable, WEIGHTS.least_readable)
         meaning = {name: min(cosine, farthest) for name, cosine in cosines.items()} | nearest_cosines
-        candidates = [
-            Candidate(name, share * meaning.get(name, 0) + (1 - share) * self._score_words(name), cosines.get(name))
-            for name in names
-        ]
+
+        def score(name: TextVersion) -> float:
+            if name not in meaning and not self._question.waits:
+                return self._score_words(name)
+            return share * meaning.get(name, 0) + (1 - share) * self._score_words(name)
+
+        candidates = [Candidate(name, score(name), cosines.get(name)) for name in names]
         return candidates, None if exhausted and no_more_words else share * farthest + (1 - share) * words_left
 
     def _sort(self, candidates: list[Candidate]) -> list[Candidate]:
-        """Return the candidates that reach the threshold, best first.
+        """Return the candidates that reach the threshold and the least score, best first.
 
         A text that equals the query is promoted to the top.
         """
@@ -188,6 +196,9 @@ class MemoryRanking:
                 for candidate in candidates
                 if candidate.similarity is not None and meets_threshold(candidate.similarity, threshold)
             ]
+        if (least_score := self._question.least_score) is not None:
+            candidates = [candidate for candidate in candidates if candidate.score >= least_score]
+
         identical = set(self._list_names(self._filter.identical))
         top = max((candidate.score for candidate in candidates), default=0.0)
         lowest_promoted = top - _ROUNDING if self._question.mode == "meaning" else 0.0
