@@ -176,3 +176,19 @@ def test_outcomes_are_listed_newest_last(run: Run, tmp_path: Path) -> None:
     (newest,) = run("outcomes", "tail", "--last", "1", "--json").out.splitlines()
     assert json.loads(newest)["source"] == "0:2"
     assert json.loads(newest)["facts"][0]["stream"].startswith("acme/memory/")
+
+
+def test_a_turn_is_published_as_data_or_as_whole_events(run: Run, tmp_path: Path) -> None:
+    """A line's key is an event's id, and an event of another tenant is not stored under this one."""
+    chat = {"user": "ann", "conversation": "shop"}
+    question = {"type": "conversations.add.v1", "data": chat | {"messages": [{"role": "user", "text": "Where?"}]}}
+    reply = chat | {"question": "q1", "messages": [{"role": "assistant", "text": "In Oslo."}]}
+    event = question | {"specversion": "1.0", "id": "a1", "source": "agent/shop", "tenant": "acme", "data": reply}
+    file = lines(tmp_path / "in.jsonl", question | {"key": "q1"}, event, event | {"id": "a2", "tenant": "other"})
+
+    report, said = published(run, file)
+
+    assert (report["accepted"], report["invalid"]) == (2, 1)
+    assert "line 3: not sent: tenant: " in said.err
+    asked, answered = map(json.loads, run("log", "show", "--json").out.splitlines())
+    assert answered["value"]["body"]["question"] in json.dumps(asked)
