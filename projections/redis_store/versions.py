@@ -208,6 +208,14 @@ class RedisVersions:
         stored = parse_checkpoint(text)
         return stored if isinstance(stored, str) else None
 
+    async def has_keys(self, version: str, partitions: Iterable[int]) -> bool:
+        """Return whether anything of a version is stored."""
+        for partition in partitions:
+            (exists,) = await self._wire.ask(("EXISTS", PartitionKeys(self._app, version, partition).checkpoint))
+            if exists:
+                return True
+        return False
+
     async def move(self, partition: int, old: str, new: str) -> bool:
         """Hand a partition over. Return False, and change nothing, if the new version is behind the old one.
 
@@ -236,20 +244,30 @@ class RedisVersions:
     async def drop(self, version: str, partitions: Iterable[int]) -> AsyncIterator[int]:
         """Delete every key of a version in small steps; yield the number deleted so far.
 
-        Raises ValueError if the version is live.
+        The checkpoints go last, so that `has_keys` finds what an interruption leaves. Raises ValueError if the version
+        is live.
         """
         if version == await self.live():
             message = f"version {version} of the projections is live"
             raise ValueError(message)
+
+        checkpoints = [PartitionKeys(self._app, version, partition).checkpoint for partition in partitions]
+        spared = {checkpoint.encode() for checkpoint in checkpoints}
+        for checkpoint in checkpoints:  # A cluster redirects these requests, and so names its nodes.
+            await self._wire.ask(("EXISTS", checkpoint))
+
         deleted_count = 0
-        for node in self._wire.nodes(
-            PartitionKeys(self._app, version, partition).checkpoint for partition in partitions
-        ):
+        for node in self._wire.nodes(checkpoints):
             async with self._wire.link(node) as link:
                 async for keys in scan_for_deletion(link, f"{name_release(self._app)}:{version}:"):
-                    deleted_count += sum(await link.ask(*(("UNLINK", key) for key in keys)))
+                    deleted_count += sum(await link.ask(*(("UNLINK", key) for key in keys if key not in spared)))
                     if keys:
                         yield deleted_count
+
+        for checkpoint in checkpoints:
+            deleted_count += sum(await self._wire.ask(("UNLINK", checkpoint)))
+        if deleted_count:
+            yield deleted_count
 
 
 DISCARDED = Checkpoint(-1, START)

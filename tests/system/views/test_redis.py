@@ -14,7 +14,7 @@ import pytest
 
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.projections.projector import Projector
-from mnemolog.projections.rebuild import Rebuild, RebuildResult
+from mnemolog.projections.rebuild import Rebuild, RebuildResult, drop_leftovers
 from tests.support.redis_servers import RedisServer
 from tests.support.redis_stores import forged
 from tests.support.system.redis_deployment import Deployment, N, counted, story
@@ -169,6 +169,7 @@ async def test_a_version_that_differs_takes_over_only_when_told_to(server: Redis
     assert not result.flipped
     assert any(row.endswith(difference.removeprefix("row ")) for difference in result.differences)
     assert await here.corner.versions().live() == "1"
+    assert await here.corner.keys("2") == [], "no erasure would reach them"
     result = await rebuild(here).run(accept=True)
     assert result.flipped
     await here.settled()
@@ -194,6 +195,7 @@ async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisS
     await here.expect()
     assert await counted(here.reader) == await counted(await here.memory())
     assert not await versions.move(0, "1", "2")
+    assert not await drop_leftovers(versions, range(N))
     result = await rebuild(here).run()
     assert result.flipped
     assert await here.corner.keys("1") == []
@@ -201,6 +203,33 @@ async def test_a_rebuild_interrupted_during_its_switch_is_resumed(server: RedisS
     with pytest.raises(ValueError, match="is live"):
         async for _ in versions.drop("2", range(N)):
             pass
+    await here.close()
+
+
+@pytest.mark.parametrize("step", ["fill", "drop version 1"])
+@story
+async def test_guarantee_7_what_a_killed_rebuild_has_left_is_deleted(server: RedisServer, step: str) -> None:
+    """No erasure would reach those rows. A running rebuild keeps its own."""
+    here = Deployment(server, seed=26)
+    await here.history.more(200)
+    await here.project()
+    versions = here.corner.versions()
+    assert not await drop_leftovers(versions, range(N))
+
+    def die(what: str, *_: int) -> None:
+        if what == step:
+            raise InterruptedError
+
+    with pytest.raises(InterruptedError):
+        await rebuild(here, die).run()
+    unused = "2" if step == "fill" else "1"
+    assert await here.corner.keys(unused)
+    async with here.corner.versions().lock_rebuild():
+        with pytest.raises(Unavailable, match="already running"):
+            await drop_leftovers(versions, range(N))
+    assert await drop_leftovers(versions, range(N))
+    assert await here.corner.keys(unused) == []
+    await here.settled()
     await here.close()
 
 
