@@ -3,6 +3,8 @@
 1. In a cluster, the fullest node counts.
 2. A measurement is cached for a tenth of a second, and concurrent callers share the request.
 3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
+4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
+   use, and the last measurement stands while that copy is being written.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
 from mnemolog.domain.values.errors import StoreFull, Unavailable
-from mnemolog.projections.redis_store.client import Client, RedisTransport
+from mnemolog.projections.redis_store.client import Client, Link, RedisTransport
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.versions import FIRST
 
@@ -25,6 +27,11 @@ _BACKOFF_SECONDS = 5.0
 _WAIT_SECONDS = 1.0
 """The timeout for callers of a measurement, counted from its start."""
 _DISCOVERY_SECONDS = 60.0
+_LIMIT_NAMES = {"memory": "its memory", "disk": "the half of its disk that leaves room for an erasure's compaction"}
+_NO_LIMIT = (
+    "the state store does not report its limit, so no alert warns before it is full, and erasures then fail with all"
+    " other writes: set maxmemory, or watch the store by other means (docs/kafka/scaling.md)"
+)
 
 
 class Usage(NamedTuple):
@@ -52,6 +59,7 @@ class StoreCapacity:
         self._refresh: asyncio.Task[None] | None = None
         self._started_at = self._valid_until = self._discover_at = -math.inf
         self._has_warned = False
+        self._has_warned_of_limit = False
 
     async def measure(self) -> Usage | None:
         """Return the usage of the fullest node, or None if it is unknown."""
@@ -73,8 +81,8 @@ class StoreCapacity:
         if await self.measure_room() > 0 or self._usage is None:
             return ""
         return (
-            f"the state store is full ({self._usage.ratio:.0%} of its {self._usage.resource} is used): nothing is added"
-            " until data is erased or the store is enlarged; reads, erasures and revocations go on"
+            f"the state store is full ({self._usage.ratio:.0%} of {_LIMIT_NAMES[self._usage.resource]} is used):"
+            " nothing is added until data is erased or the store is enlarged; reads, erasures and revocations go on"
         )
 
     async def require_room(self) -> None:
@@ -106,14 +114,26 @@ class StoreCapacity:
             for key in self._keys:  # A cluster redirects these requests, and so names its nodes.
                 await self._wire.ask(("EXISTS", key))
             self._discover_at = time.monotonic() + _DISCOVERY_SECONDS
+
         usages = []
         for node in self._wire.nodes(self._keys):
             async with self._wire.link(node) as link:
                 if link.is_kvrocks:
-                    usages.append(_parse_disk_usage(await link.read_info("keyspace")))
+                    usages.append(await self._read_disk_usage(link))
                 else:
                     usages.append(_parse_memory_usage(await link.read_info("memory")))
-        return max((usage for usage in usages if usage.limit > 0), key=lambda usage: usage.ratio, default=None)
+
+        known = [usage for usage in usages if usage.limit > 0]
+        if len(known) < len(usages) and not self._has_warned_of_limit:
+            _log.warning(_NO_LIMIT)
+            self._has_warned_of_limit = True
+        return max(known, key=lambda usage: usage.ratio, default=None)
+
+    async def _read_disk_usage(self, link: Link) -> Usage:
+        info = await link.read_info("keyspace", "rocksdb")
+        if info.get("is_compacting") == "yes" and self._usage is not None and self._usage.resource == "disk":
+            return self._usage
+        return parse_disk_usage(info)
 
 
 def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
@@ -122,10 +142,16 @@ def _parse_memory_usage(info: Mapping[str, str]) -> Usage:
     return Usage("memory", used, int(info.get("maxmemory", 0)) or int(info.get("total_system_memory", 0)))
 
 
-def _parse_disk_usage(info: Mapping[str, str]) -> Usage:
-    """Compare the size of Kvrocks' files with the size that they can reach.
+def parse_disk_usage(info: Mapping[str, str]) -> Usage:
+    """Compare the size of Kvrocks' data with the size up to which a compaction fits; that is 0 if it is unknown.
 
     Other programs' files only lower the limit.
     """
-    used = int(info.get("used_db_size", 0))
-    return Usage("disk", used, used + int(info.get("disk_capacity", 0)) - int(info.get("used_disk_size", 0)))
+    used = int(info.get("used_db_size", 0)) + int(info.get("cur_mem_tables", 0))  # A compaction writes these out, too.
+    capacity = int(info.get("disk_capacity", 0))
+    free = capacity - int(info.get("used_disk_size", 0))
+
+    usable = used + free
+    if info.get("is_compacting") == "yes":
+        usable += used  # The unfinished copy has taken up to this much of the free disk.
+    return Usage("disk", used, min(usable, capacity) // 2)

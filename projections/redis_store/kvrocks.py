@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from redis.exceptions import ResponseError
 
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.projections.redis_store.capacity import parse_disk_usage
 from mnemolog.projections.redis_store.client import Link
 
 _OLDEST_VERSION = (2, 14)
@@ -75,14 +76,22 @@ async def compact(link: Link, app: str, since: int, on_progress: Callable[[], Aw
     after = await _wait_until_idle(link, on_progress)
     has_failed = after["num_background_errors"] != before["num_background_errors"]
     if has_failed or after["compaction_count"] == before["compaction_count"]:
-        message = "the compaction has failed; Kvrocks' log says why"
-        raise Unavailable(message)
+        raise Unavailable(await _explain_failure(link))
+
     has_saved = (await link.read_info("persistence"))["last_bgsave_time_sec"] != "-1"
     if has_saved and await _read_settings(link, "max-backup-to-keep") != {"max-backup-to-keep": "0"}:
         message = "BGSAVE has made a backup, which keeps erased data: set max-backup-to-keep to 0, which deletes it"
         raise Unavailable(message)
     run_name, *_ = await _read_run_names(link)
     await link.ask(("HSETNX", f"{app}:manifest", run_name, since))
+
+
+async def _explain_failure(link: Link) -> str:
+    if (usage := parse_disk_usage(await link.read_info("keyspace", "rocksdb"))).used > usage.limit > 0:
+        return (
+            "the compaction has failed, because Kvrocks' disk has no room for a copy of its files: enlarge the volume"
+        )
+    return "the compaction has failed; Kvrocks' log says why"
 
 
 async def find_oldest_in_manifest(link: Link, app: str) -> int | None:

@@ -13,8 +13,8 @@ from redis.crc import key_slot
 from mnemolog.domain.values.errors import WriteRefused
 from mnemolog.domain.values.view_ops import Put
 from mnemolog.projections.redis_store import capacity as capacity_module
-from mnemolog.projections.redis_store.capacity import StoreCapacity
-from mnemolog.projections.redis_store.client import connect
+from mnemolog.projections.redis_store.capacity import StoreCapacity, parse_disk_usage
+from mnemolog.projections.redis_store.client import Link, connect
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.redis_servers import KvrocksServer, RedisServer, run_cluster
 from tests.support.store_story import at
@@ -112,13 +112,39 @@ def test_in_a_cluster_the_fullest_node_counts():
         assert ask(url, StoreCapacity.measure).limit == 10 << 20
 
 
-def test_kvrocks_is_limited_by_the_free_disk(start):
+def test_an_unknown_limit_is_reported_once(start, monkeypatch, caplog):
+    """Some managed services leave both `maxmemory` and the machine's memory out of INFO."""
+    read_info = Link.read_info
+
+    async def read_less(link, *sections):
+        info = await read_info(link, *sections)
+        return {name: value for name, value in info.items() if name not in {"maxmemory", "total_system_memory"}}
+
+    async def measure_thrice(capacity):
+        return [await capacity.measure() for _ in range(3)]
+
+    server = start()
+    assert all(ask(server.url, measure_thrice))
+    assert not caplog.messages
+    monkeypatch.setattr(Link, "read_info", read_less)
+    assert ask(server.url, measure_thrice) == [None] * 3
+    assert ["does not report its limit" in message for message in caplog.messages] == [True]
+
+
+def test_the_copy_that_a_compaction_writes_does_not_count():
+    idle = {"used_db_size": "400", "used_disk_size": "400", "disk_capacity": "1000", "is_compacting": "no"}
+    compacting = idle | {"used_disk_size": "750", "is_compacting": "yes"}
+    assert parse_disk_usage(idle).ratio == parse_disk_usage(compacting).ratio == 0.8
+    assert parse_disk_usage({"used_db_size": "400"}).limit == 0
+
+
+def test_kvrocks_is_limited_by_half_of_the_disk_that_it_can_use(start):
     server = start(kind=KvrocksServer)
     with Redis.from_url(server.url, protocol=2) as client:
         client.set("filling", bytes(5_000_000))
         client.execute_command("COMPACT")
-        until(lambda: client.info("keyspace")["used_db_size"])
+        until(lambda: client.info("keyspace")["used_db_size"] and client.info("rocksdb")["is_compacting"] == "no")
     usage = ask(server.url, StoreCapacity.measure)
     assert usage.resource == "disk"
-    assert 5_000_000 <= usage.used < 11_000_000, "a compaction has two copies for a moment"
-    assert usage.limit - usage.used == pytest.approx(shutil.disk_usage(server.folder).free, rel=0.2)
+    assert 5_000_000 <= usage.used < 11_000_000
+    assert 2 * usage.limit - usage.used == pytest.approx(shutil.disk_usage(server.folder).free, rel=0.2)
