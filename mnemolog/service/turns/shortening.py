@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from mnemolog.projections.recall.token_count import estimate_tokens
 
 _MOST_TOKEN_CHARACTERS = 9
 """`estimate_tokens` counts at least one token for so many characters."""
+_DIGIT_GROUP = re.compile("[0-9]{2,3}")
+"""`estimate_tokens` counts each of these as one token."""
 _MOST_CACHED_COUNTS = 50_000
 _counts: dict[int, int] = {}
 """A cache, since each turn counts the last one's messages again. Its keys are hashes, so it keeps no erased text."""
 
 
 def count_tokens(text: str, limit: int) -> int:
-    """Return the tokens of a text. A text that is surely above `limit` is not counted, and gets `limit` + 1."""
+    """Return the tokens of a text. A text that is surely above `limit` is not counted, and gets `limit` + 1.
+
+    Each digit counts, as it does for Llama 2, Gemma, Qwen and SmolLM. A window is what such a small model can hold.
+    """
     if len(text) > limit * _MOST_TOKEN_CHARACTERS:
         return limit + 1
+
     if (count := _counts.get(hash(text))) is None:
         if len(_counts) >= _MOST_CACHED_COUNTS:
             _counts.clear()
-        count = _counts[hash(text)] = estimate_tokens(text)
+        further_digits = sum(len(group) - 1 for group in _DIGIT_GROUP.findall(text))
+        count = _counts[hash(text)] = estimate_tokens(text) + further_digits
     return count
 
 
