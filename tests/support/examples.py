@@ -25,6 +25,12 @@ def read_programs(page, language="python"):
     return re.findall(rf"```{language}\n(.*?)```", (_ROOT / "docs" / page).read_text("utf-8"), re.DOTALL)
 
 
+def find_block(page, text, language="sh"):
+    """Return the one block of a page that contains this text."""
+    (block,) = [block for block in read_programs(page, language) if text in block]
+    return block
+
+
 def fill_in(program, values):
     """Put a test's addresses and credentials in place of a page's."""
     for printed, real in values.items():

@@ -20,8 +20,10 @@ from mcp.client.streamable_http import streamable_http_client
 
 from deploy.stack.kafka import free_port
 from mnemolog import Memory
+from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
+from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from tests.support import models
-from tests.support.examples import fill_in, matches, read_programs, run_program
+from tests.support.examples import fill_in, find_block, matches, read_programs, run_program
 from tests.support.web import served
 
 pytestmark = pytest.mark.system
@@ -129,10 +131,22 @@ def test_the_variables_name_an_embeddings_endpoint():
         vectors = [{"index": index, "embedding": [0.6, 0.8]} for index in range(len(requests[-1]["input"]))]
         request.reply(json.dumps({"data": vectors}).encode())
 
-    (script,) = [block for block in read_programs("guide/models.md", "sh") if OLLAMA in block]
+    script = find_block("guide/models.md", "_PREFIX") + find_block("guide/models.md", OLLAMA)
     with served(embed) as url:
         run_shell(fill_in(script, {OLLAMA: f"{url}/v1", "=…": "=made-up"}))
     assert requests[0]["model"] == "all-minilm"
+
+
+def test_a_model_is_put_into_a_folder_and_an_index_is_migrated_to_it():
+    """The default model stands in for the multilingual one, which is a large download."""
+    default = {MULTILINGUAL.repository: DEFAULT_MODEL}
+    script = fill_in(find_block("guide/models.md", "MNEMOLOG_MODEL=sentence"), default)
+    run_shell(script + find_block("guide/models.md", "--models"))
+    assert list(Path("models").glob(f"{DEFAULT_MODEL}*/*.onnx"))
+
+    run_shell(fill_in(find_block("guide/models.md", "vectors migrate"), default))
+    with Memory("./memory", model=DEFAULT_MODEL) as memory:
+        assert [hit.text for hit in memory.search("hot drinks", user="ann", mode="meaning")] == ["Ann likes tea."]
 
 
 def test_the_tutorials_chat_runs_twice():

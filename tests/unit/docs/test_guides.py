@@ -43,13 +43,13 @@ RUN_ELSEWHERE = {
 NOT_RUN = re.compile(
     r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
     r"|mnemolog models get"  # test_readme.py
-    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair)"  # system/docs/test_guides_in_a_shell.py
+    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair|vectors)"  # system/docs/test_guides_in_a_shell.py
     r"|--runtime kafka"  # system/docs/test_kafka_pages.py
     r"|\"http://127.0.0.1:8080|^memory = AsyncMemory",  # sdk/test_page.py, test_client.py
     re.MULTILINE,
 )
 """The blocks that cannot run on a folder alone. `test_documents.py` checks that their commands parse."""
-NEED_MEANING = {"guide/recall.md", "guide/memories.md"}
+NEED_MEANING = {"guide/recall.md", "guide/memories.md", "guide/models.md"}
 """The pages whose output depends on a real embedding model. The others run with `hashing`."""
 NEED_A_FOLDER = {"operate/backup.md", "privacy/erasure.md"}
 """The pages for a reader who has a data folder already. The README's program makes it."""
