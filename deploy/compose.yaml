@@ -10,6 +10,11 @@
 # The single broker keeps only one copy of the data, so use this for development and tests, and deploy/kubernetes
 # otherwise.
 # More processes of a role: `up --scale sequencer=2 --scale projector=2`; they share the partitions.
+#
+# Choose VIEWS before the first start: after a change, no erasure reaches the rows in the other store.
+# `down` orphans the unnamed volumes, such as the sequencers' snapshots, which hold ids and no texts. The next `up`
+# rebuilds them, and only `docker volume prune` removes the old ones.
+# A health check with a space in an argument is written as CMD-SHELL, because Podman 5 splits those of CMD at spaces.
 
 name: mnemolog
 
@@ -46,7 +51,9 @@ x-worker: &worker
     <<: *settings
     MNEMOLOG_HEALTH_PORT: "8081"
   healthcheck:
-    test: ["CMD", "python", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8081/health/ready', timeout=2)"]
+    test:
+      - CMD-SHELL
+      - python -c "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8081/health/ready', timeout=2)"
     interval: 10s
     timeout: 5s
     start_period: 60s
@@ -82,9 +89,10 @@ services:
     stop_grace_period: 60s
     restart: unless-stopped
     healthcheck:
-      test: ["CMD-SHELL", "/opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server 127.0.0.1:9092 > /dev/null"]
+      # Kafka's own tools would start a JVM for each check, which costs three seconds of CPU.
+      test: ["CMD-SHELL", "bash -c ': > /dev/tcp/127.0.0.1/9092'"]
       interval: 10s
-      timeout: 10s
+      timeout: 3s
       start_period: 60s
       retries: 6
 
@@ -136,7 +144,7 @@ services:
     ulimits: {nofile: 65536} # Docker allows 1,024, and Qdrant does not raise that.
     restart: unless-stopped
     healthcheck:
-      test: ["CMD", "bash", "-c", ": > /dev/tcp/127.0.0.1/6333"]
+      test: ["CMD-SHELL", "bash -c ': > /dev/tcp/127.0.0.1/6333'"]
       interval: 5s
       timeout: 3s
       retries: 6
@@ -221,7 +229,9 @@ services:
     volumes: ["secrets:/secrets:ro", "signing:/signing:ro"]
     ports: ["127.0.0.1:8080:8080"]
     healthcheck:
-      test: ["CMD", "python", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8080/health/ready', timeout=2)"]
+      test:
+        - CMD-SHELL
+        - python -c "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8080/health/ready', timeout=2)"
       interval: 10s
       timeout: 5s
       start_period: 60s

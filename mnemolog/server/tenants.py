@@ -9,6 +9,8 @@ from mnemolog.server.data_folder import FolderFiles
 
 DEFAULT, LOCAL = "default", "local"
 """The first tenant of a folder that a server has created, and of a folder that a program has created."""
+DEMO_PREFIX = "mnemolog-demo-"
+"""The beginning of the tenants that `mnemolog demo` creates and erases."""
 _CHOICE_FILE = "tenant.sha256"
 _NEXT_STREAM = "SELECT min(stream) FROM facts WHERE stream > ?"
 
@@ -17,6 +19,7 @@ def list_tenants(folder: FolderFiles) -> list[str]:
     """Return the tenants that have facts, without their subscribers. Raises Unavailable, Corrupt.
 
     A tenant with only erasure notes is left out. Otherwise a mistyped name in an erasure would add a tenant for good.
+    So are the demo's tenants, of which the log keeps a trace.
     """
     tenants: list[str] = []
     if folder.database.exists():
@@ -30,7 +33,7 @@ def list_tenants(folder: FolderFiles) -> list[str]:
                 else:
                     tenants.append(tenant)
                     after = f"{tenant}0"
-    return tenants
+    return [tenant for tenant in tenants if not tenant.startswith(DEMO_PREFIX)]
 
 
 def choose_tenant(folder: FolderFiles, first: str = LOCAL) -> str:

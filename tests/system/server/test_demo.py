@@ -1,0 +1,59 @@
+"""`mnemolog demo --url` leaves nothing in a deployment that is kept, and takes nothing from it."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.process.server_process import ServerProcess, run, run_json
+from tests.support.erasure import judge
+from tests.support.system.stack import Stack
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+WORDS = [b"peanuts", b"lemon cake", b"Where is my order", b"Customer support", b"Wolves hunt deer"]
+FAILING_DEMO = """
+import sys
+from mnemolog.cli import demo, main
+demo._show_search = lambda *_: sys.exit(3)
+main.main(sys.argv[1:])
+"""
+
+
+@pytest.mark.parametrize(
+    ("program", "code"), [(["-m", "mnemolog.runtime.cli"], 0), (["-c", FAILING_DEMO], 3)], ids=["whole", "failing"]
+)
+def test_a_folder_keeps_its_only_tenant_and_nothing_of_the_demo(tmp_path, monkeypatch, request, program, code):
+    data = tmp_path / "data"
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("MNEMOLOG_DATA", str(data))
+    own = run_json("tokens", "create", "--tenant", "acme")
+    server = ServerProcess(data)
+    request.addfinalizer(server.stop)
+
+    with Memory(server.wait_ready().url, token=own["token"]) as memory:
+        memory.add("Ann likes tea.", user="ann")
+        command = [sys.executable, *program, "demo", "--url", server.url]
+        demo = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert demo.returncode == code, demo.stderr
+        assert "peanuts" in demo.stdout
+        assert [one.text for one in memory.list(user="ann")] == ["Ann likes tea."]
+
+    assert [token["id"] for token in run_json("tokens", "list")] == [own["id"]]
+    assert run_json("clients", "list") == []
+    assert run("people", "list").startswith("ann: 1 memory")  # it needs no --tenant
+    until(lambda: not judge.search_files(data, WORDS), pause=0.5)
+
+
+def test_kafkas_views_keep_nothing_of_the_demo(kafka, redis, tmp_path):
+    with Stack(kafka.topics(2), redis.url, tmp_path, write_wait=60, search_wait=60) as stack:
+        worker, gateway = stack.start("worker", "all"), stack.start("serve")
+        worker.wait_ready()
+
+        output = stack.run("demo", "--url", str(gateway.wait_ready().http.base_url))
+
+        assert "kept 5 memories" in output
+        assert [json.loads(stack.run(kind, "list", "--json")) for kind in ("tokens", "clients")] == [[], []]
+        until(lambda: not judge.search_redis(redis.url, WORDS), pause=0.5)
