@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+from mnemolog.cli.terminal.options import add_notes
 from mnemolog.domain.values.errors import MnemologError, Unavailable
 from mnemolog.hooks.caller import Caller
 from mnemolog.hooks.command import TIMEOUT_SECONDS, add_hook_options, parse_hook_options
@@ -20,13 +21,43 @@ from mnemolog.settings.settings import Settings
 
 _DEFAULT_TIMEOUT_SECONDS = 6 * TIMEOUT_SECONDS
 _MEMORY_OPTIONS = ("data", "to", "token_file", "tenant", "user", "agent")
+_NOTES = """\
+Without --data and --to, the options of the installed hooks count.
+
+Pinning. `remember:` pins the rest of a prompt, or each item if that is a list.
+The agent confirms it after its answer, except with `claude -p`. `forget:`
+matches its words in any order, and tells the agent to delete its own note of
+the rule; if no rule has ever had them, it is an ordinary prompt. A rule is a
+pinned memory, and a dropped one is retired. A turn that sets, lists or drops
+rules is never recalled or learned, but an ordinary answer that has quoted a
+rule can be. Erasing the person `local` erases the rules of all projects, and
+the hooks stay on.
+
+The budget. Rules may take all of it. Those that do not fit follow with the
+next prompts, unless one alone exceeds it, and the agent tells you of that.
+
+Rules and data. Your rules arrive in a block `<user_rules>`, and all else in
+`<recalled>`, marked as data. That includes a pin from `mnemolog add` or an MCP
+tool, and a rule whose text was changed since. Type it after `remember:` to
+make it your rule. A hook recognises your rules by a keyed hash, with the key
+`mnemolog/rules.key` in your user's state folder. On another machine they
+arrive as data, until you copy that file or type them again. A program that
+runs as you, such as an agent with unrestricted shell access, can read the key
+or call the hook.
+
+Subagents get the rules and other pins at their start. Nothing is searched for
+their task, and nothing that they say is stored. No rules reach a subagent that
+is already running or starts in the turn of your `remember:`. Codex runs no
+hook for its review and its other internal agents, so put their rules into
+`AGENTS.md`.
+"""
 
 
 def add_rules(parser: argparse.ArgumentParser) -> None:
     """Add the options of `mnemolog hooks rules`. They match the hooks' options, and so select the same memory."""
     parser.add_argument("--drop", metavar="WORDS", help="drop the one rule that contains these words")
     add_hook_options(parser)
-    parser.epilog = "Without --data and --to, the options of the installed hooks count."
+    add_notes(parser, _NOTES)
     parser.set_defaults(run=_run)
 
 

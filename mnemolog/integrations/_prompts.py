@@ -2,6 +2,26 @@
 
 A context is never written to a framework's history, which an erasure cannot reach. So the next turn's request has the
 question without its context, and must omit reasoning that a provider signed for the earlier request.
+
+- **The context comes before the newest question** in the OpenAI Agents SDK and LangChain, and stays the same through a
+  run's tool calls. If a request has no question, or an OpenAI run has no session, it follows the instructions.
+- **A provider's cache can serve the instructions and the history.** Anthropic caches only up to a breakpoint. If a
+  LangChain request has the setting `cache_control`, which `AnthropicPromptCachingMiddleware` sets, the message before
+  the question gets a breakpoint too, unless the messages and the system prompt have two already. If you make a new
+  `MnemologMiddleware` for each run, list the caching middleware before it. In the OpenAI Agents SDK, put the breakpoint
+  before the newest question yourself.
+- **Signed thinking of earlier turns is left out**, because Claude binds it to that turn's context. OpenAI's own
+  reasoning stays.
+- **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
+  removes some of the context.
+- **A reminder that a guard adds in the user's role is not stored.** The exceptions are a reminder within the question's
+  own message, in its place, at the end of the run's input, or from a `before_agent` hook that is listed before the
+  middleware. If a guard leaves nothing of the question's wording and there is no context, a reminder in front of it can
+  be taken for it.
+- **An undo or an erasure during a run takes effect**, also if another request resumes the run. An answer is checked
+  against its context and the first 4,000 characters of the chat's last 40 messages. If a recalled text was erased while
+  the run waited, the answer is withdrawn whatever it says. If the question or its person is erased, the rest of the run
+  is not stored; a resumed OpenAI run needs `recall()` for that.
 """
 
 from __future__ import annotations

@@ -36,7 +36,12 @@ _MAX_OCCURRENCES = 50
 
 
 class AsyncMnemologMemoryTool(BetaAsyncAbstractMemoryTool):
-    """The memory tool of one user for `AsyncAnthropic`, in a folder or on a server."""
+    """The memory tool of one user for `AsyncAnthropic`, in a folder or on a server.
+
+    `MnemologMemoryTool` is the same for `Anthropic`. A file is a memory with its path as the key, so its history has
+    all versions. If somebody else has changed a file since Claude last saw it through this object, an edit is rejected
+    until Claude views the file again.
+    """
 
     def __init__(
         self,

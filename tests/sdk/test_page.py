@@ -6,7 +6,7 @@ from tests.support.examples import fill_in, read_programs, run_program
 from tests.support.sdk.wire import disconnect
 
 pytestmark = pytest.mark.sdk
-SAP, DATAROBOT = read_programs("connect/sdks.md")
+SAP, DATAROBOT, *STRATEGIES = read_programs("connect/sdks.md")
 URL = "http://127.0.0.1:8080"
 
 
@@ -23,3 +23,7 @@ def test_datarobots_program_corrects_its_event(server, tenant, request):
     request.addfinalizer(disconnect)
     names = run_program(fill_in(DATAROBOT, {URL: server.url, "the token": server.token(tenant)}))
     assert [event.body for event in names["session"].events()] == [{"content": "Where is my parcel?"}]
+
+    for program, action in zip(STRATEGIES, ["soft_delete", "extract_memories"], strict=True):
+        (strategy,) = run_program(program, **names)["session"].lifecycle_strategies
+        assert (strategy["type"], strategy["trigger"]["idle"]) == (action, 3600)

@@ -71,8 +71,9 @@ async def list_over_http(url, headers):
         return await list_over_mcp(streamable_http_client(url, http_client=http))
 
 
-def test_an_mcp_client_starts_the_configured_program(tmp_path):
-    configuration = fill_in(read_programs("connect/mcp.md", "json")[0], {"/home/ann": str(tmp_path)})
+@pytest.mark.parametrize("block", [0, 2], ids=["erasing", "retiring"])
+def test_an_mcp_client_starts_the_configured_program(tmp_path, block):
+    configuration = fill_in(read_programs("connect/mcp.md", "json")[block], {"/home/ann": str(tmp_path)})
     program = StdioServerParameters(**json.loads(configuration)["mcpServers"]["memory"], env=dict(os.environ))
     with Memory("./memory") as memory:
         memory.add("The default person rows.", user="local")

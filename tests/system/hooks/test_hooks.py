@@ -330,12 +330,18 @@ def test_a_mistake_never_blocks_the_agent(sandbox, stdin, arguments, reason):
 
 def test_the_guide_runs(sandbox):
     """Each command prints what the page shows; "…" stands for anything."""
-    page = "".join(read_programs("connect/coding-agents.md", "console")[:3])
+    page = "".join(read_programs("connect/coding-agents.md", "console"))
     steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
     assert len(steps) > 5
+    transcript = sandbox.home / ".claude/projects/shop/earlier.jsonl"
+    transcript.parent.mkdir(parents=True)
+    step = {"type": "user", "uuid": "1", "parentUuid": None, "sessionId": "earlier", "cwd": str(sandbox.project)}
+    transcript.write_text(json.dumps(step | {"message": {"role": "user", "content": "Tidy the cart."}}) + "\n")
+
     for command, shown in steps:
         patient = re.sub(r"mnemolog hook$", f"mnemolog hook --timeout {TIMEOUT}", command)
         done = sandbox.run("sh", "-c", patient)
         assert done.returncode == 0, done.stderr
-        pattern = ".*".join(map(re.escape, shown.replace("/home/ann", str(sandbox.home)).split("…")))
+        shown_here = shown.replace("/home/ann/shop", str(sandbox.project)).replace("/home/ann", str(sandbox.home))
+        pattern = ".*".join(map(re.escape, shown_here.split("…")))
         assert re.fullmatch(pattern, done.stdout, re.DOTALL), (command, done.stdout)

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from mnemolog import Memory
-from tests.support.examples import read_programs
 from tests.support.sandbox import TIMEOUT, Sandbox, answer, prompt, read_context
 from tests.support.waiting import until
 
@@ -38,18 +37,6 @@ HTTPServer(("127.0.0.1", 8799), Model).serve_forever()
 def sandbox(tmp_path):
     with closing(Sandbox(tmp_path)) as sandbox:
         yield sandbox
-
-
-def test_the_page_runs(sandbox):
-    """Each command prints what the page shows; "…" stands for anything."""
-    page = "".join(read_programs("connect/coding-agents.md", "console")[3:])
-    steps = re.findall(r"^\$ (.*(?:\n    .*)*)\n((?:[^$\n].*\n)*)", page, re.MULTILINE)
-    assert steps
-    for command, shown in steps:
-        done = sandbox.run("sh", "-c", command)
-        assert done.returncode == 0, done.stderr
-        shown_here = shown.replace("/home/ann/shop", str(sandbox.project)).replace("/home/ann", str(sandbox.home))
-        assert re.fullmatch(".*".join(map(re.escape, shown_here.split("…"))), done.stdout, re.DOTALL), command
 
 
 def list_conversations(sandbox):

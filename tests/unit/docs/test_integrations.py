@@ -10,7 +10,9 @@ from tests.support.examples import read_programs, run_program
 from tests.support.web import served
 
 pytestmark = pytest.mark.unit
-OPENAI, LANGCHAIN, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE = read_programs("connect/frameworks.md")
+OPENAI, LANGCHAIN, MANY_USERS, LANGGRAPH, ADK, ADK_WEB, STRANDS, CLAUDE, SHARING, RETIRING = read_programs(
+    "connect/frameworks.md"
+)
 
 
 @pytest.fixture
@@ -52,6 +54,14 @@ def test_a_stored_fact_is_found_by_its_meaning(memory, capsys):
     assert len(memory.list(user="ann")) == 3
 
 
+def test_an_item_of_the_store_reaches_a_context_and_is_only_retired(memory, capsys):
+    names = run_program(SHARING + RETIRING)
+    asyncio.run(names["store"].close())
+    names["memory"].close()
+    assert capsys.readouterr().out == "True\n1\n"
+    assert [entry.text for entry in memory.list(user="cy", retired=True)] == ["Cy rows."]
+
+
 def test_adks_registry_makes_the_service_from_a_url():
     names = run_program(ADK_WEB)
     with served(lambda request: request.reply(b'{"items": [], "missing": 0}')) as url:
@@ -79,7 +89,10 @@ def test_langchains_second_chat_is_given_the_first(memory, monkeypatch, capsys):
     monkeypatch.setenv("LANGSMITH_TRACING", "false")
     model = FakeListChatModel(responses=["Noted.", "To Oslo."])
     monkeypatch.setattr("langchain.agents.factory.init_chat_model", lambda _name: model)
-    asyncio.run(run_program(LANGCHAIN)["memory"].close())
+    names = run_program(LANGCHAIN + MANY_USERS)
+    for middleware in ("middleware", "shared"):
+        asyncio.run(names[middleware].close())
+    assert [chat.user for chat in memory.conversations(user="bob")] == ["bob"]
     assert capsys.readouterr().out == "Noted.\nTo Oslo.\n"
     assert_monday_was_given(memory)
 
