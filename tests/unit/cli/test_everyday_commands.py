@@ -111,6 +111,24 @@ def test_a_command_that_finds_nothing_without_a_user_says_so(run, capsys):
         assert run("conversations", "--json") == "[]\n"
 
 
+def test_a_person_with_only_messages_does_not_look_empty(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+
+    def read_hint(command):
+        assert main([*command.split(), "--data", str(tmp_path)]) == 0
+        return capsys.readouterr().err
+
+    with Memory(tmp_path) as memory:
+        memory.conversation("monday", user="ann").add("user", "My daughter is called Mia.")
+        assert "--messages" in read_hint("search daughter --user ann")
+        assert "`mnemolog conversations`" in read_hint("list --user ann")
+        assert "`mnemolog conversations --user NAME`" in read_hint("list")
+        assert read_hint("search daughter --user bob") == read_hint("list --user bob") == ""
+
+        memory.add("Has a daughter.", user="ann")
+        assert "messages" not in read_hint("search daughter --user ann") + read_hint("list --user ann")
+
+
 def test_an_error_names_the_options_and_the_command_that_was_meant(run):
     assert "`mnemolog people erase 'Ann B' --dry-run`" in run("forget", "--user", "Ann B", code=1)
     assert "--about cannot be combined" in run("forget", "--about", "x", "--containing", "y", code=1)

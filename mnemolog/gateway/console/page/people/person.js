@@ -20,7 +20,7 @@ import { fetchLogCursor, showUnknownPerson, watchOwner } from "./watching.js";
 
 const READS = { search: "search", audit: "inspection", list: "listing", read: "read", count: "count" };
 
-export async function showPerson(user, agent, tab = "memories") {
+export async function showPerson(user, agent, requestedTab) {
   const isCurrent = trackScreen();
   const cursor = await fetchLogCursor();
   const owner = await loadOwner(user, agent);
@@ -29,6 +29,7 @@ export async function showPerson(user, agent, tab = "memories") {
     showUnknownPerson(user);
     return;
   }
+  const tab = requestedTab ?? chooseTab(owner);
   const time = h("div");
   const tabBar = h("nav.tabs", { "aria-label": "About this person" });
   const area = h("div");
@@ -90,6 +91,12 @@ export async function showPerson(user, agent, tab = "memories") {
   } else fill(time, explainAuditor("Viewing the past"));
   draw();
   if (route.id && $("pane").hidden) showMemory(owner, route.id);
+}
+
+/** Most programs store only turns, so a person without memories opens on their conversations. */
+function chooseTab({ memories, retired, conversations }) {
+  const hasOnlyMessages = !memories.length && !retired.length && conversations.length > 0;
+  return hasOnlyMessages && !route.id ? "talks" : "memories";
 }
 
 function renderTitle(owner, news) {
