@@ -13,7 +13,7 @@ from uuid import UUID
 from langchain.agents import create_agent
 from langchain.agents.middleware.types import ModelResponse
 from langchain_core.callbacks import BaseCallbackHandler
-from langchain_core.messages import BaseMessage
+from langchain_core.messages import LC_ID_PREFIX, BaseMessage
 from langchain_core.outputs import ChatGeneration, LLMResult
 from langchain_core.tracers.context import register_configure_hook
 
@@ -103,7 +103,7 @@ class ModelCalls(BaseCallbackHandler):
         """Return whether a response with no recorded request may be a model's answer rather than a guard's refusal."""
         reply_ids = {reply.id for _, _, reply in self._answered}
         return self._has_agents_reply or any(
-            message.id in reply_ids or message.response_metadata for message in response.result
+            message.id in reply_ids or _is_written_by_model(message) for message in response.result
         )
 
     def _note_request(self, messages: list[BaseMessage], details: dict[str, Any]) -> bool:
@@ -147,6 +147,11 @@ def can_see_caller() -> bool:
     """Return whether this LangChain release still has the handler that identifies the agent's own call."""
     constants = inspect.unwrap(create_agent).__code__.co_consts
     return any(isinstance(code, CodeType) and code.co_name.startswith(_HANDLER_NAME) for code in constants)
+
+
+def _is_written_by_model(message: BaseMessage) -> bool:
+    """Tell whether a message has a provider's metadata, or the id that LangChain gives to a reply without one."""
+    return bool(message.response_metadata) or (message.id or "").startswith(LC_ID_PREFIX)
 
 
 def _is_called_by_agent() -> bool:
