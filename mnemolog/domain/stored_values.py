@@ -1,6 +1,7 @@
 """List the text that a message stores beside its words: a title, a tool's arguments and result, reasoning, metadata.
 
-Model APIs keep adding fields, so every value is read, whatever its name. Only identifiers and signatures are left out.
+Model APIs keep adding fields, so every value is read, whatever its name. Only identifiers, signatures and mnemolog's
+own marks are left out.
 """
 
 from __future__ import annotations
@@ -11,11 +12,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
+from mnemolog.domain.bookkeeping import ADAPTER_KEYS, API_KEYS, drop_marks, is_mark, is_sdk_item
 from mnemolog.domain.speech import NO_WORDS
 
 _MAX_DEPTH = 64
 _IDENTIFIER_KEY = re.compile(
-    r"^(?:id|type|role|status|format)$|(?:call|tool_?use)_?id$|signature|encrypted", re.IGNORECASE
+    r"^(?:id|type|role|status|format)$|(?:call|tool_?use)_?ids?$|signature|encrypted", re.IGNORECASE
 )
 _TOOL_DATA_KEYS = frozenset({"arguments", "args", "input", "output", "result", "response"})
 """Below these, an `id` or a `type` is the tool's own data, such as a customer number or a blood type."""
@@ -39,11 +41,54 @@ def iterate_values(row: Mapping[str, Any]) -> Iterator[str]:
         yield from _iterate_lines([metadata], words or row["content"], 0, is_data=False)
 
 
+def list_metadata_texts(metadata: Mapping[str, Any]) -> list[str]:
+    """Return the content of metadata, for a search by text.
+
+    What a caller or a tool has written comes as JSON, with its keys. Of everything else, only the values come.
+    """
+    callers = drop_marks(metadata)
+    texts: list[str] = []
+    if is_sdk_item(callers):
+        callers.pop("format", None)
+        texts += _iterate_api_texts("", _parse_json(callers.pop("item")))
+
+    for key in API_KEYS.intersection(callers):
+        texts += _iterate_api_texts(key, callers.pop(key))
+    for key in ADAPTER_KEYS.intersection(callers):
+        texts.append(_dump_text(callers.pop(key)))
+
+    if callers:
+        texts.append(_dump_text(callers))
+    return texts
+
+
+def _iterate_api_texts(key: str, value: Any, depth: int = 0) -> Iterator[str]:
+    """Yield the values in the format of a model's API, without its field names and identifiers."""
+    if key in _TOOL_DATA_KEYS or depth >= _MAX_DEPTH:
+        yield _dump_text(value)
+    elif isinstance(value, dict):
+        for name, field in value.items():
+            yield from _iterate_api_texts(name, field, depth + 1)
+    elif isinstance(value, list):
+        for element in value:
+            yield from _iterate_api_texts(key, element, depth + 1)
+    elif value is not None and not isinstance(value, bool) and not _is_identifier(key, value):
+        yield _dump_text(value)
+
+
+def _is_identifier(key: str, value: object) -> bool:
+    return isinstance(value, str) and bool(_IDENTIFIER_KEY.search(key))
+
+
+def _dump_text(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+
+
 def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int, *, is_data: bool) -> Iterator[str]:
     """Yield the values in parsed JSON, except for `known_text`, which frameworks store a second time."""
     plain_values = []
     for key, field in node.items() if isinstance(node, dict) else (("", element) for element in node):
-        if field == known_text or (not is_data and _IDENTIFIER_KEY.search(key) and isinstance(field, str)):
+        if field == known_text or (not is_data and (is_mark(key) or _is_identifier(key, field))):
             continue
         if key and is_data and not _FIELD_NAME.fullmatch(key):  # A result may be keyed by names or numbers.
             plain_values.append(key)

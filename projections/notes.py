@@ -1,0 +1,46 @@
+"""Find the notes (see `domain/bookkeeping.py`) among the messages, so that counts and lists can leave them out.
+
+Notes are in all indexes of messages, by which they are exported and erased. Each owner's notes are also in indexes of
+their own, so that they are counted without reading a row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from mnemolog.domain.bookkeeping import HIDDEN_CONVERSATIONS, NOTE_MARKS
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.values import conditions
+from mnemolog.projections.owner_paging import Source, gather
+from mnemolog.projections.stores.matching import build_matches
+from mnemolog.projections.views import keys
+
+IS_NO_NOTE = build_matches(conditions.parse(dict.fromkeys(NOTE_MARKS)))
+"""The matches that leave notes out of a page."""
+
+
+class NoteIndex(NamedTuple):
+    """An index that has only notes of one owner, and its size."""
+
+    source: Source
+    size: int
+
+
+async def find_note_indexes(
+    store: Store, partitions: Sequence[int], tenant: str, invoker: str | None, *, limit: int | None = None
+) -> list[NoteIndex]:
+    """Return the indexes of a person's notes, or of everybody's. `limit` applies to each partition and kind of note."""
+    person = [] if invoker is None else [invoker]
+    prefixes = [keys.prefix("messages", tenant, "group", name, *person) for name in HIDDEN_CONVERSATIONS]
+    prefixes.append(keys.prefix("notes", tenant, *person))
+    places = [(partition, prefix) for partition in partitions for prefix in prefixes]
+    pages = await gather(store.names(partition, prefix, limit=limit) for partition, prefix in places)
+
+    indexes = []
+    for (partition, _), names in zip(places, pages, strict=True):
+        for name, size in names:
+            user, agent = canonical_json.reread(name)[-2:]
+            indexes.append(NoteIndex(Source(partition, name, owner=(agent, user)), size))
+    return indexes
