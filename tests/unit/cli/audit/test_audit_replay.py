@@ -41,3 +41,6 @@ def test_replay_needs_a_valid_time_and_one_subject(run: Run, data: Path) -> None
     assert "must be a time such as" in run("audit", "replay", "x", "--as-of", "whenever").err
     assert run("audit", "replay", "--agent", "planner", "--as-of", "0:0").code == 2
     assert run("audit", "replay", "--agent", "bot", "--tenant", "acme", "--as-of", "0:0").code == 2
+    assert "--user needs --agent" in run("audit", "replay", "--tenant", "acme", "--user", "ann", "--as-of", "0:0").err
+    assert "--agent needs --user" in run("audit", "replay", "--agent", "bot", "--as-of", "0:0").err
+    assert "leave out --tenant" in run("audit", "replay", "x", "--tenant", "acme", "--as-of", "0:0").err
