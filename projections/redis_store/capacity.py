@@ -5,6 +5,8 @@
 3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
 4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
    use, and the last measurement stands while that copy is being written.
+5. A large batch may not fit long before the limit. Only its projector sees that, so it leaves a mark in the store, and
+   the store then counts as wholly used.
 """
 
 from __future__ import annotations
@@ -14,10 +16,11 @@ import logging
 import math
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from mnemolog.domain.values.errors import StoreFull, Unavailable
-from mnemolog.projections.redis_store.client import Client, Link, RedisTransport
+from mnemolog.projections.redis_store.client import Client, Link, RedisTransport, Script
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from mnemolog.projections.redis_store.versions import FIRST
 
@@ -32,6 +35,14 @@ _NO_LIMIT = (
     "the state store does not report its limit, so no alert warns before it is full, and erasures then fail with all"
     " other writes: set maxmemory, or watch the store by other means (docs/kafka/scaling.md)"
 )
+_STALLED = (
+    "the state store is full: it has refused a projector's batch, so the views are stalled, and erasures and"
+    " revocations wait behind it. Enlarge the store (Redis' maxmemory, or Kvrocks' disk); nothing is lost"
+)
+_STALL_MARK_SECONDS = 30
+"""A stalled projector renews its mark with each attempt, so this only ends the mark of a projector that is gone."""
+# A Redis without memory lets a script write once that script has deleted something.
+_MARK_STALL = Script("redis.call('DEL', KEYS[1]); return redis.call('SET', KEYS[1], '1', 'EX', ARGV[1])")
 
 
 class Usage(NamedTuple):
@@ -55,6 +66,8 @@ class StoreCapacity:
         self._wire = RedisTransport(client)
         self._keys = [PartitionKeys(app, FIRST, partition).checkpoint for partition in range(partitions)]
         self._full_percent = full_percent
+        self._stall_key = f"{app}:stalled"
+        self._is_stalled = False
         self._usage: Usage | None = None
         self._refresh: asyncio.Task[None] | None = None
         self._started_at = self._valid_until = self._discover_at = -math.inf
@@ -69,6 +82,9 @@ class StoreCapacity:
             self._started_at = now
         if not self._refresh.done():
             await asyncio.wait([self._refresh], timeout=max(0, self._started_at + _WAIT_SECONDS - now))
+
+        if self._is_stalled:
+            return Usage(self._usage.resource if self._usage else "memory", used=1, limit=1)
         return self._usage
 
     async def measure_room(self) -> float:
@@ -78,6 +94,9 @@ class StoreCapacity:
 
     async def explain_full(self) -> str:
         """Return why nothing may be added now, or "" if there is room."""
+        await self.measure()
+        if self._is_stalled:
+            return _STALLED
         if await self.measure_room() > 0 or self._usage is None:
             return ""
         return (
@@ -87,8 +106,18 @@ class StoreCapacity:
 
     async def require_room(self) -> None:
         """Raise StoreFull if the store is full."""
-        if reason := await self.explain_full():
+        if self._full_percent and (reason := await self.explain_full()):
             raise StoreFull(reason)
+
+    async def mark_stall(self) -> None:
+        """Tell all gateways and routers that the store has refused a projector's batch."""
+        with suppress(Unavailable):  # A disk without room for the mark is measured as full anyway.
+            await self._wire.run(_MARK_STALL, [self._stall_key], _STALL_MARK_SECONDS)
+
+    async def clear_stall(self) -> None:
+        """Remove the mark. A projector that is still stalled sets it again with its next attempt."""
+        with suppress(Unavailable):  # The mark expires.
+            await self._wire.ask(("DEL", self._stall_key))
 
     async def close(self) -> None:
         """Close every connection."""
@@ -100,6 +129,7 @@ class StoreCapacity:
     async def _refresh_usage(self) -> None:
         try:
             self._usage = await self._read_usage()
+            self._is_stalled = await self._wire.ask(("EXISTS", self._stall_key)) == [1]
         except Unavailable as error:
             if not self._has_warned:
                 _log.warning("cannot check how full the state store is: %s", error)

@@ -63,6 +63,23 @@ def test_a_store_counts_as_full_before_redis_refuses_a_write(start):
     ask(server.url, fill)
 
 
+@pytest.mark.parametrize(
+    ("kind", "settings"), [(RedisServer, ()), (RedisServer, ("--maxmemory", "1")), (KvrocksServer, ())]
+)
+def test_a_stalled_projector_makes_the_store_count_as_wholly_used(start, kind, settings):
+    server = start(*settings, kind=kind)
+    ask(server.url, StoreCapacity.mark_stall)
+
+    assert ask(server.url, StoreCapacity.measure).ratio == 1
+    with pytest.raises(WriteRefused, match=r"stalled.* Enlarge the store"):
+        ask(server.url, StoreCapacity.require_room)
+    assert "stalled" in ask(server.url, StoreCapacity.explain_full, full_percent=0)
+    ask(server.url, StoreCapacity.require_room, full_percent=0)
+
+    ask(server.url, StoreCapacity.clear_stall)
+    assert "stalled" not in ask(server.url, StoreCapacity.explain_full)
+
+
 def test_a_redis_without_any_memory_left_names_the_remedy(start):
     server = start("--maxmemory", "1")
 

@@ -8,6 +8,7 @@ import pytest
 from kafka import KafkaProducer
 from redis import Redis
 
+from mnemolog import Publisher
 from mnemolog.domain import cloud_event
 from mnemolog.domain.values.topics import INBOX
 from tests.support.system.stack import Stack
@@ -125,6 +126,27 @@ def test_a_backlog_waits_in_the_inbox_until_there_is_room(site):
 
     site.redis.config_set("maxmemory", 200 << 20)
     until(lambda: site.has_messages("last") and site.count_messages("bob") == 10 * BACKLOG, pause=0.5, timeout=240)
+
+
+def test_a_projector_that_is_stalled_below_the_limit_is_announced(site):
+    """The command topic admits all, and this one command is larger than the whole rest of the store."""
+    site.redis.delete(*site.redis.keys("ballast-*"))
+    limit = site.redis.info("memory")["used_memory"] + (2 << 20)
+    site.redis.config_set("maxmemory", limit)
+
+    cluster = site.stack.cluster
+    messages = [{"role": "assistant", "text": secrets.token_hex(20_000)} for _ in range(95)]
+    with Publisher(cluster.servers, tenant="local", actor="agent/x", topic_prefix=cluster.prefix) as direct:
+        direct.publish("conversations.add.v1", {"user": "bob", "conversation": "chat", "messages": messages})
+
+    until(lambda: "Enlarge the store" in site.gateway.read_health().get("reasons", {}).get("writes", ""))
+    until(lambda: site.redis.info("memory")["used_memory"] < 0.85 * limit)
+    assert site.read_ratio() == 1
+    assert site.say("cem").status_code == 503
+
+    site.redis.config_set("maxmemory", 200 << 20)
+    until(lambda: "reasons" not in site.gateway.read_health() and site.has_messages("bob"), pause=0.5)
+    assert site.read_ratio() < 0.5
 
 
 def test_a_rebuild_that_does_not_fit_gives_its_room_back(site):
