@@ -1,0 +1,158 @@
+"""Page through a conversation in the order of its turns.
+
+1. A reply is listed under the question that it names, even if it was stored after later turns, as a regenerated answer
+   is. So pages that are joined show no answer under another question.
+2. No index leads from a question to its replies, so a page looks ahead for them. A reply that is stored more than
+   `MOST_DISTANCE` messages after its question therefore stays where it was stored.
+3. The cursor of a reply has its question's place and its own. It thus outlasts the erasure of either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from typing import NamedTuple
+
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
+from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, measure_row, parse_cursor
+
+MOST_DISTANCE = 500
+_SEPARATOR = "_"
+_AFTER_ALL_IDS = "g"
+
+
+class _Position(NamedTuple):
+    """Where a message is listed. `anchor` is the place of its question, or else its own place."""
+
+    anchor: PageEnd
+    place: PageEnd
+
+    def format(self) -> str:
+        """Return the cursor that continues after this position."""
+        return _SEPARATOR.join(f"{place.created}.{place.id}" for place in dict.fromkeys(self))
+
+
+class TurnPager:
+    """Reads one page of the messages that pass `keep`."""
+
+    def __init__(self, queries: Queries, tenant: str, chat: Filter, keep: Callable[[MessageRow], bool]) -> None:
+        self._queries = queries
+        self._tenant = tenant
+        self._chat = chat
+        self._keep = keep
+        self._questions: dict[str, tuple[PageEnd, int] | None] = {}
+        """The place and the number of each question that was looked up, or None if there is no such question."""
+
+    async def read(self, limit: int, cursor: str | None, *, newest_first: bool) -> tuple[list[MessageRow], str | None]:
+        """Return a page in the requested order, and the next cursor if there are more. Raises ServiceError.
+
+        A page ends early once it would exceed `PAGE_BYTES`.
+        """
+        after = _parse_position(cursor)
+        found = await (self._find_older if newest_first else self._find_newer)(after, limit)
+
+        positions = sorted(found, reverse=newest_first)
+        page: list[MessageRow] = []
+        size = 0
+        for position in positions:
+            size += measure_row(found[position])
+            if _is_full(len(page) + 1, size, limit):
+                return page, positions[len(page) - 1].format()
+            page.append(found[position])
+        return page, None
+
+    async def _find_newer(self, after: _Position | None, limit: int) -> dict[_Position, MessageRow]:
+        """Return more than a page of the messages that are listed next, or all that are left."""
+        found: dict[_Position, MessageRow] = {}
+        size = 0
+        last: MessageRow | None = None  # It has filled the page. Beyond it, only replies to earlier questions count.
+
+        async for row in self._iterate(after and PageEnd(after.anchor.created, ""), newest_first=False):
+            if last and row["number"] > last["number"] + MOST_DISTANCE:
+                break
+            position = await self._locate(row)
+            is_due = last is None or position.anchor <= _get_place(last)
+            if is_due and self._keep(row) and (after is None or position > after):
+                found[position] = row
+                size += measure_row(row)
+                if last is None and _is_full(len(found), size, limit):
+                    last = row
+        return found
+
+    async def _find_older(self, before: _Position | None, limit: int) -> dict[_Position, MessageRow]:
+        """Return more than a page of the messages that are listed before a position, or all that are left."""
+        found = await self._find_late_replies(before) if before else {}
+        waiting = [*found]  # A reply counts only once its question is reached, as other messages may lie between.
+        count = size = 0
+
+        async for row in self._iterate(before and PageEnd(before.anchor.created, _AFTER_ALL_IDS), newest_first=True):
+            position = await self._locate(row)
+            if self._keep(row) and (before is None or position < before) and position not in found:
+                found[position] = row
+                waiting.append(position)
+
+            reached = [position for position in waiting if position.anchor >= _get_place(row)]
+            waiting = [position for position in waiting if position.anchor < _get_place(row)]
+            count += len(reached)
+            size += sum(measure_row(found[position]) for position in reached)
+            if _is_full(count, size, limit):
+                break
+        return found
+
+    async def _find_late_replies(self, before: _Position) -> dict[_Position, MessageRow]:
+        """Return the replies that are listed before a position, but were stored after its anchor."""
+        found = {}
+        first_number = None
+        async for row in self._iterate(before.anchor, newest_first=False):
+            first_number = row["number"] if first_number is None else first_number
+            if row["number"] > first_number + MOST_DISTANCE:
+                break
+            if self._keep(row) and (position := await self._locate(row)) < before:
+                found[position] = row
+        return found
+
+    async def _iterate(self, after: PageEnd | None, *, newest_first: bool) -> AsyncIterator[MessageRow]:
+        """Yield messages in the order of storing. Each batch's questions are noted, which spares looking them up."""
+        chat = replace(self._chat, newest_first=newest_first)
+        while True:
+            rows = await self._queries.messages(self._tenant, chat, 0, ROWS_AT_ONCE, after)
+            self._questions |= {row["id"]: (_get_place(row), row["number"]) for row in rows if row["role"] == "USER"}
+            for row in rows:
+                yield row
+            if len(rows) < ROWS_AT_ONCE:
+                return
+            after = _get_place(rows[-1])
+
+    async def _locate(self, row: MessageRow) -> _Position:
+        place = _get_place(row)
+        if row["role"] != "USER" and "question" in row and (question := await self._find_question(row["question"])):
+            anchor, number = question
+            if 0 < row["number"] - number <= MOST_DISTANCE:
+                return _Position(anchor, place)
+        return _Position(place, place)
+
+    async def _find_question(self, identifier: str) -> tuple[PageEnd, int] | None:
+        if identifier not in self._questions:
+            row = await self._queries.message(self._tenant, identifier)
+            # A publisher may name any id.
+            is_own = row and row["role"] == "USER" and Filter(row["agent"], row["invoker"], row["group"]) == self._chat
+            self._questions[identifier] = (_get_place(row), row["number"]) if row and is_own else None
+        return self._questions[identifier]
+
+
+def _parse_position(cursor: str | None) -> _Position | None:
+    if cursor is None:
+        return None
+
+    anchor, separator, place = cursor.partition(_SEPARATOR)
+    anchor_end, place_end = parse_cursor(anchor), parse_cursor(place if separator else anchor)
+    return anchor_end and place_end and _Position(anchor_end, place_end)
+
+
+def _get_place(row: MessageRow) -> PageEnd:
+    return PageEnd(row["created"], row["id"])
+
+
+def _is_full(count: int, size: int, limit: int) -> bool:
+    """Tell whether so many messages are more than a page. One always fits, or paging could never get past it."""
+    return count > limit or (count > 1 and size > PAGE_BYTES)

@@ -1,0 +1,24 @@
+"""Find the steps that an edit has left. They stand as a record of calls, but their words are no longer speech."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any
+
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.steps import read_calls
+from mnemolog.projections.owner_paging import gather
+
+_Row = Mapping[str, Any]
+
+
+async def find_left_steps(rows: Iterable[_Row], read_question: Callable[[Any], Awaitable[_Row | None]]) -> set[str]:
+    """Return the ids of the replies that have words beside a call, and whose question is withdrawn.
+
+    `read_question(row)` returns the question that a reply names, or else the last one before it.
+    """
+    steps = [row for row in rows if row["content"] != NO_WORDS and not row.get("withdrawn") and read_calls(row)]
+    questions = await gather(map(read_question, steps))
+    return {
+        step["id"] for step, question in zip(steps, questions, strict=True) if question and question.get("withdrawn")
+    }
