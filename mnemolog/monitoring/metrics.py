@@ -127,6 +127,13 @@ class Metrics:
             ["result"],
             registry=registry,
         )
+        self.chat_cache_marks = Counter(
+            "mnemolog_chat_cache_marks",
+            "Chat completions with a history, by result: marked; or without a cache breakpoint in it, because the "
+            "request leaves its cache unnamed, or has no-room for another.",
+            ["result"],
+            registry=registry,
+        )
         self.chat_added = Histogram(
             "mnemolog_chat_added_seconds",
             "Time that mnemolog adds to a chat completion: to gather the context, and to store the turn.",
@@ -181,6 +188,10 @@ class Metrics:
         """Record the end of a chat completion."""
         self.chat_requests.labels(result).inc()
         self.chat_added.observe(added_seconds)
+
+    def record_cache_marking(self, result: str) -> None:
+        """Count a chat completion by whether its history has a cache breakpoint."""
+        self.chat_cache_marks.labels(result).inc()
 
     def record_response(self, method: str, route: str, status: int, seconds: float) -> None:
         """Count an HTTP request."""

@@ -17,6 +17,10 @@ class ChatMetrics(Protocol):
         """Record how a request has ended, and how long mnemolog has worked before and after the model."""
         ...
 
+    def record_cache_marking(self, result: str) -> None:
+        """Record whether a request's history has got a breakpoint for the provider's cache."""
+        ...
+
 
 class Chat(NamedTuple):
     """The model of the chat route, and its metrics."""

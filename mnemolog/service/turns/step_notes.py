@@ -1,0 +1,57 @@
+"""Remember with which context each step of a relayed turn was written, without storing the step.
+
+A reply that calls a tool leaves a note with the call's id and a digest of the context. A later step leaves one only if
+its digest differs. Signed thinking is valid only under the digest of its own step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.bookkeeping import STEP_NOTE
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.steps import extract_calls
+from mnemolog.domain.transcript import read_metadata
+from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.schema import NAME_LIMIT, Json
+from mnemolog.service.recall.models import TurnContext
+from mnemolog.service.turns.relayed_messages import Dialogue
+
+_HEAD_LINES = 2
+"""A context begins with its tag and today's date."""
+
+
+def make_digest(context: TurnContext, hidden_places: Iterable[int]) -> str:
+    """Return a name for what the route changes in a request. It outlives erasures, so no recalled word goes into it."""
+    head = context.text.split("\n")[:_HEAD_LINES]
+    items = [f"{item.id} {item.version} {len(item.text)}" for item in context.items]
+    return proposal_id("context", *head, str(len(context.text)), *items, *map(str, hidden_places))
+
+
+def make_note(reply_metadata: Mapping[str, Any] | None, digest: str) -> Json:
+    """Return the metadata of the note for a reply."""
+    return {STEP_NOTE: {"call": _get_call_id(reply_metadata), "digest": digest}}
+
+
+def find_digests(dialogue: Dialogue, question: MessageRow, rows: Sequence[MessageRow]) -> dict[int, str | None]:
+    """Return the digest of each reply after the question, by its place in the request. It is None if it is unknown."""
+    noted: dict[str | None, str] = {}
+    for row in rows:
+        match read_metadata(row, STEP_NOTE):
+            case {"call": str(call_id), "digest": str(noted_digest)} if row.get("question") == question["id"]:
+                noted[call_id] = noted_digest
+
+    digests: dict[int, str | None] = {}
+    digest = None
+    for nth in range(dialogue.asked.stop, len(dialogue.held)):
+        if dialogue.held[nth].role == "assistant":
+            own_id = _get_call_id(dialogue.held[nth].metadata)
+            digest = None if own_id is None else noted.get(own_id, digest)
+            digests[dialogue.places[nth]] = digest
+    return digests
+
+
+def _get_call_id(metadata: Mapping[str, Any] | None) -> str | None:
+    calls = extract_calls(metadata)
+    return calls[0].id[:NAME_LIMIT] if calls else None
