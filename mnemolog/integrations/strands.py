@@ -24,8 +24,9 @@ from strands import tool
 from strands.memory.types import MemoryEntry, MemoryStore, SearchOptions
 from strands.types.tools import AgentTool
 
-from mnemolog.client import AsyncMemory, Entry, Hit, Invalid, Memory
-from mnemolog.integrations._recall import check_timezone, localize, recall_messages, search_with_pins
+from mnemolog.client import AsyncMemory, ContextItem, Entry, Hit, Invalid, Memory
+from mnemolog.domain.sharing import SHARED_LABEL
+from mnemolog.integrations._recall import check_timezone, find_memories, localize, recall_messages
 from mnemolog.integrations._shared import (
     MAX_HITS,
     find_by_id,
@@ -90,33 +91,30 @@ class MnemologMemoryStore(MemoryStore):
     async def search(self, query: str, options: SearchOptions | None = None) -> list[MemoryEntry]:
         """Return the pinned memories, then the best others, up to the limit. Raises Invalid.
 
-        Their metadata contains id and score. If conversations are searched too, their messages alternate with the other
-        memories.
+        Their metadata contains id and score. Shared memories that match alternate with the person's, and so do messages
+        if conversations are searched too.
         """
         limit = (options or {}).get("max_search_results")
         _check_limit(limit)
         if not query.strip():
             return []
+
         limit = min(limit or self.max_search_results or _DEFAULT_HITS, MAX_HITS)  # a model chooses it
-        pins, hits = await search_with_pins(self._memory, query, self._user, self._agent, limit)
-        if len(pins) >= limit and not self._has_warned_of_pins:
+        pins, hits, shared = await find_memories(self._memory, query, self._user, self._agent, limit)
+        pin_count = len(pins) + sum(item.pinned for item in shared)
+        if pin_count >= limit and not self._has_warned_of_pins:
             self._has_warned_of_pins = True
             message = "%d memories are pinned, but Strands asks for %d; a prompt has room for only `max_entries`"
-            _log.warning(message, len(pins), limit)
-        pinned_entries = [*map(_to_memory_entry, pins)]
-        entries = [*map(_to_memory_entry, hits)]
-        if not self._chats:
-            return pinned_entries + entries
-        timezone = self._find_timezone()
-        messages = [
-            MemoryEntry(
-                f"{item.name or item.role} said on {localize(item.created, timezone).date()}: {text}",
-                metadata={"conversation": item.conversation},
-            )
-            for item, text in await recall_messages(self._memory, query, self._user, self._agent, timezone)
+            _log.warning(message, pin_count, limit)
+
+        pinned = [*map(_to_memory_entry, pins), *(_shared_to_entry(item) for item in shared if item.pinned)]
+        kinds = [
+            [*map(_to_memory_entry, hits)],
+            [_shared_to_entry(item) for item in shared if not item.pinned],
+            await self._search_chats(query) if self._chats else [],
         ]
-        # Interleave the two kinds, as their scores are not comparable.
-        return pinned_entries + [entry for entry in chain(*zip_longest(entries, messages)) if entry is not None][:limit]
+        # Interleave the kinds, as their scores are not comparable.
+        return pinned + [entry for entry in chain(*zip_longest(*kinds)) if entry is not None][:limit]
 
     async def add(self, content: str, metadata: dict[str, Any] | None = None) -> Entry:
         """Store a text.
@@ -151,6 +149,16 @@ class MnemologMemoryStore(MemoryStore):
         if self._owns_memory:
             await self._memory.close()
 
+    async def _search_chats(self, query: str) -> list[MemoryEntry]:
+        timezone = self._find_timezone()
+        return [
+            MemoryEntry(
+                f"{item.name or item.role} said on {localize(item.created, timezone).date()}: {text}",
+                metadata={"conversation": item.conversation},
+            )
+            for item, text in await recall_messages(self._memory, query, self._user, self._agent, timezone)
+        ]
+
     async def _delete(self, memory_id: str) -> str:
         """Erase something from memory for good, when the user asks to forget it.
 
@@ -167,6 +175,10 @@ class MnemologMemoryStore(MemoryStore):
 def _to_memory_entry(entry: Entry) -> MemoryEntry:
     score = entry.score if isinstance(entry, Hit) else 0.0
     return MemoryEntry(entry.text, metadata={**entry.metadata, "id": entry.id, "score": score})
+
+
+def _shared_to_entry(item: ContextItem) -> MemoryEntry:
+    return MemoryEntry(f"{SHARED_LABEL}: {item.text}", metadata={"id": item.id, "score": 0.0, "shared": True})
 
 
 def _name_tool(store: str) -> str:

@@ -252,7 +252,7 @@ def test_an_author_is_undone_only_as_far_as_previewed(tab, house, memory):
         sync.add("Of another person.", user="walt")
         memory.update(sync.add("Wrong.", user="vera").id, text="Put right.")
         visit(tab, f"person/vera?id={account.id}")
-        tab.click("Undo…", ".story .changed button")
+        tab.click("Undo this author…", ".story .changed button")
         tab.click("Preview")
         tab.see("Conflicts, which stay as they are: 1")
         tab.see("tokens revoke crm-sync")

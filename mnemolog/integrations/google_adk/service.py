@@ -16,7 +16,8 @@ from google.adk.sessions import Session
 from google.genai import types
 
 from mnemolog.client import AsyncMemory, ContextItem, Entry, Invalid, Memory, NotFound
-from mnemolog.integrations._recall import check_timezone, localize, recall_messages, search_with_pins
+from mnemolog.domain.sharing import SHARED_LABEL
+from mnemolog.integrations._recall import check_timezone, find_memories, localize, recall_messages
 from mnemolog.integrations._shared import find_by_id, find_by_key, is_id, open_memory, remove_entry, to_json_values
 from mnemolog.integrations.google_adk.events import drop_rewound, extract_text, has_words, select_accepted
 from mnemolog.integrations.google_adk.searches import SearchLog
@@ -129,17 +130,21 @@ class MnemologMemoryService(BaseMemoryService):
     async def search_memory(self, *, app_name: str, user_id: str, query: str) -> SearchMemoryResponse:
         """Return the pinned memories, then the best matches. A blank query, which a model may send, finds nothing.
 
-        If conversations are searched too, their matching messages come last.
+        Shared memories follow, with the author "shared memory". If conversations are searched too, their matching
+        messages come last.
         """
         if not query.strip():
             return SearchMemoryResponse()
+
         agent = self._agent or app_name
-        pins, hits = await search_with_pins(self._memory, query, user_id, agent, _HITS)
+        pins, hits, shared = await find_memories(self._memory, query, user_id, agent, _HITS)
         timezone = self._find_timezone(user_id)
         messages = await recall_messages(self._memory, query, user_id, agent, timezone) if self._chats else []
         if self._as_conversations:
-            self._searches.record(user_id, agent, query, [*pins, *hits, *(message for message, _ in messages)])
+            self._searches.record(user_id, agent, query, [*pins, *hits, *shared, *(message for message, _ in messages)])
+
         entries = [_to_memory_entry(entry, timezone) for entry in (*pins, *hits)]
+        entries += [_shared_to_entry(item, timezone) for item in shared]
         return SearchMemoryResponse(memories=entries + [_message_to_entry(*found, timezone) for found in messages])
 
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
@@ -200,6 +205,16 @@ def _message_to_entry(message: ContextItem, text: str, timezone: str | None) -> 
         author=message.name or message.role,
         timestamp=localize(message.created, timezone).isoformat(),
         custom_metadata={"conversation": message.conversation},
+    )
+
+
+def _shared_to_entry(item: ContextItem, timezone: str | None) -> MemoryEntry:
+    return MemoryEntry(
+        id=item.id,
+        content=types.Content(role=_DEFAULT_ROLE, parts=[types.Part(text=item.text)]),
+        author=SHARED_LABEL,
+        timestamp=localize(item.created, timezone).isoformat(),
+        custom_metadata={"shared": True},
     )
 
 

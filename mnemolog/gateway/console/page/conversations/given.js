@@ -7,7 +7,7 @@ import { formatActor, formatMoment, plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, makeLink, showPane } from "../frame/frame.js";
 import { renderSharedWords } from "../memories/echoes.js";
-import { linkToMemory } from "../memories/labels.js";
+import { linkToMemory, SHARED } from "../memories/labels.js";
 import { cutExcerpt, linkToMessage, nameConversation, nameSpeaker, renderWithdrawn } from "./messages.js";
 
 const SINCE = { retired: "Retired since.", withdrawn: "Withdrawn since." };
@@ -133,18 +133,23 @@ function renderOrigin(owner, message) {
   ];
 }
 
+/** Return the text of a memory as a link. Only a program can open the page of the shared ones. */
+function renderMemory(item) {
+  const text = userText(shorten(item.text ?? `Unknown version ${item.version}`, 240));
+  if (item.user === SHARED && !hasRight("program")) return text;
+  return h("a", { href: linkToMemory({ ...item, retired: item.status === "retired" }) }, text);
+}
+
 /** Return a memory or a message that a model was given, or would be given. */
 export function renderItem(owner, item) {
   const { id, kind, status, text, current_text: current } = item;
   if (status === "erased") return h("li.hit.quiet", "Erased since, or not visible to you.");
-  const target = { ...item, retired: status === "retired" };
+  const memoryLabel = item.user === SHARED ? "Shared memory" : "Memory";
   const change = owner.entries.findLast((entry) => entry.id === id && entry.fields.content);
   return h(
     "li.hit",
-    h("p.origin.quiet.small", kind === "memory" ? h("b", "Memory") : renderOrigin(owner, item)),
-    kind === "memory"
-      ? h("a", { href: linkToMemory(target) }, userText(shorten(text ?? `Unknown version ${item.version}`, 240)))
-      : h("a", { href: linkToMessage(target) }, userText(cutExcerpt(text))),
+    h("p.origin.quiet.small", kind === "memory" ? h("b", memoryLabel) : renderOrigin(owner, item)),
+    kind === "memory" ? renderMemory(item) : h("a", { href: linkToMessage(item) }, userText(cutExcerpt(text))),
     renderSharedWords(item.words ?? []),
     text &&
       current &&

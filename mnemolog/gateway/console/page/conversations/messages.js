@@ -21,7 +21,7 @@ export function renderQuote(message, note = null) {
   return h(
     "li.hit",
     h("a", { href: linkToMessage(message) }, userText(cutExcerpt(message.text))),
-    h("p.quiet.small", formatMoment(message.created), note && ` · ${note}`),
+    h("p.quiet.small", formatMoment(message.created), note && [" · ", note]),
   );
 }
 

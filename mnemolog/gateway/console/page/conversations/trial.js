@@ -5,6 +5,7 @@ import { fill, h, renderSection, userText } from "../frame/dom.js";
 import { plural } from "../frame/format.js";
 import { renderField, renderLater } from "../frame/forms.js";
 import { showPane } from "../frame/frame.js";
+import { SHARED } from "../memories/labels.js";
 import { renderItem } from "./given.js";
 
 const DEFAULT_BUDGET = 1000;
@@ -57,7 +58,7 @@ async function loadContext(owner, body) {
     ),
     renderSection(
       "Recalled",
-      items.map((item) => renderItem(owner, { ...item, user, agent })),
+      items.map((item) => renderItem(owner, { ...item, user: item.shared ? SHARED : user, agent })),
     ),
     text && h("section.technical", h("h3", "As the model would get it"), h("pre.code", userText(text))),
   ];

@@ -7,10 +7,11 @@ import { $, copyText, h, renderProperties, renderSection, showToast, userText } 
 import { formatActor, formatMoment, formatTime, plural, shorten } from "../frame/format.js";
 import { renderLater } from "../frame/forms.js";
 import { hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
+import { renderUser } from "./echoes.js";
 import { correctMemory, togglePinned, toggleRetired } from "./edit.js";
 import { eraseMemory } from "./erase.js";
-import { linkToMemory, RETIRED } from "./labels.js";
-import { undoWriter } from "./undo.js";
+import { linkToMemory, RETIRED, SHARED } from "./labels.js";
+import { undoVersion, undoWriter } from "./undo.js";
 
 const ANSWERS = 10;
 
@@ -30,7 +31,7 @@ async function loadDetails(owner, id) {
   const [origin, history, answers] = await Promise.all([
     request(`${path}/origin`),
     request(`${path}/history`),
-    loadAnswers(id),
+    loadAnswers(owner, id),
   ]);
   const { memory, model, sources, replaced, successor } = origin;
   const { user, agent } = memory;
@@ -56,7 +57,7 @@ async function loadDetails(owner, id) {
     h(
       "ol.story",
       history.items
-        .map((version, n) => renderVersion({ ...owner, user, agent }, version, history.items[n - 1]))
+        .map((version, n) => renderVersion({ ...owner, user, agent }, memory.id, version, history.items[n - 1]))
         .reverse(),
     ),
     renderSection("Answers that were given it", answers.length ? answers : [h("li.quiet.small", "None recorded.")]),
@@ -83,13 +84,15 @@ async function loadDetails(owner, id) {
   ];
 }
 
-async function loadAnswers(id, after = null) {
+async function loadAnswers(owner, id, after = null) {
   const path = `memories/${encodeURIComponent(id)}/answers`;
   const { items, next } = await request(path, { query: { limit: ANSWERS, after } });
   const findVersion = ({ given }) => given.find((source) => source.id === id.toLowerCase()).version;
-  const rows = items.map((answer) => renderQuote(answer, `given version ${findVersion(answer)}`));
+  const rows = items.map((answer) =>
+    renderQuote(answer, [`given version ${findVersion(answer)}`, answer.user !== owner.user && [" · to ", renderUser(answer.user)]]),
+  );
   const onclick = () =>
-    loadAnswers(id, next).then(
+    loadAnswers(owner, id, next).then(
       (further) => more.replaceWith(...further),
       (error) => showToast(error.message),
     );
@@ -97,7 +100,7 @@ async function loadAnswers(id, after = null) {
   return next ? [...rows, more] : rows;
 }
 
-function renderVersion(owner, version, previous) {
+function renderVersion(owner, id, version, previous) {
   const { actor, time } = version;
   const travel = () => {
     route.at = Date.parse(time);
@@ -113,9 +116,16 @@ function renderVersion(owner, version, previous) {
       hasRight("auditor")
         ? h("button.link", { onclick: travel, title: "Show the memories at this time" }, formatMoment(time))
         : formatMoment(time),
-      actor && h("button.link", { onclick: () => undoWriter(owner, actor, time) }, "Undo…"),
     );
-  return h(previous ? "li.changed" : "li", header, describeVersion(version, previous));
+  const undoLabel = owner.user === SHARED ? "Who was told? Undo…" : "Undo…";
+  const actions =
+    actor &&
+    h(
+      "div.who",
+      h("button.link", { onclick: () => undoVersion(owner, id, version) }, undoLabel),
+      h("button.link", { onclick: () => undoWriter(owner, actor, time) }, "Undo this author…"),
+    );
+  return h(previous ? "li.changed" : "li", header, describeVersion(version, previous), actions);
 }
 
 function describeVersion({ text, retired, changes }, previous) {

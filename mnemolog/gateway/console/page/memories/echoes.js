@@ -2,6 +2,8 @@
 
 import { h, userText } from "../frame/dom.js";
 
+export const renderUser = (user) => h("span.chip", userText(user));
+
 export const renderWarnings = (warnings) =>
   warnings.map((warning) => h("p.note.then", { role: "alert" }, "Note: ", userText(warning)));
 

@@ -2,6 +2,9 @@
 
 import { makeLink } from "../frame/frame.js";
 
+/** The user whose memories everybody shares. */
+export const SHARED = "mnemolog:shared";
+
 export const RETIRED = {
   replaced: "replaced",
   repeated: "repeated later",

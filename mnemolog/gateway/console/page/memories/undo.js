@@ -1,14 +1,14 @@
-/* Undo what an author or a conversation has done: choose, preview, apply, and reverse if that was a mistake. */
+/* Undo a version, or what an author or a conversation has done: choose, preview, apply, and perhaps reverse. */
 
 import { renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
 import { formatActor, formatLocal, plural, shorten } from "../frame/format.js";
-import { createForm, renderError, renderField, showResult } from "../frame/forms.js";
+import { createForm, renderClose, renderError, renderField, showResult } from "../frame/forms.js";
 import { hasRight, openDialog } from "../frame/frame.js";
-import { renderChoice, renderWarnings } from "./echoes.js";
-import { RETIRED } from "./labels.js";
+import { renderChoice, renderUser, renderWarnings } from "./echoes.js";
+import { RETIRED, SHARED } from "./labels.js";
 
 const ACTIONS = {
   retire: "Memories to retire",
@@ -22,8 +22,17 @@ const CONFLICTS = {
   "key-taken": "another memory has its key",
   echo: "repeats what another undo has taken back",
 };
+const FIRST_ITEMS = 50;
 
-const renderUser = (user) => h("span.chip", userText(user));
+/** Preview the undo of one version of a memory. A version that an undo has made goes by reversing that undo. */
+export function undoVersion({ user }, memory, { version, changes }) {
+  const undo = changes.find(({ field }) => field === "undo")?.after;
+  const title = `Undo version ${version}`;
+  const dialog = openDialog(title, h("div.card", h("h2", title), h("p.quiet.loading", { role: "status" }, "Loading…")));
+  showPreview(dialog, undo ? { of: undo, user } : { memory, version, user }).catch((error) =>
+    fill(dialog, h("div.card", h("h2", title), renderError(error), h("div.end", renderClose("Close")))),
+  );
+}
 
 export function undoConversation({ user, agent }, conversation) {
   choosePeriod(
@@ -96,11 +105,8 @@ async function showPreview(dialog, selection) {
   };
   showCount();
   const renderChoices = (title, answers) =>
-    renderSection(
-      `${title}: ${answers.length}`,
-      answers.map((answer) =>
-        renderChoice(answer, [userText(shorten(answer.text, 240)), " ", renderUser(answer.user)], chosen, showCount),
-      ),
+    renderList(title, answers, (answer) =>
+      renderChoice(answer, [userText(shorten(answer.text, 240)), " ", renderUser(answer.user)], chosen, showCount),
     );
   const onchange = ({ target }) =>
     showPreview(dialog, { ...selection, keep_answers: target.checked }).catch((error) => {
@@ -117,6 +123,7 @@ async function showPreview(dialog, selection) {
         ? "Nothing has changed yet. An undo erases nothing at once, and can be reversed within the grace period."
         : "There is nothing to undo.",
     ),
+    selection.user === SHARED && !selection.of && renderReach(plan.answers),
     Object.entries(ACTIONS).map(([action, title]) =>
       renderItems(
         title,
@@ -126,7 +133,7 @@ async function showPreview(dialog, selection) {
     renderChoices("Answers that repeat it, to withdraw", echoes),
     plan.answers.some(({ echo }) => echo) && h("label", keepAnswers, " Keep the answers that repeat it"),
     renderChoices("Answers that may repeat it, and stay unless ticked", possible),
-    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }, possible.length > 0),
+    renderLeftovers({ ...plan, answers: plan.answers.filter((answer) => !answer.possible) }, selection, possible.length > 0),
   ];
   fill(
     dialog,
@@ -145,7 +152,7 @@ async function showPreview(dialog, selection) {
         selection.of ? "Reversed" : "Undone",
         h("p", { role: "status" }, `${plural(done.changes.length, "change")} applied.`),
         renderWarnings(done.warnings),
-        renderLeftovers(done),
+        renderLeftovers(done, selection),
         !selection.of &&
           h(
             "div.goes",
@@ -157,31 +164,52 @@ async function showPreview(dialog, selection) {
   );
 }
 
-function renderLeftovers({ changes, conflicts, answers }, hasPossible = false) {
+/** Return how far a shared memory has spread, and the names of those who were told it. */
+function renderReach(answers) {
+  const given = new Set(answers.map(({ user }) => user));
+  const told = [...new Set(answers.filter(({ echo }) => echo).map(({ user }) => user))].sort();
+  const countPeople = (count) => plural(count, "person", "people");
+  return h(
+    "section",
+    h("h3", `Told to ${countPeople(told.length)}`),
+    h("p.quiet.small", `It was in the prompt of ${plural(answers.length, "answer")} to ${countPeople(given.size)}.`),
+    h("p", renderFirst(told, (user) => [renderUser(user), " "], "span")),
+  );
+}
+
+/** Render the first items, and a `tag` with a button for the others. A shared memory may have reached thousands. */
+function renderFirst(items, render, tag) {
+  const first = items.slice(0, FIRST_ITEMS).map(render);
+  if (items.length <= FIRST_ITEMS) return first;
+  const onclick = () => more.replaceWith(...items.slice(FIRST_ITEMS).flatMap(render));
+  const more = h(tag, h("button.link", { type: "button", onclick }, `Show all ${items.length.toLocaleString("en")}`));
+  return [...first, more];
+}
+
+const renderList = (title, items, render) =>
+  renderSection(`${title}: ${items.length.toLocaleString("en")}`, renderFirst(items, render, "li"));
+
+function renderLeftovers({ changes, conflicts, answers }, selection, hasPossible = false) {
   const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
   const others = answers.filter(({ id }) => !echoes.has(id));
   return [
     renderItems("Conflicts, which stay as they are", conflicts),
-    renderSection(
-      `${echoes.size || hasPossible ? "Other answers" : "Answers"} that were given any of this: ${others.length}`,
-      others.map((answer) => renderQuote(answer)),
+    renderList(`${echoes.size || hasPossible ? "Other answers" : "Answers"} that were given any of this`, others, (answer) =>
+      renderQuote(answer, answer.user !== selection.user && ["to ", renderUser(answer.user)]),
     ),
   ];
 }
 
 function renderItems(title, items) {
-  return renderSection(
-    `${title}: ${items.length}`,
-    items.map(({ text, before, user, reason, action, retired }) =>
-      h(
-        "li.hit",
-        before ? renderDiff(before, text) : userText(text),
-        " ",
-        renderUser(user),
-        " ",
-        reason && h("span.chip.then", CONFLICTS[reason]),
-        action === "update" && retired && h("span.chip.then", `not current: ${RETIRED[retired]}`),
-      ),
+  return renderList(title, items, ({ text, before, user, reason, action, retired }) =>
+    h(
+      "li.hit",
+      before ? renderDiff(before, text) : userText(text),
+      " ",
+      renderUser(user),
+      " ",
+      reason && h("span.chip.then", CONFLICTS[reason]),
+      action === "update" && retired && h("span.chip.then", `not current: ${RETIRED[retired]}`),
     ),
   );
 }

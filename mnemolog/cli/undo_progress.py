@@ -1,0 +1,73 @@
+"""Show the progress of an undo.
+
+One request reports no progress. So the undo of a shared memory is applied in parts, each for a period of its answers.
+All parts have the same id, and a retry skips what is done.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import datetime
+from itertools import pairwise
+from typing import Any
+
+from mnemolog.client import SHARED, Memory, Undone, UndoPlan
+from mnemolog.client.corrections import apply_undo, preview_undo
+from mnemolog.process.progress_bar import ProgressBar
+
+_LEAST_PART_ANSWERS = 100
+_MOST_PARTS = 10
+"""Each part reads what the earlier ones have done, so more parts would be slower."""
+
+
+@contextmanager
+def show_waiting(step: str) -> Iterator[None]:
+    """Show on a terminal that a step of unknown length is running."""
+    with ProgressBar(terminal_only=True) as bar:
+        bar.update(step, 0, 0)
+        yield
+
+
+def apply_with_progress(
+    memory: Memory, plan: UndoPlan, conditions: Mapping[str, Any], choices: Mapping[str, list[str]]
+) -> Undone:
+    """Apply the plan for these conditions, and return the result. Raises the errors of `plan.apply`."""
+    times = _list_answer_times(plan, conditions.get("answers_until"))
+    part_size = max(_LEAST_PART_ANSWERS, math.ceil(len(times) / _MOST_PARTS))
+    # The ids among the choices are checked against a whole plan, and a reversal has no parts.
+    if conditions["user"] != SHARED or conditions["of"] or choices or len(times) <= part_size:
+        with show_waiting("applying"):
+            return plan.apply(**choices)
+
+    bounds = [conditions.get("answers_since"), *times[part_size::part_size], conditions.get("answers_until")]
+    parts: list[Undone] = []
+    with ProgressBar() as bar:
+        bar.update("answers", 0, len(times))
+        for since, until in pairwise(bounds):
+            preview = preview_undo(**{**conditions, "answers_since": since, "answers_until": until})
+            parts.append(memory.send(apply_undo(preview, plan)))
+            bar.update("answers", min(len(parts) * part_size, len(times)), len(times))
+    return _join_parts(plan, parts)
+
+
+def _list_answer_times(plan: Undone, until: str | None) -> list[datetime]:
+    """Return when the plan's answers were stored. An echo of an echo may lie beyond the period, and is left out."""
+    return [
+        answer.created for answer in plan.answers if until is None or answer.created <= datetime.fromisoformat(until)
+    ]
+
+
+def _join_parts(plan: Undone, parts: Sequence[Undone]) -> Undone:
+    """Return the parts' results as one. An answer that is an echo in any part stays one."""
+    answers = [answer for part in parts for answer in part.answers]
+    by_id = {answer.id: answer for answer in sorted(answers, key=lambda answer: (answer.echo, answer.possible))}
+    return replace(
+        parts[0],
+        changes=[change for part in parts for change in part.changes],
+        conflicts=list({conflict.id: conflict for part in parts for conflict in part.conflicts}.values()),
+        answers=sorted(by_id.values(), key=lambda answer: answer.created),
+        warnings=plan.warnings,
+    )

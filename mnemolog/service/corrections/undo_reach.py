@@ -1,0 +1,61 @@
+"""Bound the answers that an undo follows. A shared memory may have been given to every answer of a tenant."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+
+from mnemolog.domain.ports.queries import Filter
+from mnemolog.domain.reversal import reverse
+from mnemolog.domain.sharing import is_shared
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.times import SECOND, to_text
+from mnemolog.service.corrections.readers import iterate_given
+from mnemolog.service.corrections.undo_selection import UNDO_LIMIT, Selection, parse_period
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.ports import Ports
+
+_CLOCK_SKEW = 3_600 * SECOND
+"""An answer has its timestamp from another partition's sequencer than a shared memory."""
+
+
+def find_answer_period(selection: Selection) -> range:
+    """Return the period (µs) of the answers to follow. Raises ServiceError if the request's is empty."""
+    request = selection.request
+    period = parse_period(request.answers_since, request.answers_until, "answers_")
+    if selection.messages or not all(map(is_shared, selection.memories)):
+        return period
+
+    # No answer was given a write before it was made, so the years of an earlier version need not be read.
+    times = [fact.time for facts in selection.facts.values() for fact in facts if selection.covers(fact)]
+    return range(max(period.start, min(times, default=0) - _CLOCK_SKEW), period.stop)
+
+
+async def check_reach(ports: Ports, tenant: str, selection: Selection, period: range) -> None:
+    """Raise ServiceError if too many answers were given the undone shared memories, before any answer is compared.
+
+    The error names the time at which to split the undo.
+    """
+    shared_ids = [row["id"] for row in selection.memories if is_shared(row) and not selection.request.of]
+    counts = [await ports.queries.count_messages(tenant, Filter(given=identifier)) for identifier in shared_ids]
+    if sum(counts) <= UNDO_LIMIT:
+        return
+
+    times: dict[str, int] = {}
+    for identifier in shared_ids:
+        versions = reverse(selection.facts[identifier], selection.covers).versions
+        count = 0
+        async with aclosing(iterate_given(ports, tenant, Filter(given=identifier), versions, period)) as answers:
+            async for row, _ in answers:
+                times[row["id"]] = row["created"]
+                if (count := count + 1) > UNDO_LIMIT:
+                    break
+        if len(times) > UNDO_LIMIT:  # The next memories can only move the split to an earlier time.
+            period = range(period.start, sorted(times.values())[UNDO_LIMIT])
+
+    if len(times) > UNDO_LIMIT:
+        split = to_text(period.stop - 1)
+        detail = (
+            f"more than {UNDO_LIMIT:,} answers were given this; undo it in parts: first with `answers_until` {split},"
+            f" and then with `answers_since` {split}"
+        )
+        raise ServiceError(Reason.TOO_LARGE, detail)
