@@ -97,12 +97,11 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
 def test_the_requests_of_other_pages_publish_and_audit(tmp_path):
-    (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if block.startswith("curl")]
+    (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if "/commands" in block]
     (audit,) = [block.partition("$ curl")[2] for block in read_programs("privacy/audit.md", "console")]
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
     try:
         create = ["tokens", "create", "--tenant", "acme", "--data", str(server.wait_ready().data)]
-        publish = fill_in(publish, {"http://127.0.0.1:8080": server.url})
         for script, roles in [(publish, []), (f"curl{audit}", ["--role", "auditor"])]:
             variables = os.environ | {"MNEMOLOG_URL": server.url, "MNEMOLOG_TOKEN": run_json(*create, *roles)["token"]}
             printed = subprocess.check_output(["/bin/sh", "-ec", script], env=variables, text=True)

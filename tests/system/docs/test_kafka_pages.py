@@ -7,66 +7,115 @@ import subprocess
 import sys
 import uuid
 from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
 
 import pytest
 
 from deploy.stack.kafka import free_port
+from deploy.stack.story import tell_story
 from mnemolog import Memory, Publisher
 from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
+from tests.support.redis_servers import RedisServer
 from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
-PUBLISHER, OVER_HTTP, SIGNED, CONFLUENT = read_programs("kafka/publishing.md")[:4]
+PAGE = Path(__file__).parents[3] / "docs" / "kafka" / "publishing.md"
+*STORY, CONFLUENT, OVER_HTTP, SIGNED = read_programs("kafka/publishing.md")
 (KAFKAJS,) = read_programs("kafka/publishing.md", "js")
 (CONSUMER,) = read_programs("kafka/consuming.md")
 KAFKA = "localhost:9092"
 UNSIGNED = {"acme": "free"}
 
 
-@pytest.fixture
-def site(kafka, redis, tmp_path):
+@pytest.fixture(scope="module")
+def site(kafka, tmp_path_factory):
     """Return a deployment in which the tenant acme must sign, with a token and a client of the tenant free."""
-    site = SigningSite(kafka, redis, tmp_path)
+    redis = RedisServer()
+    site = SigningSite(kafka, redis, tmp_path_factory.mktemp("site"))
     site.token = site.operate("tokens", "create", "--tenant", "free")["token"]
     site.inbox = {KAFKA: site.cluster.servers, "memory.inbox": site.cluster.topic("memory.inbox")} | UNSIGNED
+    site.address = {f'"{KAFKA}"': f"{site.cluster.servers!r}, topic_prefix={site.cluster.prefix!r}"}
     with Memory(site.url, token=site.token) as site.memory:
         yield site
     site.stop()
+    redis.remove()
+
+
+def check_output(program, printed):
+    shown = re.match(r"```\n\n```text\n(.*?)```", PAGE.read_text("utf-8").partition(program)[2], re.DOTALL)
+    assert shown is None or matches(shown[1], printed), printed
+
+
+def describe_turn(memory, user):
+    question, *replies = until(lambda: memory.conversation("shop", user=user).messages())
+    assert [reply.question for reply in replies] == [question.id] * 3
+    return [(message.role, message.text, message.metadata) for message in (question, *replies)]
+
+
+def test_the_story_of_the_publishing_page(site, monkeypatch, capsys):
+    monkeypatch.setenv("MNEMOLOG_URL", site.url)
+    monkeypatch.setenv("MNEMOLOG_TOKEN", site.token)
+    names = run_program(fill_in(STORY[0], site.address | UNSIGNED))
+    for program in STORY[1:]:
+        # A reader takes longer from one program to the next than the views need.
+        site.memory.conversation("barrier", user="ann").add("system", "This returns once the views show it.")
+        names = run_program(program, **names)
+        check_output(program, printed := capsys.readouterr().out)
+    names["memory"].close()
+
+    command, shown = read_programs("kafka/publishing.md", "console")[0].split("\n", 1)
+    arguments = fill_in(command, UNSIGNED | {"TIME": printed.strip()}).split()[2:]
+    assert matches(shown, site.run(*arguments).stdout)
+
+    context = next(block for block in read_programs("kafka/publishing.md", "sh") if "/context" in block)
+    assert "Bergen" in json.loads(run_shell(context))["text"]
+
+    outcomes = {"memory.outcomes": site.cluster.topic("memory.outcomes")}
+    run_program(fill_in(CONFLUENT, site.inbox | outcomes))
+    check_output(CONFLUENT, capsys.readouterr().out)
+
+    if "TEST_KAFKAJS" in os.environ:  # a folder with `npm install kafkajs`
+        command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
+        subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
+        assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
 
 def test_the_consumer_sees_what_each_publisher_sends_and_its_erasure(site, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    address = {f'"{KAFKA}"': f"{site.cluster.servers!r}, topic_prefix={site.cluster.prefix!r}"}
-    add = 'publisher.add_memory(agent="planner", invoker="cy", content="Cy rows.")'
+    add = 'publisher.publish("memories.add.v1", {"user": "cy", "text": "Cy rows."})'
     key = site.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner")
     (tmp_path / "key.json").write_text(json.dumps(key))
-    run_program(fill_in(PUBLISHER, address | UNSIGNED))
-    run_program(fill_in(SIGNED, address | {"...": add}), Publisher=Publisher)
+    run_program(fill_in(SIGNED, site.address | {"...": add}), Publisher=Publisher)
     over_http = fill_in(OVER_HTTP.strip(), {"http://127.0.0.1:8080": site.url, "…": site.token})
     run_program(f"with {over_http} as publisher: {add}", Publisher=Publisher)
-    subprocess.run([sys.executable, "-c", fill_in(CONFLUENT, site.inbox)], check=True)
-    until(lambda: len(site.memory.list()) == 4)
+    (entry,) = until(lambda: site.memory.list(user="cy"))
 
     program = fill_in(CONSUMER, {KAFKA: site.cluster.servers, "memory.facts": site.cluster.topic("memory.facts")})
     with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, text=True) as consumer:
         try:
-            kept = sorted(consumer.stdout.readline().strip().split(maxsplit=2)[2] for _ in range(5))
-            assert kept == ["ann Ann prefers dark mode.", "ann Likes tea.", "bob Likes tea.", *["cy Cy rows."] * 2]
-            (entry,) = site.memory.list(user="bob")
+            lines = iter(consumer.stdout.readline, "")
+            kept = list(islice((line for line in lines if line.endswith(" cy Cy rows.\n")), 2))
+            assert f"keep {entry.id} cy Cy rows.\n" in kept
             site.memory.delete(entry.id)
-            verb, ids = consumer.stdout.readline().split(maxsplit=1)
-            assert (verb, entry.id in ids) == ("delete", True)
+            assert next(line for line in lines if entry.id in line).startswith("delete ")
         finally:
             consumer.terminate()
 
 
-@pytest.mark.skipif("TEST_KAFKAJS" not in os.environ, reason="TEST_KAFKAJS names no folder with `npm install kafkajs`")
-def test_kafkajs_publishes_with_its_defaults(site):
-    command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
-    subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
-    until(lambda: sorted(entry.user for entry in site.memory.list()) == ["ann", "bob"])
+def test_the_demo_of_the_stack_tells_its_story(site, monkeypatch, capsys):
+    for name, value in site.environment.items():
+        monkeypatch.setenv(name, value)
+
+    tell_story(site.url, site.cluster.servers, site.cluster.prefix)
+
+    before, after = capsys.readouterr().out.split("Ann is forgotten")
+    for told in ("rejected, version-mismatch", 'track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
+        assert told in before
+    assert '"content":"Ann lives in Oslo."' in before
+    assert (after.count("tombstone demo/memory/"), "Oslo" in after) == (2, False)
+    assert re.search(r"erased .* was there.*nothing differs", after, re.DOTALL)
 
 
 def run_shell(script):
@@ -105,12 +154,11 @@ def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis,
         verify, shown = read_programs("kafka/setup.md", "console")[0].removeprefix("$ ").split("\n", 1)
         assert matches(shown, run_shell(verify))
 
-        Path("commands.jsonl").write_text(*read_programs("kafka/publishing.md", "json"))
+        Path("events.jsonl").write_text(*read_programs("kafka/publishing.md", "json"))
         (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if block.startswith("mnemolog")]
         run_shell(fill_in(publish, {KAFKA: kafka.servers}))
-        create, search = re.findall(r"^\$ (.*)", *read_programs("kafka/publishing.md", "console"), re.MULTILINE)
-        export_printed(run_shell(create.removeprefix(".venv/bin/")))
-        assert "Ann rows on Sundays." in run_shell(search)
+        export_printed(run_shell(read_programs("kafka/publishing.md", "sh")[0].splitlines()[-1]))
+        assert "Ann rows on Sundays." in run_shell("mnemolog search rows --user ann")
 
         run_shell(fill_in(*read_programs("kafka/recovery.md", "sh"), {"/backups/": ""}))
     assert "Ann rows on Sundays." in Path("2026-11-25", "facts.jsonl").read_text("utf-8")

@@ -2,7 +2,6 @@
 
 import re
 import uuid
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
@@ -181,13 +180,3 @@ def test_guarantee_7_erasing_a_tenant_covers_waiting_inbox_records_and_spares_la
     job.abort_transaction(60)
     until(lambda: erase()["done"], pause=0.5)
     until(lambda: read_texts(http) == ["later"], pause=0.5)
-
-
-def test_the_manual_leads_from_an_event_to_its_new_id(stack, capsys):
-    page = (Path(__file__).parents[3] / "docs" / "kafka/publishing.md").read_text("utf-8")
-    (program,) = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "Consumer(" in block]
-    program = program.replace("localhost:9092", stack.cluster.servers).replace('"acme"', '"local"')
-    exec(re.sub(r'"(memory\.(inbox|outcomes))"', rf'"{stack.cluster.prefix}\1"', program), {})  # noqa: S102
-    status, identifier = capsys.readouterr().out.split()
-    assert status == "accepted"
-    assert until(lambda: stack.gateway.http.get(f"/memories/{identifier}").json().get("text")) == "Likes tea."
