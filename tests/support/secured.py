@@ -34,6 +34,7 @@ PASSWORDS = {USER: _PLAIN} | {
         "retention",
         "extraction",
         "agent",
+        "direct",
         "auditor",
     )
 }

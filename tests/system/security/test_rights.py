@@ -128,10 +128,12 @@ def test_the_documented_acls_suffice_for_every_role(roles: Roles) -> None:
     port = free_port()
     logs.append(roles.start("gateway", "serve", "--runtime", "kafka", "--no-auth", "--port", str(port)))
     given = roles.options("agent")
-    with Publisher(
-        roles.cluster.servers, tenant="acme", actor="agent/x", topic_prefix=roles.cluster.prefix, **given
-    ) as agent:
-        added = agent.outcome(agent.add_memory(agent="a", invoker="i", content="text 0"), 120)
+    names = {"tenant": "acme", "actor": "agent/x", "topic_prefix": roles.cluster.prefix}
+    with Publisher(roles.cluster.servers, **names, **roles.options("direct")) as direct:
+        added = direct.outcome(direct.add_memory(agent="a", invoker="i", content="text 0"), 120)
+    with Publisher(roles.cluster.servers, **names, inbox=True, **given) as agent:
+        with pytest.raises(NotAllowed, match=r"memory\.commands"):
+            agent.set_retention(memory_days=1)
         assert isinstance(added.result, Accepted)
         memory = own_id(added.result.facts[0].stream)
         last = [agent.update_memory(memory_id=memory, content=f"text {n}") for n in range(MEMORIES)][-1]
