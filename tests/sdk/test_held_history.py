@@ -83,6 +83,29 @@ def test_a_message_that_is_added_with_a_ref_gets_a_receipt(talk):
     assert sync(talk, hold("Tea?")) == ["gone"]
 
 
+def test_the_beginning_of_a_history_gets_its_receipts_after_its_end(talk):
+    history = hold("My locker code is 4711.", "Noted.", "Tea?", "Green.")
+    talk.sync(history[2:], store=True)
+    talk.delete_message(talk.sync(history, store=True)[0].id)
+    assert sync(talk, history) == ["gone", "stored", "stored", "stored"]
+
+
+@pytest.mark.parametrize("metadata", [None, {"mnemolog.ref": "Tea?"}])
+def test_a_sync_that_stores_no_message_keeps_the_missing_receipts_once(ann, talk, metadata):
+    """The question is matched by its text, as in a thread of 0.3.0, or by its ref."""
+    answer = talk.begin_turn("Tea?", metadata=metadata).finish("Green.")
+    history = hold("Tea?", "Green.")
+    assert sync(talk, history) == ["stored", "stored"]
+    for name in ("other", "chats", "follow"):
+        ann.conversation(name).sync(hold("Cake?"), store=True)
+    stored_count = len(ann.export()["messages"])
+    talk.sync(history)
+    assert len(ann.export()["messages"]) == stored_count
+
+    talk.delete_message(answer.question)
+    assert sync(talk, history) == ["gone", "stored"]
+
+
 def test_a_first_turn_can_be_discarded_and_reinstated(memory, talk):
     talk.sync(hold("Tea?", "Green."), store=True)
     memory.send(turns.sync([], discarded=["Tea?", "Green.", "never stored"], name="chat", user="ann"))

@@ -121,6 +121,12 @@ def test_a_condition_takes_no_note_but_the_name_of_its_conversation_does(plan):
 
 
 @pytest.mark.usefixtures("story")
+def test_an_undo_lists_no_note(call, context):
+    plan = call("undo.preview", user="ann", writer=context().principal.actor)
+    assert [change["text"] for change in plan["changes"]] == ["Good morning.", "It is sunny."]
+
+
+@pytest.mark.usefixtures("story")
 def test_no_count_has_a_note(call, operator):
     exported = call("people.export", user="ann")["messages"]
     assert {mark for message in exported for mark in message.get("metadata", ())} >= set(NOTE_MARKS)
