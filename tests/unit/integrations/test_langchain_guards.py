@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -21,6 +22,7 @@ from langchain.agents.middleware import (
 )
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage, SystemMessage
 from langchain_core.runnables import RunnableLambda
+from langchain_core.runnables.config import ContextThreadPoolExecutor
 from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
@@ -284,6 +286,22 @@ def test_a_model_that_cannot_be_observed_gets_a_warning(memory, caplog):
     router = wrap_model_call(lambda request, handler: handler(request.override(model=model)), name="router")
     ask(create_agent(ScriptedModel(replies=[]), middleware=[MnemologMiddleware(memory, user="ann"), router]), "Bake?")
     assert "a reply was not stored" in caplog.text
+
+
+@pytest.mark.parametrize("executor", [ThreadPoolExecutor, ContextThreadPoolExecutor])
+def test_a_model_call_in_a_thread_is_stored_or_gets_a_warning_with_the_remedy(memory, caplog, executor):
+    @wrap_model_call
+    def time_limit(request, handler):
+        with executor(1) as pool:
+            return pool.submit(handler, request).result(timeout=60)
+
+    middleware = [MnemologMiddleware(memory, user="ann"), time_limit]
+    ask(create_agent(ScriptedModel(replies=["Noted."]), middleware=middleware), "Send my orders to Oslo.")
+
+    stored = [message.text for message in memory.conversation("chat", user="ann").messages()]
+    is_observable = executor is ContextThreadPoolExecutor
+    assert stored == (["Send my orders to Oslo.", "Noted."] if is_observable else [])
+    assert ("ContextThreadPoolExecutor" in caplog.text) is not is_observable
 
 
 def test_without_langchains_private_handler_a_run_is_stored_and_the_program_is_warned(memory, monkeypatch, caplog):
