@@ -44,7 +44,13 @@ _RETIRE_DESCRIPTION = "Remove something from memory, when the user asks to forge
 
 
 class MnemologMemoryStore(MemoryStore):
-    """An agent's memories about one user, in a folder or on a server."""
+    """An agent's memories about one user, in a folder or on a server.
+
+    The agent also gets the tool `delete_from_memory`, and equal texts are stored once. The store writes no
+    conversations, and does not record what an answer was given. With `chats`, it finds those that were imported or
+    written by another program. As in a context, unrelated and withdrawn messages stay out, and an outdated one carries
+    its correction.
+    """
 
     def __init__(  # noqa: PLR0913 -- the framework's own fields, by name
         self,

@@ -33,7 +33,23 @@ _HITS = 10
 
 
 class MnemologMemoryService(BaseMemoryService):
-    """The memories of all users of an app, in a folder or on a server."""
+    """The memories of all users of an app, in a folder or on a server.
+
+    With `as_conversations`, a session's id names its conversation:
+
+    - Each event is stored once, even if it has been erased since. Errors are left out, and so is a question that got
+      only an error.
+    - An answer is stored with what `preload_memory` and `load_memory` have found for it, so an undo reaches its echoes.
+      That needs the same service object for the search and the session, which keeps the ids of its last 10,000
+      searches.
+    - ADK does not say which session a search is for, so a search also finds lines of the running session. As in a
+      context, unrelated and withdrawn messages stay out, and an outdated one carries its correction.
+    - An event that is more than an hour old keeps its timestamp and counts as imported, so background learning leaves
+      it out.
+
+    Without it, each event with a text becomes a memory, whoever said it. An answer that repeats an erased text is
+    stored too, so delete the sessions that have the text. If you turn the option on later, such events stay memories.
+    """
 
     def __init__(
         self,
