@@ -165,7 +165,7 @@ def test_the_tutorials_chat_runs_twice():
 def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
     pytest.importorskip("openai")
     pytest.importorskip("fastapi")
-    Path("app.py").write_text(*read_programs("guide/web-application.md"))
+    Path("app.py").write_text(read_programs("guide/web-application.md")[0])
     page = (Path(__file__).parents[3] / "docs" / "guide/web-application.md").read_text("utf-8")
     port = str(free_port())
     with models.serving() as model:
@@ -178,7 +178,7 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
                 wait_for_line(lines, "Application startup complete")
             script = fill_in(*read_programs("guide/web-application.md", "sh"), {":8000": f":{port}"})
             assert run_shell(script) == "Noted." * 3
-    assert ["called Mia" in body["messages"][0]["content"] for _, body in model.asked] == [False, True, False]
+    assert ["called Mia" in body["messages"][-1]["content"] for _, body in model.asked] == [True, True, False]
 
 
 def test_a_damaged_page_is_repaired_without_loss():
