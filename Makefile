@@ -23,11 +23,14 @@ PY := $(VENV)/bin/python
 SERVER := $(VENV)/.server
 READY := $(VENV)/.ready
 MODELS := $(VENV)/.models
-PYTEST := $(PY) -m pytest --numprocesses logical --maxprocesses 4 --dist loadgroup
+PYTEST := $(PY) -m pytest --dist loadgroup
+# Many slow tests wait more than they compute, so a long run has one process more than there are cores.
+LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)) --maxprocesses 6 \
+	--hypothesis-profile=thorough --instafail --timings=build/test-timings.tsv
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-containers simulate kill load soak check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-containers simulate kill load soak check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -47,17 +50,20 @@ stack: $(READY) ## Start Kafka, Redis, two workers and a gateway on this machine
 demo-stack: $(READY) ## Watch the story on such a stack
 	@$(PY) -m deploy.stack demo
 
-test: $(READY) ## Run the tests that are quick and say most (ARGS="-k guarantee_3_" for some of them)
-	@$(PYTEST) tests -m 'not slow' $(ARGS)
+test: $(READY) ## Run the tests that say most, in about four minutes (ARGS="-k guarantee_3_" for some of them)
+	@$(PYTEST) --numprocesses logical --maxprocesses 4 tests -m 'not medium and not slow' $(ARGS)
 
-test-slow: $(MODELS) ## Run the others: long kills, 2,000 worlds, every request again on Kafka (ARGS="--minutes 10" for as many as fit)
-	@$(PYTEST) tests -m slow --hypothesis-profile=thorough $(ARGS)
+test-slow: $(MODELS) ## Run the others: the manual, adapters, long kills, every request again on Kafka (ARGS="--minutes 10" for as many as fit)
+	@$(LONG_PYTEST) tests -m 'medium or slow' $(ARGS)
 
 test-all: $(MODELS) ## Run both
-	@$(PYTEST) tests --hypothesis-profile=thorough $(ARGS)
+	@$(LONG_PYTEST) tests $(ARGS)
+
+test-release: $(MODELS) ## Run both with all outside programs; fails if a test is cut, or skipped without an excuse
+	@. .ci/programs && $(LONG_PYTEST) tests --release $(ARGS)
 
 test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
-	@MNEMOLOG_TEST_CONTAINERS=1 $(PYTEST) tests/contract tests/system tests/sdk --hypothesis-profile=thorough $(ARGS)
+	@MNEMOLOG_TEST_CONTAINERS=1 $(LONG_PYTEST) tests/contract tests/system tests/sdk $(ARGS)
 
 simulate: $(READY) ## Live 20,000 simulated worlds of crashes, zombies, erasures (ARGS="--seed 17" for one)
 	@$(PY) -m pytest tests/simulation --quiet --runs 20000 $(ARGS)

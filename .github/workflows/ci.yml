@@ -3,6 +3,7 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["*"]
   pull_request:
 
 permissions:
@@ -20,7 +21,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [bash .ci/run, make test-containers]
+        command:
+          - ${{ github.ref_type == 'tag' && 'make check test-release' || 'bash .ci/run' }}
+          - make test-containers
     env:
       UV_TORCH_BACKEND: cpu
       TEST_REQUIRE_SANDBOX: "1" # The tests of the hooks fail instead of being skipped.
@@ -36,13 +39,16 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
-      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends redis-server prometheus
+      - uses: mamba-org/setup-micromamba@v2 # .ci/programs takes Kvrocks, llama.cpp and Node from conda-forge.
+        with:
+          init-shell: none
+      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends redis-server prometheus jq
       - name: Allow the namespaces in which hooks are tested
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: ${{ matrix.command }}
 
   image:
-    name: Image on ${{ matrix.os }}
+    name: Image and Compose on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     strategy:
@@ -55,6 +61,10 @@ jobs:
           persist-credentials: false
       - run: docker build -f deploy/Dockerfile -t mnemolog .
       - run: docker run --rm --network none -v "$PWD:/src:ro" mnemolog python /src/.ci/readme_programs.py
+      - run: docker compose -f deploy/compose.yaml up --build --wait
+      - run: docker compose -f deploy/compose.yaml run --rm --build demo
+      - if: failure()
+        run: docker compose -f deploy/compose.yaml logs
 
   folder:
     name: A folder on ${{ matrix.os }}, Python ${{ matrix.python }}

@@ -1,14 +1,20 @@
-"""`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (2,000 in `make test-all`)."""
+"""`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (550 in `make test-all`).
+
+The first 50 worlds are always the same, so that `make test` gives the same result every day. The others take their
+seeds from the date, so that each day looks for new faults.
+"""
 
 from __future__ import annotations
 
 import os
+from datetime import UTC, datetime
 
 import pytest
 
-RUNS = 2_000
+RUNS = 550
 _BLOCK = 50
 """Worlds a test at the most: each has a time limit of its own."""
+_SEEDS_OF_A_DAY = 1_000_000
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -22,11 +28,19 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Give each test its seeds: blocks of them in a normal run, a single one to reproduce."""
     if "seeds" not in metafunc.fixturenames:
         return
-    seed = _asked(metafunc.config, "seed")
+    if (seed := _asked(metafunc.config, "seed")) is not None:
+        metafunc.parametrize("seeds", [range(seed, seed + 1)], ids=[f"seed {seed}"])
+        return
+
     runs = _asked(metafunc.config, "runs") or RUNS
-    size = min(max(1, runs // 10), _BLOCK)
-    blocks = [range(n, min(n + size, runs)) for n in range(0, runs, size)] if seed is None else [range(seed, seed + 1)]
-    metafunc.parametrize("seeds", blocks, ids=[f"seeds {b.start}-{b.stop - 1}" for b in blocks])
+    first_of_today = int(f"{datetime.now(UTC):%Y%m%d}") * _SEEDS_OF_A_DAY
+    blocks = {}
+    for start in range(0, runs, _BLOCK):
+        stop = min(start + _BLOCK, runs)
+        offset = first_of_today if start else 0
+        # The ids have no date, because all processes of a run must collect the same ones, even at midnight.
+        blocks[f"worlds {start}-{stop - 1}"] = range(offset + start, offset + stop)
+    metafunc.parametrize("seeds", blocks.values(), ids=blocks.keys())
 
 
 def _asked(config: pytest.Config, name: str) -> int | None:

@@ -1,10 +1,10 @@
-"""Two thousand seeded worlds of crashes, duplicates, zombies, erasures and compaction on the real core.
+"""Hundreds of seeded worlds of crashes, duplicates, zombies, erasures and compaction on the real core.
 
 Each world lives once, and every guarantee asks it its own question. A failure names its seed:
 
     make simulate ARGS="--seed 17"          that world again, and nothing else
     make simulate                           20,000 of them
-    make simulate ARGS="--runs 100000"      as many as you like; the first seeds are always the same
+    make simulate ARGS="--runs 100000"      as many as you like; all but the first 50 seeds change daily
 """
 
 from __future__ import annotations

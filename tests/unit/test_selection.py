@@ -1,15 +1,20 @@
-"""A green run means that the quick and the essential tests have run."""
+"""A green run means that the quick, medium and essential tests have run, and in a release's run all of them."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests import selection
+
 pytestmark = pytest.mark.unit
+ROOT = Path(__file__).parents[2]
 SUITE = {
     "unit/test_quick.py": "def test_quick(): pass",
+    "unit/docs/test_page.py": "def test_medium(): pass",
     "system/test_late.py": "def test_late(): pass",
     "system/hooks/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
     "system/folder/test_kill.py": "def test_guarantee_9_a(): pass",
@@ -17,23 +22,72 @@ SUITE = {
     "system/kafka/test_kafka_log.py": "def test_guarantee_7_what_was_erased_leaves_the_files(): pass",
     "sdk/test_sap_guide.py": "@pytest.mark.parametrize('x', ['kafka'])\ndef test_sdk(x): pytest.skip('no Java')",
 }
+WHOLE_SUITE = SUITE | {
+    "system/hooks/test_coding_agents.py": "@pytest.mark.xfail\ndef test_a(): assert False",
+    "system/test_qdrant.py": "def test_excused(): pytest.skip('no Qdrant server: none answers')",
+    "sdk/test_sap_guide.py": "@pytest.mark.parametrize('x', ['kafka'])\ndef test_sdk(x): pass",
+}
+
+
+def run_suite(folder, files, *options):
+    """Return the exit code and the output of pytest on these files, with our plugins."""
+    for name, source in files.items():
+        (path := folder / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"import pytest\n{source}")
+
+    variables = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "", "PYTHONPATH": str(ROOT)}
+    plugins = ["-ptests.selection", "-ptests.support.reporting", "-pxdist", "--import-mode=importlib"]
+    command = [sys.executable, "-P", "-m", "pytest", *plugins, *options]
+    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(
     ("options", "code", "output"),
     [
-        (["--minutes=0"], 0, ["5 passed, 3 skipped", "came first: tests/system/test_late.py", "1 no Java"]),
-        (["--essential", "--rotate=a"], 1, ["1 failed, 6 passed", "essential. Skipped: no Java", "1 no Codex"]),
+        (["--minutes=0"], 0, ["6 passed, 3 skipped", "came first: tests/system/test_late.py", "1 no Java"]),
+        (["--essential", "--rotate=a"], 1, ["1 failed, 7 passed", "essential. Skipped: no Java", "1 no Codex"]),
         (["--essential", "tests/system"], 4, ["no test matches"]),
+        (["-m", "not medium and not slow"], 0, ["1 passed, 1 skipped"]),
+        (["-m", "medium or slow", "--minutes=0", "-v"], 0, ["test_medium PASSED", "5 passed, 2 skipped"]),
     ],
 )
 def test_only_other_slow_tests_may_be_left_out(tmp_path, options, code, output):
-    for name, source in SUITE.items():
-        (path := tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(f"import pytest\n{source}")
-    (tmp_path / "conftest.py").write_bytes((Path(__file__).parents[1] / "selection.py").read_bytes())
-    variables = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
-    command = [sys.executable, "-m", "pytest", *options]
-    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == code
-    assert all(part in done.stdout + done.stderr for part in output), done.stdout
+    exit_code, printed = run_suite(tmp_path, SUITE, *options)
+    assert exit_code == code
+    assert all(part in printed for part in output), printed
+
+
+@pytest.mark.parametrize(
+    ("source", "options", "code", "output"),
+    [
+        ("", [], 0, "7 passed, 1 skipped, 1 xfailed"),
+        ("", ["--minutes=0"], 1, "was skipped: the time limit came first"),
+        ("", ["-k", "quick"], 4, "needs every test"),
+        ("", ["tests/unit"], 4, "no test matches"),
+        ("def test_a(): pytest.skip('no Codex')", [], 1, "was skipped: no Codex"),
+        ("@pytest.mark.skipif(True, reason='no Node')\ndef test_a(): pass", [], 1, "was skipped: no Node"),
+        ("pytest.importorskip('a_framework')", ["--numprocesses=1"], 1, "was skipped: could not import 'a_framework'"),
+    ],
+)
+def test_a_release_fails_unless_every_test_has_run_or_is_excused(tmp_path, source, options, code, output):
+    exit_code, printed = run_suite(tmp_path, WHOLE_SUITE | {"unit/test_more.py": source}, "--release", *options)
+    assert (exit_code, output in printed) == (code, True), printed
+
+
+def test_a_long_run_prints_a_failure_before_the_next_test_and_records_each_cost(tmp_path):
+    source = "import time\ndef test_a(): assert 1 + 1 == 3\ndef test_b(): time.sleep(0.2)"
+    options = ["--instafail", "--timings=build/timings.tsv", "--numprocesses=1", "-v"]
+    _, printed = run_suite(tmp_path, {"unit/test_two.py": source}, *options)
+
+    assert printed.index("assert 1 + 1 == 3") < printed.index("PASSED")
+    rows = [line.split("\t") for line in (tmp_path / "build/timings.tsv").read_text().splitlines()]
+    assert [test for _, _, test in rows] == ["tests/unit/test_two.py::test_a", "tests/unit/test_two.py::test_b"]
+    assert float(rows[1][1]) >= 0.2
+
+
+def test_each_pattern_names_a_file_that_exists():
+    """Otherwise a renamed file would silently return into `make test`."""
+    files = [path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")]
+    for pattern in selection.MEDIUM:
+        assert any(re.match(pattern.partition("::")[0], file) for file in files), pattern

@@ -49,12 +49,13 @@ class Asked:
         self._process.stop()
 
 
-@pytest.fixture
-def ask(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Asked]:
+@pytest.fixture(scope="module")
+def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Asked]:
     """Return a server without a grace, which embeds by hashing."""
-    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    monkeypatch.setenv("MNEMOLOG_GRACE_DAYS", "0")
-    server = Asked(tmp_path / "data")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MNEMOLOG_MODEL", "hashing")
+        patch.setenv("MNEMOLOG_GRACE_DAYS", "0")
+        server = Asked(tmp_path_factory.mktemp("erasure") / "data")
     yield server
     server.stop()
 

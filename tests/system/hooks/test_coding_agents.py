@@ -1,6 +1,6 @@
 """The real Claude Code and Codex share a memory. They are judged by the requests that their model receives.
 
-TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/run` installs. None is ever taken from the PATH.
+TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/programs` installs. None is ever taken from the PATH.
 """
 
 from __future__ import annotations

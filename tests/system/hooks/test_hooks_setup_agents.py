@@ -1,6 +1,6 @@
 """The real Claude Code and Codex find the installed hooks, and leave nothing of a run that they do not keep.
 
-TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/run` installs. None is ever taken from the PATH.
+TEST_CLAUDE_CODE and TEST_CODEX name the programs, which `.ci/programs` installs. None is ever taken from the PATH.
 """
 
 from __future__ import annotations
