@@ -90,7 +90,12 @@ def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
         with run_program(fill_in(client, {SERVER: url, "…": token}), Memory=Memory)["memory"] as memory:
             assert memory.count(user="ann") == 1
 
-        link = re.search(r"http\S+", run_shell(*read_programs("operate/console.md", "sh")))[0]
+        Path("token").write_text(f"{token}\n")
+        program = fill_in(*read_programs("operate/identity.md"), {SERVER: url, "/run/secrets/token": "token"})
+        with run_program(program)["memory"] as memory:
+            assert memory.count(user="ann") == 1
+
+        link = re.search(r"http\S+", run_shell(find_block("operate/console.md", "mnemolog console")))[0]
         assert link.startswith(url)
         assert httpx2.get(link, follow_redirects=True, timeout=60).status_code == 200
 
@@ -102,6 +107,32 @@ def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
         assert codex["mcp_servers"]["memory"]["url"] == entry["url"]
 
 
+def run_session(block):
+    """Type the commands of a block of the kind `console`, and compare what they print."""
+    for command, shown in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)", block, re.MULTILINE):
+        printed = run_shell(command.replace("8080", os.environ["MNEMOLOG_PORT"]))
+        assert matches(shown, printed.rstrip("\n") + "\n"), printed
+
+
+@pytest.mark.skipif(not (shutil.which("curl") and shutil.which("openssl")), reason="curl or openssl is missing")
+def test_a_server_is_monitored(monkeypatch):
+    make_token, serve = find_block("operate/monitoring.md", "METRICS_TOKEN=").splitlines()
+    monkeypatch.setenv("MNEMOLOG_METRICS_TOKEN", run_shell(f"{make_token}\necho $MNEMOLOG_METRICS_TOKEN").strip())
+    settings = find_block("operate/monitoring.md", "LOG_FORMAT") + find_block("operate/console.md", "CONSOLE=")
+
+    with start_command(" ".join([*settings.replace("export ", "").split(), serve])) as lines:
+        wait_for_line(lines, "search is ready")
+        for block in read_programs("operate/monitoring.md", "console"):
+            run_session(block)
+        assert httpx2.get(f"http://127.0.0.1:{os.environ['MNEMOLOG_PORT']}/console").status_code == 404
+
+
+def test_a_short_program_leaves_a_holder_behind():
+    command = fill_in(find_block("operate/folder.md", "LINGER"), {"300": "1"})
+    assert "Ann likes tea." in run_shell(command)
+    Memory("./memory", exclusive=True).close()  # The holder hands the folder over, and ends.
+
+
 def test_a_variable_sets_the_port():
     port = str(free_port())
     with start_command(fill_in(*read_programs("reference/settings.md", "sh"), {"8081": port})) as lines:
@@ -110,6 +141,8 @@ def test_a_variable_sets_the_port():
 
 def test_the_settings_for_an_identity_provider_are_valid():
     settings = "".join(block for block in read_programs("operate/identity.md", "sh") if block.startswith("MNEMOLOG_"))
+    Path("secret").write_text("made-up")
+    settings = fill_in(settings, {"/run/secrets/oidc": "secret"})
     shown = run_shell(f"set -a\n{settings}mnemolog config check\nmnemolog config show")
     assert "realm_access.roles" in shown
 
@@ -194,5 +227,8 @@ def test_a_damaged_page_is_repaired_without_loss():
     command, shown = read_programs("operate/repair.md", "console")[0].removeprefix("$ ").split("\n", 1)
     printed = run_shell(command)
     assert matches(re.sub(r"\d+", "…", shown), printed), printed
+
+    run_session(find_block("operate/repair.md", "audit verify", "console"))
+    run_shell("".join(read_programs("operate/repair.md", "sh")))
     with Memory("repaired") as memory:
         assert memory.count(user="ann") == 200

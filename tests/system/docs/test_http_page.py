@@ -12,7 +12,7 @@ import pytest
 from mnemolog import Memory
 from mnemolog.process.server_process import ServerProcess, run_json
 from tests.support import models
-from tests.support.examples import fill_in, read_programs
+from tests.support.examples import fill_in, find_block, read_programs
 
 pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[3]
@@ -98,7 +98,7 @@ def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_an
 @pytest.mark.skipif(not shutil.which("curl"), reason="curl is not on the path")
 def test_the_requests_of_other_pages_publish_and_audit(tmp_path):
     (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if "/commands" in block]
-    (audit,) = [block.partition("$ curl")[2] for block in read_programs("privacy/audit.md", "console")]
+    (audit,) = re.findall(r"\$ curl(.*)", find_block("privacy/audit.md", "$ curl", "console"), re.DOTALL)
     server = ServerProcess(tmp_path / "data", environment=os.environ | {"MNEMOLOG_MODEL": "hashing"})
     try:
         create = ["tokens", "create", "--tenant", "acme", "--data", str(server.wait_ready().data)]

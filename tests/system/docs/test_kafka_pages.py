@@ -15,7 +15,7 @@ import pytest
 from deploy.stack.kafka import free_port
 from deploy.stack.story import tell_story
 from mnemolog import Memory, Publisher
-from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
+from tests.support.examples import fill_in, find_block, join_lines, matches, read_programs, run_program
 from tests.support.redis_servers import RedisServer
 from tests.support.system.signing_site import SigningSite
 from tests.support.waiting import until
@@ -141,12 +141,15 @@ def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis,
         memory.add("Ann prefers dark mode.", user="ann")
     export_printed(run_shell("mnemolog tokens create --data ./memory"))
     monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", f"t{uuid.uuid4().hex[:8]}.")
-    settings, topics, moving, processes = read_programs("kafka/setup.md", "sh")
+    settings, topics, check, moving, processes, _qdrant, managed = read_programs("kafka/setup.md", "sh")
     settings = fill_in(settings, {KAFKA: kafka.servers, "redis://localhost:6379/0": redis.url})
     export_printed(run_shell(f"{settings}env"))
-    run_shell(topics + moving)
+    run_shell(topics + check + managed + moving)
 
     with ExitStack() as running:
+        health_port = str(free_port())
+        worker = fill_in(find_block("kafka/operations.md", "HEALTH_PORT"), {"9090": health_port}).strip()
+        processes = fill_in(processes, {"mnemolog worker all --data ./worker": f"env {worker}"})
         _, gateway = (start_process(running, command) for command in join_lines(processes))
         assert gateway.stdout.readline().startswith(b"mnemolog serves ")
         memory = running.enter_context(Memory())
@@ -160,5 +163,32 @@ def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis,
         export_printed(run_shell(read_programs("kafka/publishing.md", "sh")[0].splitlines()[-1]))
         assert "Ann rows on Sundays." in run_shell("mnemolog search rows --user ann")
 
-        run_shell(fill_in(*read_programs("kafka/recovery.md", "sh"), {"/backups/": ""}))
-    assert "Ann rows on Sundays." in Path("2026-11-25", "facts.jsonl").read_text("utf-8")
+        ask, shown = read_programs("kafka/operations.md", "console")[0].removeprefix("$ ").split("\n", 1)
+        assert matches(shown.strip(), run_shell(fill_in(ask, {"9090": health_port})).strip())
+        for command in ("projections status", "outcomes tail", "projections rebuild"):
+            run_shell(find_block("kafka/operations.md", command))
+
+        backup = fill_in(find_block("kafka/recovery.md", "audit export"), {"/backups/": ""})
+        export_log, list_erasures = backup.splitlines()
+        run_shell(export_log)
+        memory.delete(next(entry.id for entry in memory.list(user="ann") if "dark mode" in entry.text))
+        run_shell(list_erasures)
+
+    check_restore(export_printed)
+
+
+def check_restore(export_printed):
+    """Restore the backup under a new prefix. The memory that was erased since does not come back."""
+
+    def find(text):
+        return find_block("kafka/recovery.md", text).replace("/backups/", "")
+
+    prefix = {"restored.": f"r{uuid.uuid4().hex[:8]}."}
+    export_printed(run_shell(fill_in(find("audit import"), prefix) + "env"))
+
+    with ExitStack() as running:
+        for command in join_lines(find("worker sequencer")):
+            start_process(running, command)
+        assert run_shell(find("erasures apply") + find("config rules")).endswith("nothing differs\n")
+        replayed = run_shell("mnemolog audit show --agent assistant --user ann")
+    assert ("Ann rows on Sundays." in replayed, "dark mode" in replayed) == (True, False)

@@ -24,7 +24,9 @@ ROOT = Path(__file__).parents[3]
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
 LINE_CHARACTERS = 88
 RUN_ELSEWHERE = {
-    "privacy/audit.md": "unit/docs/test_audit.py",
+    "kafka/operations.md": "system/docs/test_kafka_pages.py",
+    "operate/monitoring.md": "system/docs/test_guides_in_a_shell.py",
+    "operate/repair.md": "system/docs/test_guides_in_a_shell.py",
     "connect/chat-proxy.md": "system/chat/test_chat_page.py",
     "connect/coding-agents.md": "system/hooks/test_hooks.py",
     "kafka/consuming.md": "system/docs/test_kafka_pages.py",
@@ -43,7 +45,8 @@ RUN_ELSEWHERE = {
 NOT_RUN = re.compile(
     r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
     r"|mnemolog models get"  # test_readme.py
-    r"|^export |^MNEMOLOG_OIDC|mnemolog (serve|console|repair|vectors)"  # system/docs/test_guides_in_a_shell.py
+    r"|^export |^MNEMOLOG_(OIDC|LINGER)|mnemolog (serve|console|vectors)"  # system/docs/test_guides_in_a_shell.py
+    r"|^\$ curl "  # system/docs/test_http_page.py
     r"|--runtime kafka"  # system/docs/test_kafka_pages.py
     r"|\"http://127.0.0.1:8080|^memory = AsyncMemory",  # sdk/test_page.py, test_client.py
     re.MULTILINE,
@@ -69,7 +72,9 @@ def list_steps(page):
         if NOT_RUN.search(code):
             continue
         if language == "console":
-            steps += [("sh", *step) for step in re.findall(r"^\$ (.*)\n((?:[^$\n].*\n)*)", code, re.MULTILINE)]
+            steps += [
+                ("sh", *step) for step in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)", code, re.MULTILINE)
+            ]
         elif language == "sh":
             steps.append((language, code, shown))
         elif language == "python":
@@ -128,7 +133,10 @@ def run_page(tmp_path, monkeypatch, capsys, model):
                 names.update(run_program(code, **names))
             else:
                 for line in join_lines(code):
-                    run_command(line)
+                    assignment = re.fullmatch(r"(\w+)=\$\((.*)\)", line)
+                    run_command(assignment[2] if assignment else line)
+                    if assignment:
+                        monkeypatch.setenv(assignment[1], capsys.readouterr().out.strip())
             printed = capsys.readouterr().out
             if key := re.search(r"signed by (\w{64})", printed):
                 monkeypatch.setenv("KEY", key[1])
