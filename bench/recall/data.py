@@ -41,9 +41,21 @@ def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
     else:
         samples = enumerate(json.loads(path.read_bytes()))
         chats = [_read_locomo(sample) for number, sample in samples if (number < _LOCOMO_TUNING) == tuning]
-    for turns, questions in chats:
-        known = {turn.id for turn in turns}
-        yield Chat(turns, [(question, evidence & known) for question, evidence in questions if evidence & known])
+    yield from map(_keep_answerable, chats)
+
+
+def read_realtalk(folder: Path, *, tuning: bool) -> Iterator[Chat]:
+    """Yield every other chat of REALTALK. People wrote them to each other."""
+    for path in sorted(folder.glob("*.json"))[not tuning :: 2]:
+        sample = json.loads(path.read_bytes())
+        turns = [
+            Turn(turn["dia_id"], name, "user", turn["speaker"], turn["clean_text"], _parse_realtalk_time(turn))
+            for name, session in sample.items()
+            if re.fullmatch(r"session_\d+", name)
+            for turn in session
+            if turn["clean_text"].strip()
+        ]
+        yield _keep_answerable(Chat(turns, [*map(_read_question, sample["qa"])]))
 
 
 def read_preferences(folder: Path, numbers: slice) -> list[list[tuple[str, str]]]:
@@ -77,6 +89,12 @@ def read_replies(path: Path) -> list[list[str]]:
     return dialogues
 
 
+def _keep_answerable(chat: Chat) -> Chat:
+    """Return a chat without the evidence that it lacks, and without the questions that are left with none."""
+    known = {turn.id for turn in chat.turns}
+    return Chat(chat.turns, [(question, evidence & known) for question, evidence in chat.questions if evidence & known])
+
+
 def _read_locomo(sample: Any) -> Chat:
     turns = []
     for name, session in sample["conversation"].items():
@@ -87,7 +105,15 @@ def _read_locomo(sample: Any) -> Chat:
                 text = turn["text"] + (f" [{turn['blip_caption']}]" if turn.get("blip_caption") else "")
                 turns.append(Turn(turn["dia_id"], name, "user", turn["speaker"], text, created))
     answerable = [one for one in sample["qa"] if one["category"] != _UNANSWERABLE]
-    return Chat(turns, [(one["question"], set(re.findall(r"D\d+:\d+", str(one["evidence"])))) for one in answerable])
+    return Chat(turns, [*map(_read_question, answerable)])
+
+
+def _read_question(labelled: Any) -> tuple[str, set[str]]:
+    return labelled["question"], set(re.findall(r"D\d+:\d+", str(labelled["evidence"])))
+
+
+def _parse_realtalk_time(turn: Any) -> datetime:
+    return datetime.strptime(turn["date_time"], "%d.%m.%Y, %H:%M:%S").replace(tzinfo=UTC)
 
 
 def _read_beam(folder: Path) -> Chat:

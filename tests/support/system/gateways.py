@@ -23,6 +23,7 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.sequencer.loop import SequencerLoop
 from tests.support.doubles.snapshot import MemorySnapshot
+from tests.support.waiting import until
 
 KEY = "5e" * 32
 _TIMEOUT = 30.0
@@ -37,6 +38,7 @@ class Workers:
         self._projecting = threading.Event()
         self._projecting.set()
         self._resting: set[int] = set()
+        self._held: set[int] = set()
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._main()), name="workers")
 
@@ -60,6 +62,17 @@ class Workers:
         """Go on projecting."""
         self._resting.clear()
         self._projecting.set()
+
+    @contextlib.contextmanager
+    def without_projector(self, partition: int) -> Iterator[None]:
+        """Pause the projector of one partition, while the others go on."""
+        self._held.add(partition)
+        until(lambda: partition in self._resting)
+        try:
+            yield
+        finally:
+            self._held.clear()
+            self._resting.clear()
 
     async def _main(self) -> None:
         deciding, projecting = KafkaLog(self._cluster), KafkaLog(self._cluster)
@@ -91,7 +104,7 @@ class Workers:
         projector = Projector(log, store, partition)
         while not self._stopping.is_set():
             try:
-                if not self._projecting.is_set():
+                if not self._projecting.is_set() or partition in self._held:
                     self._resting.add(partition)
                     await asyncio.sleep(0.02)
                 else:

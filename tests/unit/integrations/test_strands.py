@@ -17,7 +17,7 @@ from strands.models import Model
 from strands.tools.tools import validate_tool_use_name
 from strands.vended_memory_stores.test_memory_store import TestMemoryStore
 
-from mnemolog.client import Memory
+from mnemolog.client import SHARED, Memory
 from mnemolog.integrations.strands import MnemologMemoryStore
 from tests.support.lossy_memory import losing_answers
 
@@ -44,6 +44,21 @@ def test_the_manager_searches_and_adds(store: MnemologMemoryStore, tmp_path: Pat
     (found,) = asyncio.run(manager.search("tea"))
     assert (found.content, found.store_name, (found.metadata or {})["sure"]) == ("Ann likes tea.", "memory", True)
     assert len(asyncio.run(store.search("tea", {"max_search_results": 1}))) == 1
+
+
+def test_shared_memories_are_labelled_and_beyond_the_agents_tool(store: MnemologMemoryStore, tmp_path: Path) -> None:
+    """A pin comes first, and a match alternates with the person's own."""
+    with Memory(tmp_path / "data", settings={"shared": True}) as memory:
+        memory.add_many([{"text": "Ann likes tea."}, {"text": "Ann has a cat."}], user="ann")
+        rules = memory.add_many([{"text": "Be brief.", "pinned": True}, {"text": "The tea is free."}], user=SHARED)
+        assert [entry.content for entry in asyncio.run(store.search("tea"))] == [
+            "shared memory: Be brief.",
+            "Ann likes tea.",
+            "shared memory: The tea is free.",
+            "Ann has a cat.",
+        ]
+        assert "no memory" in asyncio.run(store._delete(rules[1].id))
+        assert len(memory.list(user=SHARED)) == 2
 
 
 def test_a_long_message_finds_memories(store: MnemologMemoryStore) -> None:

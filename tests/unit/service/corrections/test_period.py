@@ -3,8 +3,7 @@
 import pytest
 
 from mnemolog.domain.values.times import DAY, from_text
-from mnemolog.service.corrections.undo_models import UndoRequest
-from mnemolog.service.corrections.undo_selection import _parse_period
+from mnemolog.service.corrections.undo_selection import parse_period
 
 pytestmark = pytest.mark.unit
 
@@ -21,4 +20,4 @@ pytestmark = pytest.mark.unit
     ],
 )
 def test_only_a_date_includes_its_whole_day(until, length):
-    assert _parse_period(UndoRequest(conversation="chat", until=until)).stop == from_text(until) + length
+    assert parse_period(None, until).stop == from_text(until) + length

@@ -1,0 +1,40 @@
+"""Every entry point gives its model the shared memories, and records that, with no option of its own."""
+
+from contextlib import closing
+from importlib import import_module
+
+import pytest
+
+from mnemolog import SHARED, Memory
+from mnemolog.settings.kept import keep_settings
+from tests.support.turn_drivers import MODULES
+from tests.support.turn_drivers.base import Driver, Script
+
+pytestmark = pytest.mark.contract
+
+
+@pytest.mark.parametrize("name", MODULES)
+def test_a_shared_rule_reaches_the_model_and_its_undo_the_answer(name, tmp_path, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    monkeypatch.setenv("LANGSMITH_TRACING", "false")
+    module, script = import_module(f"tests.support.turn_drivers.{name}"), Script()
+    (driver_class,) = [cls for cls in Driver.__subclasses__() if cls.__module__ == module.__name__]
+
+    folder = tmp_path / "memory"
+    keep_settings(tmp_path / "served", {"shared": True})  # The chat route's driver has a folder of its own.
+    with Memory(folder, settings={"shared": True}) as opened, closing(driver_class(opened, folder, script)) as chat:
+        memory = chat.memory
+        rule = memory.add("The agency Fenwick books hotel rooms.", user=SHARED, agent=chat.agent)
+        memory.add("Always be brief.", user=SHARED, agent=chat.agent, pinned=True)
+        script.replies.append("Fenwick does.")
+        chat.ask("Which agency books hotel rooms?")
+
+        (request,) = script.requests
+        assert f"shared memory: {rule.text}" in request
+        assert "shared memory: Always be brief." in request
+        assert "<user_rules" not in request
+
+        undone = memory.undo(memory=rule.id, user=SHARED).apply()
+        assert [(change.user, change.text) for change in undone.changes if change.echo] == [
+            (chat.user, "Fenwick does.")
+        ]
