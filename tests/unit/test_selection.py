@@ -2,13 +2,12 @@
 
 import os
 import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-
-from tests import selection
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[2]
@@ -89,5 +88,5 @@ def test_a_long_run_prints_a_failure_before_the_next_test_and_records_each_cost(
 def test_each_pattern_names_a_file_that_exists():
     """Otherwise a renamed file would silently return into `make test`."""
     files = [path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")]
-    for pattern in selection.MEDIUM:
+    for pattern in runpy.run_path(str(ROOT / "tests" / "selection.py"))["MEDIUM"]:
         assert any(re.match(pattern.partition("::")[0], file) for file in files), pattern

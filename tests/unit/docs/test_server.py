@@ -21,8 +21,8 @@ def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
     monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
-    with Memory("./memory") as memory:
-        memory.add("Ann prefers dark mode.", user="ann")
+    make_folder, manage_tokens, *_ = read_programs("operate/server.md", "sh")
+    subprocess.run(["/bin/sh", "-ec", make_folder], check=True)
     create, serve = (join_lines(block)[0].removeprefix("$ ") for block in read_programs("operate/server.md", "console"))
 
     created = subprocess.check_output(["/bin/sh", "-c", create], text=True)
@@ -35,7 +35,7 @@ def test_a_folder_moves_behind_a_server(tmp_path, monkeypatch, capsys):
             run_program(*read_programs("operate/server.md"))
             assert [capsys.readouterr().out] == read_programs("operate/server.md", "text")
 
-            subprocess.run(["/bin/sh", "-ec", read_programs("operate/server.md", "sh")[0]], check=True)
+            subprocess.run(["/bin/sh", "-ec", manage_tokens], check=True)
             with Memory() as revoked, pytest.raises(MnemologError, match="token"):
                 revoked.list(user="ann")
         finally:
