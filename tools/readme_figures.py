@@ -6,12 +6,10 @@ import re
 from pathlib import Path
 
 _TEXT = """\
-- On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a \
-question needs.
-  LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
-- On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms \
-among 10,000 memories.
-  With the same embedder, chromadb searches faster, and needs less memory and disk."""
+- On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
+  question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
+- On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
+  10,000 memories. With the same embedder, chromadb searches faster, and needs less memory and disk."""
 
 
 def render_list(docs: Path) -> str:

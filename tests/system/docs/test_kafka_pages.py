@@ -82,6 +82,13 @@ def test_the_story_of_the_publishing_page(site, monkeypatch, capsys):
         assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
 
+def test_the_readmes_program_finds_what_it_has_published(site, monkeypatch, capsys):
+    monkeypatch.setenv("MNEMOLOG_URL", site.url)
+    monkeypatch.setenv("MNEMOLOG_TOKEN", site.token)
+    run_program(fill_in(*read_programs("../README.md", "py"), site.address | UNSIGNED))
+    assert capsys.readouterr().out == "Dee prefers dark mode.\n"
+
+
 def test_the_consumer_sees_what_each_publisher_sends_and_its_erasure(site, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     add = 'publisher.publish("memories.add.v1", {"user": "cy", "text": "Cy rows."})'
