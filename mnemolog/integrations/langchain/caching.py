@@ -1,7 +1,7 @@
-"""Keep Anthropic's prompt cache working.
+"""Keep the prompt caches working that are written only at a mark (a cache breakpoint).
 
-The cache is written only at a mark (a cache breakpoint), and the setting `cache_control` marks the last message. No
-later request repeats a question together with its context, so the message before the question needs a mark, too.
+The provider marks the last message. No later request repeats a question together with its context, so the history
+needs marks, too: for Anthropic on the message before the question, and for OpenAI on the two previous questions.
 """
 
 from __future__ import annotations
@@ -9,9 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from langchain.agents.middleware.types import ModelRequest
 from langchain_core.messages import AnyMessage, BaseMessage
 
+from mnemolog.domain.model_apis.caching import mark_for_openai
+
 _MARK = "cache_control"
+_ROLES = {"human": "user", "ai": "assistant", "tool": "tool"}
 _MOST_OTHER_MARKS = 1
 """A request may have four marks. The setting, the tools and this module take one each."""
 
@@ -45,3 +49,19 @@ def mark_last_text(messages: Sequence[AnyMessage], mark: Any) -> list[AnyMessage
             marked[place] = message.model_copy(update={"content": blocks})
             break
     return marked
+
+
+def mark_questions(request: ModelRequest[Any]) -> ModelRequest[Any]:
+    """Return a request with OpenAI's marks, if its settings or its model name that cache."""
+    fields = vars(request.model)
+    holders = (request.model_settings, fields, fields.get("model_kwargs"), fields.get("extra_body"))
+
+    instructions = {"role": "system", "content": request.system_message.content if request.system_message else ""}
+    plain = [{"role": _ROLES.get(message.type), "content": message.content} for message in request.messages]
+    _, *marked = mark_for_openai([instructions, *plain], holders, "text")
+
+    messages = [
+        message if new is old else message.model_copy(update={"content": new["content"]})
+        for message, old, new in zip(request.messages, plain, marked, strict=True)
+    ]
+    return request.override(messages=messages)

@@ -16,12 +16,22 @@ def read_counts(output):
     return {label: (int(part), int(total)) for label, part, total in re.findall(r"(.+): (\d+) of (\d+)", output)}
 
 
-def test_the_window_has_the_evidence_of_a_short_chat_and_a_longer_prefix_than_recent(tmp_path):
-    write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
-    output = run_benchmark("bench.window", tmp_path / "locomo.json", "--chats", 1, "--turns", 3, model="hashing")
-    rows = read_table(output)
-    assert float(rows["`window=8000`"]["Evidence"]) == 1
-    assert float(rows["`window=8000`"]["Prefix"]) > float(rows["`recent=10`"]["Prefix"])
+def test_marks_make_the_route_and_a_window_cheaper_and_their_prompts_have_the_evidence(tmp_path):
+    beam = bench_data.make_beam_chat(1)
+    beam["chat.json"][0]["turns"][0][1]["content"] = "More on that. " * 100
+    write_files(tmp_path / "beam" / "2", beam)
+    locomo = bench_data.make_locomo()
+    sessions = locomo[5]["conversation"]  # A second session asks about the first, so that its turns have a context.
+    sessions["session_2"] = [{**turn, "dia_id": "D2", "text": f"And {turn['text']}?"} for turn in sessions["session_1"]]
+    sessions["session_2_date_time"] = sessions["session_1_date_time"]
+    write_files(tmp_path, {"locomo.json": locomo})
+
+    arguments = (tmp_path / "locomo.json", tmp_path / "beam", "--chats", 1, "--turns", 10)
+    rows = read_table(run_benchmark("bench.cost", *arguments, model="hashing"))
+    for name in ("chat route", "`window=8000`"):
+        row = {column: float(value.replace(",", "")) for column, value in rows[name].items() if column != "Prompt"}
+        assert row["Prefix cache"] < row["Breakpoints"] < row["No cache"] < row["Unmarked"]
+        assert row["Evidence"] == 1
 
 
 def test_recall_finds_the_evidence_in_locomo_and_a_quoted_preference(tmp_path):

@@ -1,6 +1,7 @@
 """The server's own limits hold on the chat route, and its metrics tell the model's failures from its own."""
 
 import json
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -69,6 +70,19 @@ def test_a_model_that_never_ends_is_cut_off_and_counted_as_the_models_failure(se
         assert {line.removeprefix("mnemolog_chat_requests_total") for line in metrics} >= expected
         assert "mnemolog_chat_added_seconds_count 5.0" in metrics
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and KEY.encode() in path.read_bytes()]
+
+
+def test_a_history_without_a_cache_mark_is_counted_and_an_unreadable_answer_is_logged(serve, model, tmp_path):
+    history = [{"role": role, "content": "Tea?"} for role in ("user", "assistant", "user")]
+    model.script.append(lambda request: request.reply(b'{"answer": "Green."}'))
+    with serve() as (http, _):
+        assert ask(http).json() == {"answer": "Green."}
+        for fields in ({}, {}, {"cache_control": {"type": "ephemeral"}}):
+            headers = {"mnemolog-user": "bob", "mnemolog-conversation": "chat"}
+            http.post("/openai/v1/chat/completions", json={"messages": history, **fields}, headers=headers)
+        counts = re.findall(r'mnemolog_chat_cache_marks_total{result="(.+)"} (\d+)', http.get("/metrics").text)
+    assert dict(counts) == {"unnamed": "2", "marked": "1"}
+    assert (tmp_path / "server.log").read_text("utf-8").count("no answer that can be read") == 1
 
 
 def test_slow_models_delay_nobody_and_their_answers_outlast_a_stop(serve, model):
