@@ -93,7 +93,8 @@ async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
         repeats = relation == "same"
         is_confirmed = await confirm_pair(reader, old, new, Meter(), repeats=repeats)
         near, close = await find_related({new: [old]}, embed)
-        is_retired = is_confirmed and bool(near) and await controls.check(repeats=repeats, is_close=bool(close))
+        is_offered = bool(near) or await controls.check(repeats=False, is_close=False)
+        is_retired = is_confirmed and is_offered and await controls.check(repeats=repeats, is_close=bool(close))
         print(relation, "retired:" if is_retired else "confirmed:" if is_confirmed else "kept:", old, new, flush=True)
         counts.update({relation: 1, f"{relation}, confirmed": is_confirmed, f"{relation}, retired": is_retired})
     return counts

@@ -65,6 +65,33 @@ def test_a_refused_option_is_not_sent_again(model, read, when, error):
     assert (read(), len(model.asked)) == (["Noted: I like tea."], 1)
 
 
+@pytest.mark.parametrize("unusable", ["I noted that she likes tea.", '{"notes": []}', ""])
+@pytest.mark.parametrize("working_format", ["json_object", None])
+def test_a_format_that_is_accepted_but_gives_unusable_answers_is_left(model, read, unusable, working_format):
+    def answer(request):
+        works = request.body.get("response_format", {}).get("type") == working_format
+        models.said(request, GOOD if works else unusable)
+
+    model.says = answer
+    assert read() == ["Likes tea."]
+    model.asked.clear()
+    assert (read(), len(model.asked)) == (["Likes tea."], 1)
+
+
+@pytest.mark.parametrize(
+    ("answer", "notes"),
+    [
+        ('[{"text": "Likes tea.", "event": 0}]', ["Likes tea."]),
+        ('```json\n["Likes tea."]\n```', ["Likes tea."]),
+        ("[]", []),
+        (f'She said ["tea"], so: {GOOD}', ["Likes tea."]),
+    ],
+)
+def test_a_bare_list_is_accepted_unless_there_is_the_object(model, read, answer, notes):
+    model.says = lambda request: models.said(request, answer)
+    assert (read(), len(model.asked)) == (notes, 1)
+
+
 def test_a_piece_is_halved_until_it_fits(model, read):
     refuse(model, lambda body: len(body["messages"][-1]["content"]) > 1_500, {"type": "exceed_context_size_error"})
     assert read("I like tea. " + "So. " * 1_400 + "I like rum.") == ["Noted: I like tea.", "Noted: I like rum."]

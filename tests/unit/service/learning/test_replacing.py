@@ -8,7 +8,8 @@ import uuid
 import pytest
 
 from mnemolog import Memory
-from mnemolog.extraction.confirming import _EASY_CONTROLS, Controls
+from mnemolog.extraction import confirming
+from mnemolog.extraction.confirming import _EASY_CONTROLS, _HARD_CONTROLS, Controls
 from mnemolog.extraction.model import Meter
 from mnemolog.extraction.similarity import find_related
 from mnemolog.providers.chat_endpoint import open_reader
@@ -42,12 +43,17 @@ def memory(tmp_path_factory, model):
 
 
 @pytest.fixture
-def learn(memory, model):
+def learn(memory, model, monkeypatch):
     """Learn each fact from a chat of its own. `pick` gets the options of each comparing question, and its pair."""
+    monkeypatch.setattr(confirming, "_QUALIFICATION_SECONDS", -1)  # each test has another model under one name
 
     def learn_facts(facts, pick, after_first=lambda _: None):
+        fields = {}
+
         def answer(request):
-            fields = request.body["response_format"]["json_schema"]["schema"]["properties"]
+            nonlocal fields
+            if schema := request.body.get("response_format", {}).get("json_schema"):  # a retry may come without
+                fields = schema["schema"]["properties"]
             if "memories" in fields:
                 body = {"memories": [json.loads(model.questions[-1])["text"]]}
             else:
@@ -72,7 +78,7 @@ def list_texts(entries):
 
 
 def always(*answers):
-    return lambda options, _: next(answer for answer in answers if answer in options)
+    return lambda options, _: next((answer for answer in answers if answer in options), options[-1])
 
 
 def outdate_all_but_the_controls(options, pair):
@@ -92,9 +98,35 @@ def test_a_model_that_answers_at_random_retires_nothing(learn, seed):
     assert list_texts(learn(UNRELATED + ALIKE, lambda options, _: dice.choice(options))) == sorted(UNRELATED + ALIKE)
 
 
-def test_an_unrelated_memory_is_not_even_offered(learn, model):
-    assert list_texts(learn(UNRELATED[:3], outdate_all_but_the_controls)) == sorted(UNRELATED[:3])
-    assert len(model.asked) == 3
+def test_a_small_model_is_not_even_offered_an_unrelated_memory(learn, model):
+    def pick(options, pair):
+        return "outdated" if tuple(pair or ()) in _HARD_CONTROLS else outdate_all_but_the_controls(options, pair)
+
+    assert list_texts(learn(UNRELATED[:3], pick)) == sorted(UNRELATED[:3])
+    assert not [question for question in model.questions if '"old"' in question]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("The user works as a nurse at the city hospital.", "The user has retired."),
+        ("The user rents a flat in Leeds.", "The user emigrated to Canada."),
+    ],
+    ids=["retired", "emigrated"],
+)
+def test_a_model_that_passes_the_hard_controls_sees_a_distant_change(learn, change):
+    def pick(options, pair):
+        return "changed A" if pair is None else "outdated" if tuple(pair) == change else options[0]
+
+    assert list_texts(learn(change, pick)) == [change[1]]
+
+
+def test_the_hard_controls_are_not_asked_for_every_piece(model):
+    model.reset().says = lambda request: models.confirm(request, agrees=False)
+    reader = open_reader(Settings(extract_url=model.url, extract_model="capable"))
+    qualification = confirming.Qualification()
+    assert [asyncio.run(qualification.check(Controls(reader, Meter()))) for _ in range(3)] == [True] * 3
+    assert len(model.asked) == len(_HARD_CONTROLS)
 
 
 def test_a_confirmed_change_needs_no_shared_word(learn):
