@@ -89,6 +89,15 @@ def test_sessions_of_a_person_without_single_memories_can_be_opened(tab: Tab, of
     tab.see("My tax number is 5")
 
 
+def test_a_person_with_only_messages_opens_on_their_conversations(tab: Tab, office: House) -> None:
+    """The first tab would say that there are no memories."""
+    said = [{"role": "user", "text": "My daughter is called Mia."}]
+    wrote(office.agent("planner"), "POST", "/conversations/monday/messages", user="emi", messages=said)
+    tab.go(f"{office.server.url}/console#/person/emi")
+    tab.see("My daughter is called Mia.")
+    assert "has no memories" not in tab.text()
+
+
 def test_the_days_of_the_slider_are_right_after_clocks_were_changed(tab: Tab, office: House) -> None:
     """The marks stand at midnight, and are equally many days apart."""
     tab.go(f"{office.server.url}/console#/person/ann")
