@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, NoReturn
 from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.ports.storage import Match
 from mnemolog.service.errors import invalid
-from mnemolog.service.paging import Slice
+from mnemolog.service.slices import Slice
 
 MEMORY_FIELDS: Mapping[str, str] = {"agentID": "agent", "invokerID": "invoker"}
 MESSAGE_FIELDS: Mapping[str, str] = {**MEMORY_FIELDS, "messageGroup": "group", "role": "role"}

@@ -9,7 +9,7 @@ from mnemolog.domain.ports.queries import Filter
 from mnemolog.domain.refs import RECEIPTS, REF
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.server.operator import operator_context
-from mnemolog.service.paging import Slice
+from mnemolog.service.slices import Slice
 
 pytestmark = pytest.mark.unit
 
