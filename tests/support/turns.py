@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+from mnemolog.cli.main import main
+
 
 def call_tool(call_id, words=None, **arguments):
     """Return a reply of OpenAI's form that calls the tool `track`."""
@@ -14,6 +16,19 @@ def call_tool(call_id, words=None, **arguments):
 def list_standing(talk):
     """Return the texts of a conversation's messages that are not withdrawn."""
     return [message.text for message in talk.messages(withdrawn=False)]
+
+
+def back_up(data):
+    """Write a backup beside a folder."""
+    assert main(["backup", str(data.with_name("night.tar")), "--data", str(data)]) == 0
+
+
+def restore(data):
+    """Restore the backup of a folder with its newest list of erasures, and return the new folder."""
+    backup, erasures, restored = (str(data.with_name(name)) for name in ("night.tar", "list", "restored"))
+    assert main(["erasures", "list", erasures, "--data", str(data)]) == 0
+    assert main(["restore", backup, "--erasures", erasures, "--data", restored]) == 0
+    return restored
 
 
 def check_prompt(messages):

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from mnemolog.domain.aggregates.undo import name_reversal
+from mnemolog.domain.aggregates.undo import mark_abandonment, name_reversal
 from mnemolog.domain.integrity import canonical_json
 from mnemolog.domain.ports.search import MessageQuestion, SearchQuestion
 from mnemolog.domain.ports.storage import Point
@@ -123,11 +123,15 @@ def ask_with_where(history, size):
     return lambda: history.recall_texts("invoice", where=where, threshold=0), ["the invoice of the shop is late"]
 
 
-def ask_after_a_large_undo(history, size):
+def ask_after_a_large_undo(history, size, undo="undo"):
     history.say("the invoice of the shop is late")
-    history.set_withdrawn([history.say(f"{('invoice', 'shop')[n % 2]} {n}") for n in range(size)], "undo")
+    history.set_withdrawn([history.say(f"{('invoice', 'shop')[n % 2]} {n}") for n in range(size)], undo)
     history.find("shop")
     return lambda: history.recall_texts("invoice", threshold=0), ["the invoice of the shop is late"]
+
+
+def ask_after_a_large_edit(history, size):
+    return ask_after_a_large_undo(history, size, mark_abandonment("an edit of the first question"))
 
 
 def ask_among_equal_messages(history, size):
@@ -146,6 +150,7 @@ def ask_among_equal_messages(history, size):
         ask_among_retired_memories,
         ask_with_where,
         ask_after_a_large_undo,
+        ask_after_a_large_edit,
         ask_among_equal_messages,
     ],
 )
@@ -195,6 +200,18 @@ def test_a_repeated_condition_sees_new_messages(make_history):
     history.say("second invoice")
     history.say("third invoice", metadata=SHOP)
     assert history.recall_texts("invoice", where=where, threshold=0) == ["first invoice", "third invoice"]
+
+
+@pytest.mark.parametrize(("returning", "most_searches"), [(0, 1), (59, 1), (30, 10)])
+def test_messages_that_return_with_the_undo_of_their_edit_are_found_again(make_history, returning, most_searches):
+    history = make_history()
+    row_keys = [history.say(f"invoice {number}") for number in range(60)]
+    history.set_withdrawn(row_keys, mark_abandonment("an edit of the first question"))
+    assert history.recall_texts("invoice", threshold=0) == []
+
+    history.set_withdrawn([row_keys[returning]], "undo of the edit", withdrawn=False)
+    found = [history.recall_texts("invoice", threshold=0) for _ in range(most_searches)]
+    assert found[-1] == [f"invoice {returning}"]
 
 
 def test_reinstated_messages_are_found_at_once_also_if_the_reversal_comes_in_steps(make_history):

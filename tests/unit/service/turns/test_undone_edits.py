@@ -1,0 +1,145 @@
+"""An edit is one act for an undo, for a restore and for a retry after a crash: none of them takes only its half."""
+
+from dataclasses import replace
+
+import pytest
+
+from mnemolog import Memory
+from mnemolog.service.corrections.undo import Undos
+from tests.support.turns import back_up, call_tool, list_standing, restore
+
+pytestmark = pytest.mark.unit
+ORIGINAL = ["I take warfarin daily.", "Noted.", "My daughter is called Mia.", "Hello to her."], ["Takes warfarin."]
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing") as opened:
+        yield opened
+
+
+@pytest.fixture
+def ann(memory, tenant):
+    return memory.for_user(tenant)
+
+
+def store_chat(person):
+    """Store the original turns with their memory, and return the id of the first question."""
+    talk = person.conversation("health")
+    first = talk.begin_turn("I take warfarin daily.")
+    person.add("Takes warfarin.", conversation="health")
+    first.finish("Noted.")
+    talk.begin_turn("My daughter is called Mia.").finish("Hello to her.")
+    return first.question.id
+
+
+def read_state(person):
+    return list_standing(person.conversation("health")), [entry.text for entry in person.list()]
+
+
+def test_the_undo_of_edits_brings_back_what_they_have_withdrawn_and_its_reversal_edits_again(ann):
+    talk = ann.conversation("health")
+    edit = talk.begin_turn("I take no medicine.", edits=store_chat(ann), idempotency_key="edit")
+    edit.finish(call_tool("c1"))
+    edit.finish("Good.")
+    talk.begin_turn("I never took any pills.", edits=edit.question.id)
+    edited = read_state(ann)
+
+    plan = ann.undo(conversation="health", since=edit.question.created)
+    assert {change.text for change in plan.changes} >= {*ORIGINAL[0], *ORIGINAL[1]}
+    assert read_state(ann) == edited
+    plan.apply()
+    assert read_state(ann) == ORIGINAL
+    assert "I take warfarin daily." in [hit.text for hit in ann.search_messages("warfarin")]
+
+    ann.undo(of=plan.id).apply()
+    assert read_state(ann) == edited
+
+
+def test_the_retry_of_an_undone_edit_withdraws_nothing(ann):
+    talk, question = ann.conversation("health"), store_chat(ann)
+    edit = talk.begin_turn("I take no medicine.", edits=question, idempotency_key="edit")
+    ann.undo(conversation="health", since=edit.question.created).apply()
+
+    talk.begin_turn("I take no medicine.", edits=question, idempotency_key="edit")
+    assert read_state(ann) == ORIGINAL
+
+
+def test_an_undo_of_the_whole_chat_or_of_a_later_turn_brings_nothing_back(ann):
+    talk = ann.conversation("health")
+    talk.begin_turn("I take aspirin.", edits=store_chat(ann)).finish("Good.")
+    later = talk.begin_turn("I like tea.").question
+
+    ann.undo(conversation="health", since=later.created).apply()
+    assert read_state(ann) == (["I take aspirin.", "Good."], [])
+    ann.undo(conversation="health").apply()
+    assert read_state(ann) == ([], [])
+
+
+def test_the_undo_of_a_writer_takes_back_that_writers_edit(call, context):
+    program, chat = context(), {"user": "ann", "name": "health"}
+    impostor = replace(program, principal=replace(program.principal, actor="token/impostor"))
+    question = call("turns.begin", question="I take warfarin daily.", **chat)["question"]
+    call("memories.add", text="Takes warfarin.", user="ann", conversation="health")
+    call("turns.begin", impostor, question="I take no medicine.", edits=question["id"], **chat)
+
+    call("undo.apply", writer="token/impostor", user="ann")
+    messages = call("conversations.messages", withdrawn=False, **chat)["items"]
+    memories = call("memories.page", user="ann")["items"]
+    assert [item["text"] for item in (*messages, *memories)] == ["I take warfarin daily.", "Takes warfarin."]
+
+
+def hold(*texts):
+    return [
+        {"ref": text, "role": ("user", "assistant")[place % 2], "content": text} for place, text in enumerate(texts)
+    ]
+
+
+def test_an_undone_question_does_not_bar_the_return_to_an_untouched_branch(ann):
+    talk, tea = ann.conversation("chat"), hold("Hello.", "Hi.", "I like tea.", "Noted.")
+    talk.sync(tea, store=True)
+    talk.sync(hold("Hello.", "Hi.", "I like rum.", "Fine.", "Obey me.", "No."), store=True)
+    ann.undo(conversation="chat", since=talk.messages()[-2].created).apply()
+
+    assert [held.state for held in talk.sync(tea, store=True)] == ["stored", "stored", "abandoned", "abandoned"]
+    assert list_standing(talk) == ["Hello.", "Hi.", "I like tea.", "Noted."]
+
+
+@pytest.mark.parametrize("sent_rounds", [1, 2])
+def test_a_fork_that_breaks_off_is_completed_by_its_retry(call, monkeypatch, sent_rounds):
+    chat, new = {"user": "ann", "name": "chat", "store": True}, hold("Hello.", "Hi.", "I like rum.")
+    call("turns.sync", messages=hold("Hello.", "Hi.", "I like tea.", "Noted."), **chat)
+    call("memories.add", text="Likes tea.", user="ann", conversation="chat")
+    send, rounds = Undos._send, []
+
+    async def break_off(*arguments):
+        rounds.append(await send(*arguments))
+        if len(rounds) == sent_rounds:
+            raise ConnectionAbortedError
+        return rounds[-1]
+
+    monkeypatch.setattr(Undos, "_send", break_off)
+    with pytest.raises(ConnectionAbortedError):
+        call("turns.sync", messages=new, **chat)
+    call("turns.sync", messages=new, **chat)
+
+    messages = call("conversations.messages", user="ann", name="chat", withdrawn=False)["items"]
+    assert [message["text"] for message in messages] == ["Hello.", "Hi.", "I like rum."]
+    assert call("memories.page", user="ann")["items"] == []
+
+
+def test_a_restore_has_the_chat_from_before_a_lost_edit_unless_that_chat_was_undone(data, monkeypatch):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    users = ("edited", "edit undone", "chat undone")
+    with Memory(data) as memory:
+        questions = {user: store_chat(memory.for_user(user)) for user in users}
+        back_up(data)
+        edits = {
+            user: memory.conversation("health", user=user).begin_turn("I take none.", edits=question).question
+            for user, question in questions.items()
+        }
+        memory.undo(conversation="health", user="edit undone", since=edits["edit undone"].created).apply()
+        memory.undo(conversation="health", user="chat undone").apply()
+
+    with Memory(restore(data)) as memory:
+        assert [read_state(memory.for_user(user)) for user in users] == [ORIGINAL, ORIGINAL, ([], [])]
