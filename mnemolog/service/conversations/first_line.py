@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 
-from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow, Queries
+from mnemolog.domain.ports.queries import ConversationSpan, Filter, MessageRow
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.transcript import drop_pending, get_pending_mark
+from mnemolog.projections.queries import StoreQueries
 
 _MAX_CHARACTERS = 120
 _OPENING_MESSAGES = 5
@@ -14,7 +15,7 @@ _LINE = re.compile(rf"^[ \t]*(?!```|~~~)(\S.{{0,{_MAX_CHARACTERS}}})", re.MULTIL
 """The start of a line that is neither empty nor a code fence."""
 
 
-async def find_first_line(queries: Queries, tenant: str, span: ConversationSpan) -> str | None:
+async def find_first_line(queries: StoreQueries, tenant: str, span: ConversationSpan) -> str | None:
     """Return the first line of the dialogue; None if there is a title, or no dialogue in the opening messages."""
     if span.title:
         return None

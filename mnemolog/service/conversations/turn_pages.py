@@ -13,7 +13,8 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from typing import NamedTuple
 
-from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd, Queries
+from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
+from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, measure_row, parse_cursor
 
 MOST_DISTANCE = 500
@@ -35,7 +36,7 @@ class _Position(NamedTuple):
 class TurnPager:
     """Reads one page of the messages that pass `keep`."""
 
-    def __init__(self, queries: Queries, tenant: str, chat: Filter, keep: Callable[[MessageRow], bool]) -> None:
+    def __init__(self, queries: StoreQueries, tenant: str, chat: Filter, keep: Callable[[MessageRow], bool]) -> None:
         self._queries = queries
         self._tenant = tenant
         self._chat = chat
