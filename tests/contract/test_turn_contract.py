@@ -10,7 +10,9 @@ import pytest
 from mnemolog import Memory
 from mnemolog.client.requests import make_request
 from mnemolog.service.bus import CommandBus
-from tests.support.turn_drivers import MODULES
+from tests.support.redis_servers import RedisServer
+from tests.support.system.stack import Stack
+from tests.support.turn_drivers import MODULES, VARIANTS
 from tests.support.turn_drivers.base import CALL, Driver, Script
 
 pytestmark = pytest.mark.contract
@@ -32,14 +34,26 @@ def memory(tmp_path, monkeypatch):
         yield opened
 
 
-@pytest.fixture(params=MODULES)
+@pytest.fixture(scope="module")
+def deployment(kafka, tmp_path_factory):
+    """Return a worker and a gateway on Kafka."""
+    redis = RedisServer()
+    with Stack(kafka.topics(2), redis.url, tmp_path_factory.mktemp("deployment"), write_wait=55) as stack:
+        worker = stack.start("worker", "all")
+        stack.gateway = stack.start("serve").wait_ready()
+        worker.wait_ready()
+        yield stack
+    redis.remove()
+
+
+@pytest.fixture(params=[*MODULES, *VARIANTS])
 def chat(request, memory, tmp_path, script):
     """Return a driver. A test that it names as a limit must fail, so that the table cannot understate it either."""
     module = import_module(f"tests.support.turn_drivers.{request.param}")
-    (driver_class,) = [cls for cls in Driver.__subclasses__() if cls.__module__ == module.__name__]
+    (driver_class,) = [cls for name, cls in vars(module).items() if name.endswith("Driver") and cls is not Driver]
     if limit := driver_class.limits.get(request.node.originalname.removeprefix("test_")):
         request.applymarker(pytest.mark.xfail(reason=limit, raises=(AssertionError, NotImplementedError)))
-    driver = driver_class(memory, tmp_path / "memory", script)
+    driver = driver_class(memory, tmp_path / "memory", script, *map(request.getfixturevalue, driver_class.fixtures))
     yield driver
     driver.close()
 
@@ -211,7 +225,7 @@ def test_ordinary_turns(chat, script, monkeypatch):
     for number in range(20):
         script.replies += [f"Parcel {number} is on its way."]
         chat.ask(f"Where is parcel {number}?")
-        counts.append(len(commands))
+        counts.append(len(commands) + chat.published)
     assert len(list_standing(chat)) == 40
     assert 0 < counts[19] - counts[9] <= counts[9] <= 50
     erasures = chat.memory.send(make_request("audit.erasures", dict))

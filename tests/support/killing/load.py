@@ -30,13 +30,33 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
 from tests.support.publishing import inbox_event
+from tests.support.turns import call_tool
 from tests.support.waiting import until
 
 TENANT = "agents"
 GATEWAY_TENANT = "local"
+TURNS = "agent/turns"
+"""The actor of the published turns. A message's text is its event's id: the turn's name, a slash and the piece's."""
+PIECES = ("question", "call", "result", "answer")
 _TIMEOUT = 120.0
 _CLIENTS = 3
 _TICK = 0.05
+
+
+def _generate_pieces(run):
+    """Yield the id and the data of each event of turns with a tool. Two turns of a conversation always overlap."""
+    for pair in itertools.count():
+        for piece, letter in itertools.product(PIECES, "ab"):
+            turn = f"{run} {pair}{letter}"
+            key = f"{turn}/{piece}"
+            message = {
+                "question": {"role": "user", "content": key},
+                "call": call_tool("c1", key),
+                "result": {"role": "tool", "tool_call_id": "c1", "content": key},
+                "answer": {"role": "assistant", "content": key},
+            }[piece]
+            link = {} if piece == "question" else {"question": f"{turn}/question"}
+            yield key, {"user": f"{run} {pair % 7}", "conversation": "chat", "messages": [message], **link}
 
 
 class Load:
@@ -190,16 +210,23 @@ class Load:
                 self.lately[partition] = time.monotonic()
 
     def _fill_inbox(self) -> None:
-        """Publish numbered memories, keyed by their person, with a producer's default settings."""
+        """Publish numbered memories and the pieces of turns, keyed by their person, with default settings."""
         run = uuid.uuid4().hex
+        pieces = _generate_pieces(run)
         with contextlib.closing(KafkaProducer(bootstrap_servers=self._cluster.servers.split(","))) as producer:
             for number in itertools.count():
-                if self._stopping.wait(4 / self._rate):
+                if self._stopping.wait(8 / self._rate):
                     break
                 user, key = f"{run} {number % 13}", f"{run} {number}"
                 self.said[command_id(TENANT, "inbox", key)] = str(number)
                 event = inbox_event(key, user=user, text=str(number), tenant=TENANT, source="inbox")
                 producer.send(self._cluster.topic(INBOX), event, user.encode())
+
+                key, data = next(pieces)
+                self.said[command_id(TENANT, TURNS, key)] = key
+                event = inbox_event(key, type="conversations.add.v1", data=data, tenant=TENANT, source=TURNS)
+                for _ in range(2 if number % 5 == 0 else 1):  # An agent retries, too.
+                    producer.send(self._cluster.topic(INBOX), event, data["user"].encode())
             producer.flush()
         self._inbox_filled.set()
 

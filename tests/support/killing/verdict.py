@@ -18,7 +18,7 @@ from mnemolog.projections.redis_store.client import connect
 from mnemolog.projections.redis_store.store import RedisStore
 from mnemolog.workers.log.kafka import KafkaLog
 from tests.support.doubles.store import MemoryStore
-from tests.support.killing.load import Load
+from tests.support.killing.load import PIECES, TURNS, Load
 from tests.support.killing.processes import Deployment
 from tests.support.qdrants import versions
 from tests.support.system.sequencers import everything
@@ -46,6 +46,7 @@ async def verdict(deployment: Deployment, load: Load) -> int:
     _whole(facts)
     _kept(facts, load)
     _check_inbox_order(facts)
+    _check_turns(facts)
     if deployment.qdrant is not None:
         await _same_vectors(deployment.qdrant.url, deployment.app, texts)
     return len(facts)
@@ -91,6 +92,20 @@ def _check_inbox_order(facts: list[Fact]) -> None:
     assert by_key, "nothing came through the inbox"
     for key, numbers in by_key.items():
         assert numbers == sorted(set(numbers)), f"{key}: {numbers}"
+
+
+def _check_turns(facts: list[Fact]) -> None:
+    """Each piece of a published turn is there once, in its order, and each reply names its own question."""
+    turns = defaultdict(list)
+    for fact in facts:
+        if fact.actor == TURNS:
+            turns[fact.payload.content.partition("/")[0]].append(fact)
+    assert any(len(pieces) == len(PIECES) for pieces in turns.values()), "no turn was published to its end"
+
+    for turn, (question, *replies) in turns.items():
+        texts = [fact.payload.content for fact in (question, *replies)]
+        assert texts == [f"{turn}/{piece}" for piece in PIECES[: len(texts)]], texts
+        assert all(f"message/{reply.payload.question}" == question.subject for reply in replies), turn
 
 
 def _kept(facts: list[Fact], load: Load) -> None:

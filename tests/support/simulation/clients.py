@@ -10,14 +10,16 @@ from typing import Any
 
 from mnemolog.domain.aggregates.maintenance import ExecuteStrategy, ExpireRecord, Hide
 from mnemolog.domain.aggregates.memory import MemoryAdded
-from mnemolog.domain.aggregates.message import MessageAdded, message_of
+from mnemolog.domain.aggregates.message import AddMessages, MessageAdded, message_of
 from mnemolog.domain.aggregates.session import SessionCreated
 from mnemolog.domain.aggregates.session_commands import EventChange
 from mnemolog.domain.aggregates.space import SpaceCreated
+from mnemolog.domain.cloud_event import read_data
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.erasure.ranges import EraseRange
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.fact import Fact
+from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -25,6 +27,7 @@ from mnemolog.domain.values.times import to_text
 from mnemolog.workers.retention.eraser import ACTOR
 from tests.support import sample_commands
 from tests.support.simulation import learning
+from tests.support.turns import call_tool
 
 TENANTS = ("acme", "acme/client", "bolt")
 NOBODY = "01990000-0000-8000-8000-000000000000"
@@ -42,6 +45,7 @@ STRATEGIES: list[list[dict[str, Any]]] = [
 KINDS = (
     *("add_memory", "update_memory", "update_memory", "delete_memory") * 2,
     *("add_message", "add_message", "delete_message"),
+    *("question", "question", "reply", "reply", "reply", "put"),
     *("create_space", "update_space", "delete_space"),
     *("create_session", "create_session", "update_session", "update_session", "delete_session"),
     *("append", "append", "append", "batch", "change", "change", "delete_event"),
@@ -66,12 +70,16 @@ class Clients:
     """All clients of one world. They learn ids and tokens from facts, as people do from answers."""
 
     dice: random.Random
-    opening: list[str] = field(default_factory=lambda: ["create_space", "create_session", "batch", "add_memory"])
+    opening: list[str] = field(
+        default_factory=lambda: ["create_space", "create_session", "batch", "add_memory", "question"]
+    )
     said: list[Said] = field(default_factory=list)
     ids: dict[str, list[tuple[str, str]]] = field(default_factory=lambda: defaultdict(list))
     spaces: dict[str, str] = field(default_factory=dict)
     users: dict[str, str] = field(default_factory=dict)
     tokens: dict[tuple[str, int], list[int]] = field(default_factory=lambda: defaultdict(list))
+    questions: list[tuple[str, dict[str, str], str]] = field(default_factory=list)
+    """The tenant, the conversation and the name of each question: its event's id, or its subject."""
 
     def __post_init__(self):
         self.learners = learning.Learners(self.dice)
@@ -84,8 +92,11 @@ class Clients:
         match fact.payload:
             case MemoryAdded():
                 self.ids["memory"].append((fact.tenant, own_id(fact.stream)))
-            case MessageAdded():
+            case MessageAdded(agent=agent, invoker=user, group=group, role=role):
                 self.ids["message"].append((fact.tenant, message_of(fact.subject)))
+                if role == "USER":
+                    chat = {"agent": agent, "user": user, "conversation": group}
+                    self.questions.append((fact.tenant, chat, fact.subject))
             case SpaceCreated(user=user):
                 self.ids["space"].append((fact.tenant, own_id(fact.stream)))
                 self.users[own_id(fact.stream)] = user
@@ -138,7 +149,12 @@ class Clients:
             return self._sent(
                 Said(3, CommandRecord("3", headers, self.dice.choice([None, b"", b"{", b"[]", b"\xff"])), None)
             )
-        return self._sent(self._envelope(command, tenant, self._id()))
+
+        key = self._id()
+        if isinstance(command, AddMessages) and command.parts[0].role == "USER":
+            names = {"agent": command.target.agent, "user": command.target.invoker}
+            self.questions.append((tenant, names | {"conversation": command.target.group}, key))
+        return self._sent(self._envelope(command, tenant, command_id(tenant, "client/x", key)))
 
     def _sent(self, said: Said) -> Said:
         self.said.append(said)
@@ -193,6 +209,8 @@ class Clients:
                 return tenant, sample_commands.delete_memory(memory)
             case "add_message":
                 return tenant, sample_commands.add_message(text, group=dice.choice(["g1", "g2"]), **owner)
+            case "question" | "reply" | "put":
+                return self._make_event(kind, tenant, {"agent": owner["agent"], "user": owner["invoker"]}, text)
             case "delete_message":
                 tenant, message = self._pick("message")
                 return tenant, sample_commands.delete_message(message)
@@ -257,6 +275,23 @@ class Clients:
                 return self._forgetting(kind)
             case _:
                 return tenant, None
+
+    def _make_event(self, kind: str, tenant: str, owner: dict[str, str], text: str) -> tuple[str, Command]:
+        """Say what an agent publishes without waiting: a reply may name a question that is erased, or comes later."""
+        dice = self.dice
+        if kind == "put":
+            fields = {"text": text, "key": dice.choice(["k1", "k2"]), "expected": dice.choice([None, 0, 1, 2])}
+            return tenant, read_data("memories.add.v1", owner | fields)
+
+        chat = owner | {"conversation": dice.choice(["g1", "g2"])}
+        replies = [call_tool("c1"), {"role": "tool", "content": text}, {"role": "assistant", "content": text}]
+        if kind == "question" or not self.questions:
+            messages = [{"role": "user", "content": text}, *replies[: dice.randint(0, 3)]]
+            return tenant, read_data("conversations.add.v1", chat | {"messages": messages})
+
+        tenant, own_chat, question = dice.choice(self.questions[-8:] if dice.random() < 0.7 else self.questions)
+        data = (own_chat if dice.random() < 0.9 else chat) | {"question": question}
+        return tenant, read_data("conversations.add.v1", data | {"messages": replies[dice.randint(0, 2) :]})
 
     def _forgetting(self, kind: str) -> tuple[str, Command]:
         """Say what operators, the retention worker and extracting agents say."""

@@ -90,6 +90,19 @@ def whole_commands(records: Sequence[FactRecord]) -> None:
     assert [f.source for f in facts] == sorted(f.source for f in facts), "facts are not in the order of the commands"
 
 
+def linked(records: Sequence[FactRecord]) -> None:
+    """On the whole log, a reply names an earlier question of its own conversation, which was not erased by then."""
+    questions: set[tuple[str, str]] = set()
+    for fact in facts_of(records):
+        match fact.payload:
+            case MessageAdded(question=str(question)):
+                assert (fact.stream, f"message/{question}") in questions, f"{fact.subject} has no question"
+            case MessageAdded():
+                questions.add((fact.stream, fact.subject))
+            case Erased(took=took):
+                questions -= {(fact.stream, gone.subject) for gone in took}
+
+
 def chained(records: Sequence[FactRecord]) -> None:
     """Every stream's chain verifies from its start, across the holes by what `Erased` has kept of them."""
     links: dict[str, dict[int, bytes]] = defaultdict(dict)

@@ -32,6 +32,10 @@ class Driver:
     user, agent, conversation = "ann", "assistant", "chat"
     timezone = None
     """The person's zone. A test may change it between turns."""
+    fixtures = ()
+    """The names of the suite's fixtures that the constructor takes, too."""
+    published = 0
+    """How many writes the driver has sent past the service's bus, where a test counts the others."""
 
     def __init__(self, memory, folder, script):
         """`memory` has `folder` open."""

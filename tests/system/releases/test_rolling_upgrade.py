@@ -16,7 +16,7 @@ import pytest
 from kafka import KafkaAdminClient, KafkaProducer
 from redis import Redis
 
-from mnemolog import Memory
+from mnemolog import Memory, Publisher
 from mnemolog.domain.codec import encode_command
 from mnemolog.domain.values.topics import INBOX
 from mnemolog.projections.views import VERSION
@@ -32,8 +32,8 @@ from tests.support.system.stack import Stack
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
-WITH_QDRANT = ("a7fbf969", "38f171e3")
-"""0.3.0 and 0.2.0, which both have version 9 of the views."""
+WITH_QDRANT = ("98a79b85", "a7fbf969", "38f171e3")
+"""0.4.0, 0.3.0 and 0.2.0, which all have version 9 of the views."""
 CLIENT = """
 import itertools, select, sys
 from mnemolog import Memory
@@ -86,11 +86,40 @@ async def append_newer_command(cluster):
     await log.close()
 
 
-def publish(cluster, user):
-    """Send a memory of this user through the inbox's first partition."""
+def publish(cluster, user, **attributes):
+    """Send a memory of this user, or another event, through the inbox's first partition."""
+    event = inbox_event(user, user=user, tenant="local", **attributes)
     with contextlib.closing(KafkaProducer(bootstrap_servers=cluster.servers)) as producer:
-        producer.send(cluster.topic(INBOX), inbox_event(user, user=user, tenant="local"), partition=0).get(60)
+        producer.send(cluster.topic(INBOX), event, partition=0).get(60)
     asyncio.run(wait_forwarded(cluster, 180))
+
+
+def publish_before_upgrade(cluster, commit):
+    """Send a memory. 0.4.0 also gets a subject as `question`, which it stores as it came; so must an audit."""
+    publish(cluster, "early-bird")
+    if commit != "98a79b85":
+        return
+
+    reply = {"role": "ASSISTANT", "content": "Yes.", "question": "message/01a2b289-5e7b-82f6-8c1d-5b7e0a94d3f2"}
+    data = {"target": {"agent": "assistant", "invoker": "orphan", "group": "chat"}, "parts": [reply]}
+    publish(cluster, "orphan", type="message.add-message.v1", data=data)
+
+
+def check_published_turn(cluster, url):
+    chat = {"user": "tess", "conversation": "chat"}
+    with Publisher(cluster.servers, tenant="local", actor="agent/x", topic_prefix=cluster.prefix, inbox=True) as agent:
+        agent.publish("conversations.add.v1", chat | {"messages": [{"role": "user", "text": "Now?"}]}, key="q")
+        reply = chat | {"question": "q", "messages": [{"role": "assistant", "text": "Now."}]}
+        assert agent.outcome(agent.publish("conversations.add.v1", reply), 180).result.facts
+
+    with Memory(url) as memory:
+        question, answer = until(lambda: (stored := memory.conversation("chat", user="tess").messages())[1:] and stored)
+    assert answer.question == question.id
+
+
+def list_stored(url):
+    with Memory(url) as memory:
+        return [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
 
 
 async def has_positions(cluster):
@@ -176,7 +205,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         let_client_work()
         if commit in WITH_QDRANT:
-            publish(cluster, "early-bird")
+            publish_before_upgrade(cluster, commit)
         stack.run("topics", "create")
         after = {"projector": stack.start("worker", "projector").wait_ready()}
         for role in (*(["vectors"] if "vectors" in before else []), "sequencer", "router", "retention"):
@@ -190,6 +219,7 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
             assert "passed over" not in before["projector"].log.read_text()
         balancer.port = stack.start("serve", "--no-auth").wait_ready().port
         before["gateway"].stop()
+        check_published_turn(cluster, url)
         let_client_work()
         before["projector"].stop()
         assert stack.run("projections", "drop-old").endswith(
@@ -201,11 +231,9 @@ def test_no_call_fails_and_nothing_is_lost(commit, kafka, redis, tmp_path):
 
         if commit in WITH_QDRANT:
             assert_nothing_is_replayed(stack, after["router"])
-        if commit == "a7fbf969":
+        if commit in {"98a79b85", "a7fbf969"}:
             assert_nothing_is_rebuilt(stack, before, after)
-        with Memory(url) as memory:
-            stored = [item.id for number in range(4) for item in memory.list(user=f"user{number}", limit=1_000)]
-        assert sorted(stored) == sorted(acknowledged.read_text().split())
+        assert sorted(list_stored(url)) == sorted(acknowledged.read_text().split())
         assert list_view_versions(redis) == {b"v%d" % VERSION}
         assert ("memory.commands@" in stack.run("topics", "dead-letters")) is (commit == "f761e94")
         stack.run("retention", "status")
