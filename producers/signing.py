@@ -50,6 +50,7 @@ class KeyFile:
             reason = f"it has no {error.args[0]}" if isinstance(error, KeyError) else "its key is not 32 bytes in hex"
             message = f"this is no key file as `mnemolog keys create --json` prints it: {reason}"
             raise Invalid(message) from None
+
         self.document = fields
 
     @classmethod
@@ -109,6 +110,7 @@ class Signer:
                 )
                 self._renewing.start()
             renewal_thread = self._renewing
+
         if now >= self._expires_at and renewal_thread is not None:
             renewal_thread.join()
         if now >= self._expires_at:
@@ -133,6 +135,7 @@ class Signer:
         if (grant.tenant, grant.actor, grant.key) != (file.tenant, file.actor, file.key.public):
             message = f"the grant of the key {file.id} is of another key, tenant or actor than the key file says"
             raise Invalid(message)
+
         now = self._clock()
         self._grant = text
         self._expires_at = expiry
@@ -157,6 +160,7 @@ def renewed(key: KeyFile, url: str = "") -> str:
         "time": timestamp,
         "signature": key.key.sign(renewal_message(key.tenant, key.id, timestamp)),
     }
+
     try:
         return str(server.ask(f"/keys/{quote(key.id, safe='')}/grant", canonical_json.dumps(request))["grant"])
     except RequestRefused as refusal:

@@ -71,6 +71,7 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
                 cluster.topic(INBOX),
             )
             return {}
+
         waiting = {number: offsets for number, offsets in enumerate(await fetch_ranges(cluster, INBOX)) if offsets}
         deadline = asyncio.get_running_loop().time() + seconds
         while waiting:
@@ -78,9 +79,11 @@ async def find_unforwarded(cluster: Cluster, seconds: float) -> dict[int, range]
                 if number in waiting:
                     waiting[number] = range(commit.offset, waiting[number].stop)
             waiting = {number: offsets for number, offsets in waiting.items() if offsets}
+
             if not waiting or asyncio.get_running_loop().time() > deadline:
                 break
             await asyncio.sleep(_POLL_SECONDS)
+
     return waiting
 
 

@@ -23,7 +23,9 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         await cluster.start_client(consumer)
         count = await _count_partitions(consumer, cluster.topic(topic)) if topic == INBOX else cluster.partitions
         partitions = [TopicPartition(cluster.topic(topic), number) for number in range(count)]
-        starts, ends = await consumer.beginning_offsets(partitions), await consumer.end_offsets(partitions)
+
+        starts = await consumer.beginning_offsets(partitions)
+        ends = await consumer.end_offsets(partitions)
         if until is not None:
             # Kafka finds the first record at or after a millisecond, so this asks for the one after `until`.
             later = await consumer.offsets_for_times(dict.fromkeys(partitions, until // 1_000 + 1))
@@ -33,6 +35,7 @@ async def fetch_ranges(cluster: Cluster, topic: str, until: int | None = None) -
         raise Unavailable(message) from error
     finally:
         await close_quietly(consumer.stop)
+
     return [range(starts[tp], ends[tp]) for tp in partitions]
 
 
@@ -49,6 +52,7 @@ async def delete_old(cluster: Cluster, topic: str, until: int, handled_offsets: 
         for number, offset in enumerate(bounds)
         if offset > old_ranges[number].start
     }
+
     if deletions:
         admin = cluster.admin()
         try:

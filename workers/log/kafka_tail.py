@@ -20,6 +20,7 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
         consumer.assign(partitions)
         ends = await consumer.end_offsets(partitions)
         begins = await consumer.beginning_offsets(partitions)
+
         stored: list[ConsumerRecord] = []
         reach = 2 * last  # every second offset may be a transaction's marker
         while True:
@@ -29,11 +30,13 @@ async def tail_topic(cluster: Cluster, topic: str, last: int) -> AsyncGenerator[
             while [tp for tp, end in ends.items() if await consumer.position(tp) < end]:
                 for records in (await consumer.getmany(timeout_ms=100)).values():
                     stored += records
+
             if len(stored) >= last or all(end - reach <= begins[tp] for tp, end in ends.items()):
                 break
             # Markers and aborted records have left too few records, so start again further back.
             reach *= 2
         yield sorted(stored, key=lambda record: record.timestamp)[-last:]
+
         while True:
             for records in (await consumer.getmany(timeout_ms=500)).values():
                 yield records

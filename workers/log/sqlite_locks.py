@@ -88,6 +88,7 @@ class GuardedConnection(sqlite3.Connection):
                         _close_descriptors(database)
                         del _registry.databases[identity]
                     return
+
         super().close()
 
     def __del__(self) -> None:

@@ -41,8 +41,10 @@ def _make_proposal(state: State, name: str, limit: int, secret: bytes) -> Envelo
     identifier = own_id(name)
     lowest = state.list_facts(name, None, 1)
     owned = state.list_owned(_get_owner_mark(state, name), 1)
+
     # The id depends on the next fact to erase, so a retried round is idempotent and progress gives a new id.
     first = (lowest[0].version if lowest else -1, owned[0].ordinal if owned else -1)
+
     command = EraseRange(target=EraseTarget(kind=_classify_stream(name), id=identifier, limit=limit))
     return Envelope(
         proposal_id("erase-range", name, *(str(number) for number in first)),

@@ -34,6 +34,7 @@ class CommandIntake:
         """
         if first > following:
             raise lost_commands(first, following)
+
         admitted: list[CommandRecord] = []
         for record in records:
             if record.offset < following:
@@ -45,8 +46,10 @@ class CommandIntake:
                     self._sought = record.offset
                     return None
                 self.holes += record.offset - following
+
             admitted.append(record)
             following = record.offset + 1
+
         return admitted
 
 

@@ -58,13 +58,16 @@ class Standby:
         if end == self._reached_end:
             self._save_if_due(is_idle=time.monotonic() - self._folded_at > _IDLE_SECONDS)
             return True
+
         for _ in range(_ROUND_PAGES):
             state, records = await self._read_page()
             for record in records:
                 fold(state, record)
             if records:
-                self._last_record, self._folded_at = records[-1], time.monotonic()
+                self._last_record = records[-1]
+                self._folded_at = time.monotonic()
             self._save_if_due()
+
             if not records or state.offset >= end - 1:  # A transaction's marker may take the last offset.
                 self._reached_end = end if not records or state.offset >= end else -1
                 self._on_page(end, end)

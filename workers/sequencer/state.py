@@ -126,21 +126,25 @@ class State:
         """When a save was last tried."""
         self.keeps_erased = False
         """Whether the snapshot may still have the digests of facts that have been erased."""
+
         key, self.offset, self.position, self.last_command = snapshot.start()
         self._keyed = keyed_sha256(key)
         self._marks: dict[tuple[str, ...], bytes] = {}
         self._slots = snapshot.slots()
         self.erasing = snapshot.list_erasing()
         self._hot: dict[str, Stream | None] = {}
+
         self._new = empty_delta()
         self._new_written: dict[str, dict[int, Written | None]] = {}
         self._new_owned: dict[bytes, dict[int, Owned | None]] = {}
         self._new_ordinals: dict[int, dict[str, int]] = {}
         """The ordinals of the unsaved acceptances, by slot and command."""
+
         self._erased_up_to: dict[object, int] = {}
         self._accepted: dict[int, int] = {}
         self._window_bounds: dict[tuple[int, int], tuple[int, int]] = {}
         """By slot and size: the ordinal at which the window starts and its newest one, as last counted."""
+
         self._prefetched_acceptances: dict[tuple[int, str], Acceptance | None] = {}
         self._prefetched_facts: dict[str, Sequence[Written]] = {}
         self._unowned: set[bytes] = set()
@@ -156,11 +160,13 @@ class State:
         self._prefetched_facts = {}
         if not erased:
             return
+
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
         for name, (stream, written) in self._snapshot.load_streams(list(erased)).items():
             self._hot[name] = stream
             self._prefetched_facts[name] = written
+
         source_commands = [
             (erased[name], row.command) for name, written in self._prefetched_facts.items() for row in written
         ]
@@ -322,6 +328,7 @@ class State:
                     self._erased_up_to[listing_key] = row[0]
                 else:
                     leading = False
+
             if len(rows) < count or len(unchanged_rows) >= limit:
                 return unchanged_rows[:limit]
             above = rows[-1][0]
@@ -341,17 +348,24 @@ class State:
         new.written.update(delta.written)
         new.erasing.update(delta.erasing)
         new.owned.update(delta.owned)
+
         for (slot, command), acceptance in delta.acceptances.items():
             self._new_ordinals.setdefault(slot, {})[command] = acceptance.ordinal
             self._accepted[slot] = max(acceptance.ordinal, self._accepted.get(slot, -1))
+
         for (stream, version), written in delta.written.items():
             self._new_written.setdefault(stream, {})[version] = written
             if written is None:
                 self.keeps_erased = True
+
         for (owner, ordinal), owned in delta.owned.items():
             self._new_owned.setdefault(owner, {})[ordinal] = owned
+
         for stream, waits in delta.erasing.items():
-            (self.erasing.add if waits else self.erasing.discard)(stream)
+            if waits:
+                self.erasing.add(stream)
+            else:
+                self.erasing.discard(stream)
             self.keeps_erased = True
 
     @property
@@ -366,9 +380,11 @@ class State:
             return
         if self.keeps_erased:
             self.keeps_erased = not self._snapshot.scrub()
+
         if len(self._hot) >= _HOT_STREAMS:
             self._hot.clear()
         self._hot.update(self._new.streams)
+
         self._new = empty_delta()
         # These owners may have rows in the snapshot now, so the cached empty answer no longer holds.
         self._unowned.difference_update(self._new_owned)

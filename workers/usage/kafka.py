@@ -83,7 +83,12 @@ class KafkaUsage:
 
         Compaction removes the old versions.
         """
-        changed = [new for old in await self._find_records(selections) if (new := change(old)) != old]
+        changed = []
+        for old in await self._find_records(selections):
+            new = change(old)
+            if new != old:
+                changed.append(new)
+
         await self.write(changed)
         return len(changed)
 
@@ -133,6 +138,7 @@ class KafkaUsage:
         """Send `(partition, key, value)` records, and wait for their delivery. Raises Unavailable."""
         if not records:
             return
+
         producer: AIOKafkaProducer | None = None
         try:
             producer = await self._open_producer()
@@ -171,6 +177,7 @@ class KafkaUsage:
             consumer.assign([tp])
             await consumer.seek_to_beginning(tp)
             end = (await consumer.end_offsets([tp]))[tp]
+
             silent_seconds = 0.0
             while await consumer.position(tp) < end:
                 records = (await consumer.getmany(tp, timeout_ms=_POLL_MS)).get(tp, ())
@@ -195,10 +202,12 @@ def _take_record(
     value = fetched.value
     if key is None or key == _MARK or key.startswith(_USE):
         return
+
     # A newer record replaces the older one of its key, even if it is null or no longer matches.
     latest_records.pop(key, None)
     if value is None:
         return
+
     try:
         record = decode_usage(key.decode(), value)
     except (Malformed, UnicodeError):  # The error may quote the record.

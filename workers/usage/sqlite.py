@@ -87,6 +87,7 @@ class SqliteUsage:
         """Delete the matching records in small batches, so that others can write in between; return their number."""
         clause, values = _build_selection(selection)
         sql = f"DELETE FROM usage WHERE key IN (SELECT key FROM {clause} LIMIT {_ROWS_AT_ONCE})"  # noqa: S608
+
         total = 0
         while True:
             with self._translate_errors(), self._database as database:
@@ -94,6 +95,7 @@ class SqliteUsage:
                 deleted_count = database.execute(sql, values).rowcount
                 if deleted_count:
                     database.execute(ERASED)
+
             total += deleted_count
             if deleted_count < _ROWS_AT_ONCE:
                 return total
@@ -118,7 +120,13 @@ class SqliteUsage:
         with self._translate_errors(), self._database as database:
             database.execute("BEGIN IMMEDIATE")
             records = [decode_usage(*row) for key in keys for row in database.execute(_READ, [key])]
-            changed = [new for old in records if (new := change(old)) != old]
+
+            changed = []
+            for old in records:
+                new = change(old)
+                if new != old:
+                    changed.append(new)
+
             if changed:
                 database.executemany(_WRITE, map(_make_row, changed))
                 database.execute(ERASED)
@@ -171,9 +179,11 @@ def _build_selection(selection: UsageFilter, *, indexed: bool = False) -> tuple[
         ("first < ?", selection.before),
         (f"{_HAS_QUERIES} AND {_SLOT} = ?", None if selection.queries_in is None else f"{selection.queries_in:03x}"),
     ]
+
     used = [(text, value) for text, value in conditions if value is not None]
     where = " AND ".join(text for text, _ in used) or "true"
     values = tuple(value for _, value in used)
+
     index = ""
     if indexed and selection.queries_in is not None:
         index = "INDEXED BY usage_queries"
@@ -181,6 +191,7 @@ def _build_selection(selection: UsageFilter, *, indexed: bool = False) -> tuple[
         index = "INDEXED BY usage_stream"
     elif selection.tenant is not None and selection.invoker is not None:
         index = "INDEXED BY usage_owner"
+
     return f"usage {index} WHERE {where}", values
 
 
