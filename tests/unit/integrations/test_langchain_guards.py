@@ -351,6 +351,26 @@ def test_the_history_gets_the_mark_of_claudes_cache_if_it_is_on_and_has_room(bes
     assert "cache_control" not in repr(list(saver.list(THREAD)))
 
 
+@pytest.mark.parametrize("options", [{"ttl": "30m"}, None])
+def test_the_two_previous_questions_get_openais_breakpoints_if_the_model_names_its_cache(memory, options):
+    class CachingModel(ScriptedModel):
+        prompt_cache_options: dict | None = None
+
+    model, saver = (
+        CachingModel(replies=["One.", "Two.", "Three.", "Four."], prompt_cache_options=options),
+        InMemorySaver(),
+    )
+    agent = create_agent(model, middleware=[MnemologMiddleware(memory, user="ann")], checkpointer=saver)
+    for text in "ABCD":
+        ask(agent, text)
+
+    marked = [message.content for message in model.requests[-1] if "prompt_cache" in repr(message.content)]
+    mark = {"type": "text", "prompt_cache_breakpoint": {"mode": "explicit"}}
+    assert marked == ([[{**mark, "text": text}] for text in "BC"] if options else [])
+    assert "prompt_cache_breakpoint" not in repr(list(saver.list(THREAD)))
+    assert list_texts(memory)[::2] == [*"ABCD"]
+
+
 def test_a_tools_output_is_no_answer_but_a_structured_response_is(memory):
     class Place(BaseModel):
         city: str
