@@ -81,6 +81,20 @@ def test_retention_prints_a_figure_for_each_erasure():
     assert "a space of 2 sessions" in output
 
 
+def test_rewrites_prints_a_line_for_each_phase():
+    output = run_benchmark(
+        "bench.rewrites", "--megabytes", 1, "--guests", 1, constants={"bench.rewrites._QUIET_SECONDS": 1}
+    )
+    assert output.count(" 0 failed") == 3
+
+
+def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
+    sizes = ("--callers", 1, 2, "--messages", 4, "--turns", 2)
+    output = run_benchmark("bench.throughput", tmp_path / "locomo.json", *sizes, model="hashing")
+    assert output.count("turns a second") == 2
+
+
 def test_hooks_prints_the_cost_of_each_hook():
     figures = json.loads(run_benchmark("bench.hooks", "--sizes", 100, constants={"bench.hooks._ROUNDS": 1}))
     assert min(figures["prompt hook"], figures["answer hook"], figures["context alone"]) > 0
