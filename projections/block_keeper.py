@@ -80,6 +80,7 @@ class BlockKeeper:
         if self._measure_room is not None and await self._measure_room() < _ROOM_BYTES:
             self._requests[partition] = time.monotonic() + _RETRY_SECONDS
             return
+
         start_time = time.monotonic()
         try:
             if (queue_head := await self._store.rotate_block_queue(partition)) is None:
@@ -88,6 +89,7 @@ class BlockKeeper:
         except Exception as error:  # noqa: BLE001 -- a damaged row can cause any error, whose text may quote it
             _log.warning("partition %d: a block of the search index is not made: %s", partition, _describe(error))
             is_made = False
+
         end_time = time.monotonic()
         self._requests[partition] = end_time if is_made else end_time + _RETRY_SECONDS
         await asyncio.sleep(min(end_time - start_time, _RETRY_SECONDS))

@@ -68,12 +68,15 @@ class OwnerCache(Generic[_T]):
         """Yield an owner's entry, creating it if missing. Afterwards, evict other entries if the cache is too large."""
         if partition not in self._checkpoints:
             self._checkpoints.setdefault(partition, await self._store.read_checkpoint(partition))
+
         entry = self._entries.get(scope) or self._entries.setdefault(scope, _Entry(create(), partition))
         self._entries.move_to_end(scope)
         entry.idle = 0
         entry.searches += 1
+
         if self._checking is None or self._checking.done():
             self._checking = asyncio.create_task(self._check_all(), name="mnemolog-owner-cache")
+
         try:
             yield entry.owner
         finally:
@@ -125,6 +128,7 @@ class OwnerCache(Generic[_T]):
                 is_valid = await entry.owner.is_valid()
             except MnemologError:
                 is_valid = False
+
         if self._entries.get(scope) is not entry:
             return
         if is_valid or not entry.idle:  # A concurrent search has refreshed the entry.

@@ -69,16 +69,23 @@ class SelectedMemories:
     async def _read_page(self, skip: int, limit: int | None, after: Place | None) -> Sequence[Row]:
         selection = await self._select("memories")
         end = None if limit is None else skip + limit
+
         if self.wanted.retired is False:
             rows = await selection.page(skip, limit, after)
             if not skip and all(is_current(row, self.now) for row in rows):
                 return rows
-            if not (overdue := await self._find_overdue(selection)) and all(is_current(row, self.now) for row in rows):
+            overdue = await self._find_overdue(selection)
+            if not overdue and all(is_current(row, self.now) for row in rows):
                 return rows
+
             # Expired rows may precede `skip`, so read from the start, with one extra row for each expired row.
             rows = await selection.page(0, None if end is None else end + len(overdue), after)
             return [row for row in rows if is_current(row, self.now)][skip:end]
-        rows = await (self._find_overdue(selection) if self.wanted.retired else selection.page(0, end, after))
+
+        if self.wanted.retired:
+            rows = await self._find_overdue(selection)
+        else:
+            rows = await selection.page(0, end, after)
         retired = await (await self._select("retired")).page(0, end, after)
         return self._sort([*rows, *retired], after)[skip:end]
 

@@ -93,6 +93,7 @@ def _write_folder(model: str, folder: Path) -> None:
     models = folder.parent
     for remains in (folder, *models.glob(f".{folder.name}.*")):
         shutil.rmtree(remains, ignore_errors=True)
+
     draft = models / f".{folder.name}.{secrets.token_hex(4)}"
     draft.mkdir()
     try:

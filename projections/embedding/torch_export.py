@@ -63,6 +63,7 @@ def write(model: str, folder: Path) -> None:
     input_names = _list_input_names(torch_model)
     texts = samples(original._window or 512)  # noqa: SLF001 -- some texts must be longer than the window
     expected = np.asarray(original.embed(texts))
+
     tokenizer = torch_model.tokenizer
     manifest = ModelExport(
         model=original.model,
@@ -77,6 +78,7 @@ def write(model: str, folder: Path) -> None:
     )
     (folder / TOKENIZER).write_text(tokenizer.backend_tokenizer.to_str(), "utf-8")
     (folder / MANIFEST).write_text(manifest.text(), "utf-8")
+
     try:
         _export_graph(folder, torch_model, input_names, texts, expected, dynamo=False)
     except UnexportableError as error:
@@ -119,6 +121,7 @@ def _list_input_names(torch_model: Any) -> list[str]:
     if any(getattr(module, "include_prompt", True) is False for module in torch_model):
         message = "it leaves its prompt out when it pools"
         raise UnexportableError(message)
+
     input_names = list(torch_model.tokenizer.model_input_names)
     unknown = set(input_names) - set(_FIELDS)
     if unknown:

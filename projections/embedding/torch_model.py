@@ -71,18 +71,22 @@ class SentenceTransformerEmbedder:
                 raise
             message = f"{model} brings code of its own, which mnemolog does not run: choose another model"
             raise ForeignCodeError(message) from error
+
         if self._model.prompts.get("query") != self._model.prompts.get("document"):
             _log.warning(
                 "the embedding model %s wants one prefix for queries and another for texts, which get the same here: it"
                 " will find less than it could; docs/guide/models.md says which models fit",
                 model,
             )
+
         self._model.eval()
         if self._model.device.type == "cpu":
             self._model.float()  # on a CPU, half precision is slower, and its vectors do not have length 1
+
         self._name = f"{name}@{revision_of(model) if folder else self._read_commit()}"
         self._dimension = int(self._model.get_embedding_dimension())
         self._batch = batch
+
         window = self._model.max_seq_length
         # Models without a limit report None, infinity or 10**30.
         self._window = window if isinstance(window, int) else None
@@ -92,6 +96,7 @@ class SentenceTransformerEmbedder:
         if self._window is not None and not self._model.tokenizer.is_fast:
             message = f"{model} has no fast tokenizer, so long texts cannot be split into windows of tokens"
             raise ValueError(message)
+
         self._turns = FairLock()
 
     def _read_commit(self) -> str:
@@ -119,16 +124,20 @@ class SentenceTransformerEmbedder:
         distinct = list(dict.fromkeys(texts))
         if not distinct:
             return []
+
         with self._turns:
             windows = self._split_windows(distinct)
+
         vectors: dict[str, Matrix] = {}
         short = sorted((text for text in distinct if text not in windows), key=len)
         for batch in pack_batches(short, [len(text) // _CHARACTERS_A_TOKEN for text in short], self._batch):
             with self._turns:
                 vectors.update(zip(batch, self._encode(batch), strict=True))
+
         rows = iter(self._forward([window for parts in windows.values() for window in parts]))
         for text, parts in windows.items():
             vectors[text] = normalise_vector(np.mean([next(rows) for _ in parts], axis=0))
+
         return cast("Sequence[Sequence[float]]", [vectors[text] for text in texts])
 
     def _encode(self, texts: list[str]) -> Matrix:
@@ -141,6 +150,7 @@ class SentenceTransformerEmbedder:
         """Return the windows of each text that needs more than one, as the tokenizer's fields."""
         if self._window is None:
             return {}
+
         prompt = self._model.prompts.get(self._model.default_prompt_name or "", "")
         tokens = self._model.tokenizer(
             [prompt + text for text in texts],
@@ -149,6 +159,7 @@ class SentenceTransformerEmbedder:
             stride=self._overlap,
             return_overflowing_tokens=True,
         )
+
         owners = tokens.pop("overflow_to_sample_mapping")
         parts: dict[str, list[dict[str, list[int]]]] = {}
         for row, owner in enumerate(owners):

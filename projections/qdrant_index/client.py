@@ -224,6 +224,7 @@ async def _create(client: AsyncQdrantClient, collection: Collection) -> None:
     except UnexpectedResponse as error:
         if error.status_code != HTTPStatus.CONFLICT:
             raise
+
     keyword = models.KeywordIndexType.KEYWORD
     integer = models.IntegerIndexType.INTEGER
     for name, schema in (

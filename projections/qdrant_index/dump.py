@@ -47,6 +47,7 @@ class QdrantDump:
                 records, next_offset = await self._client.scroll(
                     name, limit=_PAGE_POINTS, offset=next_offset, with_payload=True, with_vectors=True
                 )
+
             for record in records:
                 payload = record.payload or {}
                 if PARTITION in payload or GONE in payload:
@@ -55,6 +56,7 @@ class QdrantDump:
                 tenant = str(payload.get(TENANT, ""))
                 owner_digest = str(payload.get(OWNER, ""))
                 yield StoredPoint(str(record.id), int(payload.get(VERSION, -1)), tenant, owner_digest, vector)
+
             if next_offset is None:
                 return
 

@@ -44,16 +44,14 @@ async def measure_recalls(
             records, _ = await client.scroll(
                 collection.name, scope_filter, limit=2 * samples, with_vectors=True, with_payload=False
             )
+
             stored = [np.asarray(record.vector, dtype=np.float32) for record in records]
             near = generator.sample(stored, min(samples, len(stored)))
             between = [first + second for first, second in zip(near, reversed(near), strict=True)]
-            recalls.append(
-                Recall(
-                    owner.count,
-                    await _measure_recall(client, collection, scope_filter, near),
-                    await _measure_recall(client, collection, scope_filter, between),
-                )
-            )
+            near_recall = await _measure_recall(client, collection, scope_filter, near)
+            between_recall = await _measure_recall(client, collection, scope_filter, between)
+            recalls.append(Recall(owner.count, near_recall, between_recall))
+
     return recalls
 
 
@@ -72,5 +70,8 @@ async def _measure_recall(
                 limit=_TOP,
             )
             ids.append({point.id for point in answer.points})
-        shares.append(len(ids[0] & ids[1]) / max(len(ids[0]), 1))
+
+        exact_ids, approximate_ids = ids
+        shares.append(len(exact_ids & approximate_ids) / max(len(exact_ids), 1))
+
     return sum(shares) / max(len(shares), 1)

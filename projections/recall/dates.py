@@ -113,17 +113,21 @@ def find_times(query: str, languages: Iterable[Language], now: datetime, years: 
     text = normalize_phrase(query)
     grammars = load_grammars(languages)
     forms = [(form, grammar) for grammar in grammars for form in grammar.dates]
+
     for form, grammar in sorted(forms, key=lambda form_and_grammar: "day" not in form_and_grammar[0].groupindex):
         matches = list(form.finditer(text))[:_MOST_MENTIONS]
-        readings = [spans for match in matches if (spans := read_date(match, grammar, years))]
-        choices = [[_to_period(days, now) for days in spans] for spans in readings]
+        readings = [read_date(match, grammar, years) for match in matches]
+        choices = [[_to_period(days, now) for days in spans] for spans in readings if spans]
         if choices:
             rest = form.sub(" ", text)
             for any_grammar in grammars:  # "on Monday, 8 May"
                 rest = any_grammar.times["weekday"].sub(" ", rest)
+
             parts = [match.groupdict() for match in matches]
-            has_year, has_day = (all(part.get(name) for part in parts) for name in ("year", "day"))
+            has_year = all(part.get("year") for part in parts)
+            has_day = all(part.get("day") for part in parts)
             return TimeMentions(choices, rest, is_past=has_year, names_days=has_day)
+
     return _find_relative_times(text, grammars, now)
 
 
@@ -162,10 +166,12 @@ def count_back(kind: str, match: re.Match[str], grammar: Grammar, today: date) -
     parts = {name: value for name, value in match.groupdict().items() if value}
     if kind in _DAYS_AGO:
         return _span(today - timedelta(_DAYS_AGO[kind]), 1)
+
     if "weekday" in parts:
         days_since = today.weekday() - grammar.numbers["weekday"][parts["weekday"]]
         back = days_since + 7 * _WEEKS_AGO[kind] if kind in _WEEKS_AGO else days_since % 7 or 7
         return _span(today - timedelta(back), 1)
+
     unit = grammar.numbers["unit"][parts["unit"]]
     count = grammar.read_count(parts["count"]) if "count" in parts else _UNITS_AGO.get(kind, 1)
     if kind == "recent" and unit != _WEEKEND:

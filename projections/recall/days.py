@@ -90,17 +90,23 @@ def _count_ahead(kind: str, match: re.Match[str], grammar: Grammar, weekday: int
     """Return the days that a mention may mean, as distances from a day with this weekday."""
     if kind in _DAYS_AHEAD:
         return [_DAYS_AHEAD[kind]]
+
     if kind in {"in", "from_now"}:
         unit = grammar.numbers["unit"][match["unit"]]
         return [grammar.read_count(match["count"]) * _UNIT_DAYS[unit]] if unit < len(_UNIT_DAYS) else []
+
     if kind in {"weekend", "next_weekend"}:
         this_weekend = [_SATURDAY - weekday, _SATURDAY + 1 - weekday]
         if kind == "weekend":
             return [ahead for ahead in this_weekend if ahead >= 0]
-        return [ahead + 7 for ahead in this_weekend] + this_weekend * (weekday < _SATURDAY)
+        next_weekend = [ahead + 7 for ahead in this_weekend]
+        return next_weekend + this_weekend if weekday < _SATURDAY else next_weekend
+
     this_week = grammar.numbers["weekday"][match["weekday"]] - weekday
     if kind == "weekday_of_this_week":
         return [this_week]
     if kind == "weekday":
         return [this_week % 7] if this_week else [0, 7]
-    return [this_week + 7] if kind == "weekday_of_next_week" or this_week <= 0 else [this_week, this_week + 7]
+    if kind == "weekday_of_next_week" or this_week <= 0:
+        return [this_week + 7]
+    return [this_week, this_week + 7]

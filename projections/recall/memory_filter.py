@@ -36,19 +36,23 @@ def filter_memories(words: WordMatches, question: SearchQuestion, *, with_copies
     """Return the filter of a question. Unless `with_copies`, a prompt gets only the newest of equal texts."""
     if not len(words.dates):
         return MemoryFilter(words.eligible, words.identical)
+
     eligible = np.ones(len(words.dates), bool) if words.eligible is None else words.eligible.copy()
     if question.periods is not None:
         eligible &= mark_periods(words.dates, question.periods)
+
     on_topic = None
     if question.named_periods is not None:
         # The index of terms may have grown since the match.
         naming = find_day_words(words.texts, question.named_days)
         on_topic = mark_periods(words.dates, question.named_periods)
         on_topic[naming[naming < len(on_topic)]] = True
+
     has_copies = None
     if question.for_prompt and not with_copies:
         is_older, has_copies = _mark_copies(words, eligible, on_topic)
         eligible &= ~is_older
+
     return MemoryFilter(
         None if words.eligible is None and eligible.all() else eligible,
         [place for place in words.identical if eligible[place]],

@@ -88,6 +88,7 @@ class MemoryRanking:
                 candidates, exhausted = await self._score_meaning(query, count) if query else ([], True)
             else:
                 candidates, exhausted = await self._score_both(query, count)
+
             candidates = self._sort(candidates)
             hits, refused = await self._read_best(candidates, count)
             if self._filter.stands_for_copies(map(self._words.place, refused)):
@@ -227,6 +228,7 @@ class MemoryRanking:
             else:
                 # The hits are filtered afterwards, so proportionally more are needed.
                 top = top * len(eligible) // len(eligible_places)
+
         hits = await self._nearest(vector, top, candidate_ids)
         exhausted = len(hits) < top or not meets_threshold(hits[-1].similarity, self._question.threshold or 0.0)
         if eligible is not None:

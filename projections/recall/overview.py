@@ -75,11 +75,12 @@ async def collect_statements(
         page = units[start : start + 2 * limit]
         rows = await read_rows(list(dict.fromkeys(chain(*page))))
         for unit in page:
-            shown = [row for place in unit if (row := rows[place])]
+            shown = list(filter(None, (rows[place] for place in unit)))
             if rows[unit[0]] and _is_telling(shown):
                 chosen.setdefault(tuple(f"{row.get('name')} {fold_text(row['content'])}" for row in shown), shown)
         if len(chosen) >= limit:
             break
+
     return [
         RankedMessage(row, -WEIGHTS.overview_step * rank)
         for rank, shown in enumerate(list(chosen.values())[:limit])

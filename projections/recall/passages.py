@@ -25,24 +25,29 @@ def find_passage(text: str, query: str, most_bytes: int) -> str:
     """Return the best sentence with as many around it as fit; the beginning if none matches. Cuts are marked."""
     room = most_bytes - 2 * len(_CUT.encode())
     pieces = [piece for sentence in _SENTENCE_END.split(text[:MAX_TEXT_CHARACTERS]) for piece in _split(sentence, room)]
+
     index = TermIndex()
     index.add(pieces)
     start = int(index.scores(keep_ends(query, _MAX_QUERY_CHARACTERS)).argmax())
     end = start + 1
+
     sizes = [len(piece.encode()) for piece in pieces]
     room -= sizes[start]
     while True:
         previous_room = room
         if end < len(pieces) and sizes[end] <= room:
-            room = room - sizes[end]
-            end = end + 1
+            room -= sizes[end]
+            end += 1
         if start and sizes[start - 1] <= room:
-            room = room - sizes[start - 1]
-            start = start - 1
+            room -= sizes[start - 1]
+            start -= 1
         if room == previous_room:
             break
+
     goes_on = end < len(pieces) or len(text) > MAX_TEXT_CHARACTERS
-    return _CUT * (start > 0) + "".join(pieces[start:end]).strip() + _CUT * goes_on
+    opening = _CUT if start > 0 else ""
+    closing = _CUT if goes_on else ""
+    return opening + "".join(pieces[start:end]).strip() + closing
 
 
 def add_last_question(passage: str, text: str) -> str:

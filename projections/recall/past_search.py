@@ -59,16 +59,19 @@ class PastSearch:
         today = self._today
         query = self._question.text
         where = self._question.where
+
         rows = dict(enumerate((past_memory.memory for past_memory in self._replayed.values()), len(self._is_unchanged)))
         today.texts.add([row["content"] for row in rows.values()])
         names = [*today.names, *(TextVersion(row["id"], row["text_version"]) for row in rows.values())]
         places = {**today.places, **{row["id"]: place for place, row in rows.items()}}
+
         eligible = None
         if where is not None:
             eligible_unchanged = self._is_unchanged if today.eligible is None else self._is_unchanged & today.eligible
             eligible = np.append(
                 eligible_unchanged, Metadata([row["metadata"] for row in rows.values()]).match_condition(where)
             )
+
         identical = [place for place in today.identical if self._is_unchanged[place]]
         identical += [
             place for place, row in rows.items() if row["content"] == query and (eligible is None or eligible[place])
@@ -95,11 +98,12 @@ class PastSearch:
             if candidate_ids is None and len(unchanged_places) <= count:
                 candidate_ids = [self._today.names[place].id for place in unchanged_places.tolist()]
             hits = await self._nearest_today(vector, count + 1, candidate_ids)
-            unchanged_hits = [
-                hit
-                for hit in hits
-                if (position := self._today.place(hit[:2])) is not None and self._is_unchanged[position]
-            ]
+            unchanged_hits = []
+            for hit in hits:
+                position = self._today.place(hit[:2])
+                if position is not None and self._is_unchanged[position]:
+                    unchanged_hits.append(hit)
+
             if len(unchanged_hits) >= top or len(hits) <= count:
                 return unchanged_hits
             # Newer and changed memories have taken places in today's index, so more are asked for.

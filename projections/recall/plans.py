@@ -126,6 +126,7 @@ def add_plans(
     """Return the candidates that are plans for the days, followed by the other hits, which they outrank."""
     zone = _get_zone(question)
     score = max((hit.score for hit in hits), default=0.0) + WEIGHTS.plan
+
     plans: dict[str, RankedMessage] = {}
     for row in candidates:
         said = (_EPOCH + timedelta(microseconds=row.get("said", row["created"]))).astimezone(zone).date()
@@ -136,9 +137,11 @@ def add_plans(
             plans[row["id"]] = RankedMessage({**row, "content": text}, score)
             if len(plans) == _MOST_PLANS:
                 break
+
     others = [hit for hit in hits if hit.message["id"] not in plans]
     if question.for_prompt:
         return [*plans.values(), *others]
+
     # In a search, a text that equals the query stays first.
     first = [hit._replace(score=score) for hit in others[:1] if hit.message["content"] == question.text]
     return [*first, *plans.values(), *others[len(first) :]][: question.limit]

@@ -27,14 +27,17 @@ class WeightedQuery(NamedTuple):
 def weigh_query(query: Encoding, texts: TermIndex) -> WeightedQuery:
     """Average the query's token vectors by the rarity of their words. Without token vectors, keep its vector."""
     tokens = query.tokens
-    if tokens is None or not (
-        positions := [position for position, word in enumerate(tokens.words) if not is_stop_word(word)]
-    ):
+    if tokens is None:
         return WeightedQuery(query.vector)
+    positions = [position for position, word in enumerate(tokens.words) if not is_stop_word(word)]
+    if not positions:
+        return WeightedQuery(query.vector)
+
     words = [tokens.words[position] for position in positions]
     vectors = tokens.vectors[positions]
     pieces = Counter(words)  # otherwise a word that is split into many tokens would count more
     weights = (texts.rarity(words) / np.sqrt([pieces[word] for word in words])).astype(np.float32)
+
     heaviest = np.argsort(-weights, kind="stable")[:_MOST_TOKENS]
     scales = weights[heaviest] / weights[heaviest].sum() / np.linalg.norm(vectors[heaviest], axis=1)
     return WeightedQuery(

@@ -35,12 +35,14 @@ def match_tokens(query: NDArray[np.float32], texts: Sequence[bytes]) -> NDArray[
     width = -(-dimension // 8)
     packed = np.frombuffer(b"".join(texts), np.uint8).reshape(-1, width)
     best = np.zeros((len(texts), tokens), np.float32)
+
     if len(packed):
         step = max(_BLOCK_MULTIPLICATIONS // query.size, 1)
         bits = np.unpackbits(packed, axis=1, count=dimension)
         sums = np.concatenate(
             [bits[start : start + step].astype(np.float32) @ query.T for start in range(0, len(bits), step)]
         )
+
         counts = np.array([len(text) // width for text in texts])
         highest = np.maximum.reduceat(sums, (np.cumsum(counts) - counts)[counts > 0])
         best[counts > 0] = (2 * highest - query.sum(axis=1)) / np.sqrt(dimension)  # bits of 0 and 1 stand for -1 and 1

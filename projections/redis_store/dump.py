@@ -84,7 +84,8 @@ class RedisDump:
     async def _digest_index(self, names: PartitionKeys, index: str, page: Sequence[bytes]) -> tuple[int, int]:
         """Return the digest and the number of an index's members, given their first page."""
         stem = stem_of(index)
-        members, scores = page[::2], page[1::2]
+        members = page[::2]
+        scores = page[1::2]
         digest = size = 0
         while True:
             # Every score must be 0: another one would change the order in which pages are read.
@@ -96,8 +97,11 @@ class RedisDump:
             if len(members) < _STEP_ITEMS:
                 break
             members, scores = await self._read_members_after(names.index(index), members[-1])
+
         # Pages may miss a member with another score, but the set counts it.
-        return digest, size if size < _STEP_ITEMS else (await self._wire.ask(("ZCARD", names.index(index))))[0]
+        if size >= _STEP_ITEMS:
+            (size,) = await self._wire.ask(("ZCARD", names.index(index)))
+        return digest, size
 
     async def _read_members_after(self, key: str, last: bytes) -> tuple[list[bytes], list[bytes]]:
         """Return the next members of a set, and their scores. By rank, Kvrocks would walk through all earlier ones."""

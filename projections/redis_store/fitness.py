@@ -64,6 +64,7 @@ class FitnessCheck:
                 _log.warning("cannot check whether Redis evicts keys, because it refuses INFO: %s", error)
             self._has_warned = True
             return
+
         if problem := explain_eviction(info):
             raise Unavailable(problem)
 

@@ -45,12 +45,15 @@ async def require_safe_settings(link: Link) -> None:
     """Raise Unavailable, with the remedy, if the server's version or settings would break a guarantee."""
     version = (await link.read_info("server"))["kvrocks_version"]
     # A build from between two releases has no number.
-    if (numbers := tuple(map(int, re.findall(r"\d+", version)))) and numbers < _OLDEST_VERSION:
+    numbers = tuple(map(int, re.findall(r"\d+", version)))
+    if numbers and numbers < _OLDEST_VERSION:
         message = f"Kvrocks {version} is too old: use {'.'.join(map(str, _OLDEST_VERSION))} or newer"
         raise Unavailable(message)
+
     if link.database:
         message = "Kvrocks has only one database, which deployments would share unawares: end MNEMOLOG_REDIS with /0"
         raise Unavailable(message)
+
     settings = await _read_settings(link, *REQUIRED_SETTINGS)
     remedies = [
         f'set {name} to "{required}" (with "{settings[name]}", {risk})'

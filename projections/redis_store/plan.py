@@ -120,13 +120,15 @@ class Plan:
                 self._appended[op.key] += [offset for offset in op.offsets if offset >= start]
             else:
                 _fold(self._rows[op.key], op)
+
         self._leaving: dict[str, list[bytes]] = defaultdict(list)
         self._vacated: dict[str, list[str]] = defaultdict(list)
         self._entering: dict[str, list[bytes]] = defaultdict(list)
         for key, row in self._rows.items():
             new_places: Collection[tuple[str, int]] = row.places.values()
             if row.before:
-                before, after = set(row.before.values()), set(new_places)
+                before = set(row.before.values())
+                after = set(new_places)
                 for index, score in before - after:
                     self._leaving[index].append(pack_member(score, key, stem_of(index)))
                     self._vacated[index].append(str(score))
@@ -151,22 +153,26 @@ class Plan:
                 written += (prefix + key, pack_row(key, row.fields, row.places))
         yield from _split(("UNLINK",), dropped)
         yield from _split(("MSET",), written)
+
         if self._vacated:  # In a script, because a block may be added until the transaction runs.
             scores = map(" ".join, self._vacated.values())
             yield ("EVAL", DROP_BLOCKS.text, len(self._vacated), *map(names.blocks, self._vacated), *scores)
+
         for index, members in self._leaving.items():
             yield from _split(("ZREM", names.index(index)), members)
         for index, members in self._entering.items():
             yield from _split(("ZADD", names.index(index)), members)
+
         if searched_indexes := [index for index in self._leaving | self._entering if find_searched_kind(index)]:
-            keys = [
-                names.block_queue,
-                *(key for index in searched_indexes for key in (names.index(index), names.blocks(index))),
-            ]
+            keys = [names.block_queue]
+            for index in searched_indexes:
+                keys += (names.index(index), names.blocks(index))
             yield ("EVAL", UPDATE_QUEUE.text, len(keys), *keys, *searched_indexes)
+
         emptied = [index for index, size in sizes.items() if size <= len(self._leaving[index])]
         yield from _split(("ZREM", names.directory), emptied)
         yield from _split(("ZADD", names.directory), [part for index in self._entering for part in ("0", index)])
+
         for name, offsets in self._appended.items():
             yield from _split(("RPUSH", names.offsets(name)), offsets)
 

@@ -225,6 +225,7 @@ class RedisVersions:
         async with self._wire.link(keys[0]) as link:
             _, *texts = await link.ask(("WATCH", *keys), *(("GET", key) for key in keys))
             old_checkpoint, new_checkpoint = map(parse_checkpoint, texts)
+
             if old_checkpoint == new:
                 await link.ask(("UNWATCH",))
                 return True
@@ -235,6 +236,7 @@ class RedisVersions:
             ):
                 await link.ask(("UNWATCH",))
                 return False
+
             return await link.transaction([("SET", keys[0], _MOVED + new)]) is not None
 
     async def make_live(self, version: str) -> None:

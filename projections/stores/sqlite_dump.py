@@ -47,6 +47,7 @@ class SqliteDump:
                 places = self._db.execute(f"{_PLACES} WHERE r.id = ?", (identifier,))
                 yield StoredRow(key, unpack_row(fields), _read_places(places))
             return
+
         # One statement for all places, not one for each row. Both see the same state: a connection keeps its
         # snapshot until all of its statements are finished.
         rows = self._db.execute(f"{_ROWS} ORDER BY id")

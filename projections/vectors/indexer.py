@@ -121,12 +121,14 @@ class Indexer:
         self._budget = room
         self._indexed = indexed
         self._select_messages = select_messages
+
         self.offset = -1
         self.failed = 0
         self.behind = 0
         """The lag after the last batch, in facts."""
         self._stored = self._reached = Checkpoint(-1)
         """The index's checkpoint, and the one after the last batch."""
+
         self._lookahead_offset = 0
         self._ahead: dict[str, Point] = {}
         """Points indexed ahead of the checkpoint, by the memory's id."""
@@ -142,6 +144,7 @@ class Indexer:
         self.behind = max(end - self.offset, 0)
         if not self.behind:
             return 0
+
         page = await self._log.facts(self._partition, self.offset, BATCH)
         records = take_within(
             [record for record in page if record.offset < end], _BATCH_CHARACTERS, _estimate_characters
@@ -151,13 +154,16 @@ class Indexer:
                 self.offset = end
                 self.behind = 0
             return 0
+
         started_at = time.monotonic()
         texts, removed_ids = changes(records)
         scoped = await self._attach_scopes(texts) if texts else []
         rechecked = await self._store.read_checkpoint(self._partition)
         if rechecked is None or rechecked.offset <= records[-1].offset:
             return 0  # the store was lost between the reads, so a missing row means nothing
-        self._lookahead_offset, self._removed_ids = max(self._lookahead_offset, records[-1].offset + 1), set()
+
+        self._lookahead_offset = max(self._lookahead_offset, records[-1].offset + 1)
+        self._removed_ids = set()
         self._next_look = started_at + _LOOKAHEAD_PAUSE_SECONDS
         try:
             points = await self._embed_texts(
@@ -169,6 +175,7 @@ class Indexer:
             raise
         if points is None:
             return 0
+
         points = [point for point in points if not self._is_outdated(point)]
         points += [self._ahead[text.id] for text in scoped if self._is_ahead(text)]
         self._reached = advance_checkpoint(self._reached, records)
@@ -179,6 +186,7 @@ class Indexer:
                 self._partition, points, await self._list_removals(records, removed_ids), self._reached
             )
             self._stored = self._reached
+
         for identifier in removed_ids | {text.id for text in scoped if self._is_ahead(text)}:
             self._ahead.pop(identifier, None)
         self._indexed(records, time.monotonic() - started_at)
@@ -211,6 +219,7 @@ class Indexer:
         stored = await self._vectors.load_checkpoint(self._partition) or Checkpoint(0)
         if stored == self._stored:
             return
+
         if not await self._matches_log(stored):
             _log.error(
                 "partition %d: the index contains facts up to offset %d that the log no longer has; it is rebuilt",
@@ -219,11 +228,13 @@ class Indexer:
             )
             await self._vectors.discard(self._partition, self._partitions)
             stored = Checkpoint(0)
+
         projected = await self._store.read_checkpoint(self._partition)
         if projected and not await matches_log(self._log, self._partition, projected):
             # A memory without a row would count as deleted, and get no vector.
             message = "the views were made from another log; the index waits until a projector has rebuilt them"
             raise Unavailable(message)
+
         self._stored = self._reached = stored
         self.offset = self._lookahead_offset = stored.offset
         self._ahead.clear()
@@ -272,12 +283,14 @@ class Indexer:
                 if page or await self._has_only_markers(self._lookahead_offset, end):
                     self._lookahead_offset = end
                 return
+
             texts, removed_ids = changes(records)
             if removed_ids:  # Removals come first, as embedding may wait for an endpoint.
                 await self._vectors.apply(
                     self._partition, (), await self._list_removals(records, removed_ids), self._stored
                 )
                 self._removed_ids |= removed_ids
+
             short = {identifier: entry for identifier, entry in texts.items() if len(entry[-1]) <= _PRIORITY_CHARACTERS}
             scoped = [text for text in await self._attach_scopes(short) if not self._is_ahead(text)] if short else []
             points = await self._embed_texts(_take_few_per_owner(scoped))
@@ -286,6 +299,7 @@ class Indexer:
             if points:
                 await self._vectors.apply(self._partition, points, (), self._stored)
                 self._ahead |= {point.id: point for point in points}
+
             self._lookahead_offset = records[-1].offset + 1
 
     def _is_ahead(self, text: _Text) -> bool:
@@ -316,6 +330,7 @@ class Indexer:
             allowance = self._budget.texts()
             if allowance < 1:
                 return None
+
             sub_batch = take_within(rest[:allowance], _SUB_BATCH_CHARACTERS, lambda text: len(text.text))
             rest = rest[len(sub_batch) :]
             new_points = await self._embed_sub_batch(sub_batch, between)
@@ -340,12 +355,14 @@ class Indexer:
                 await between()
             if self._removed_ids.issuperset(text.id for text in sub_batch):
                 return []
+
         if isinstance(encodings, Exception):
             if len(sub_batch) > 1:
                 return await self._embed_singly(sub_batch, between)
             self.failed += 1
             report_unembedded("memory", sub_batch[0].id, encodings)
             return []
+
         return [
             Point(text.id, text.version, text.scope, vector)
             for text, (vector, *_) in zip(sub_batch, encodings, strict=True)
@@ -396,6 +413,7 @@ def changes(records: Sequence[FactRecord]) -> tuple[dict[str, tuple[str, int, st
             continue
         if "/memory/" not in record.headers["stream"] and record.headers["ce_type"] != MessageErased.TYPE:
             continue
+
         fact = decode_fact(record, linked=False)
         identifier = own_id(fact.stream)
         text = _extract_text(fact)

@@ -96,12 +96,14 @@ class Reindexer:
             for partition in self._partitions
         ]
         ends = [await self._read_view_offset(partition) for partition in self._partitions]
+
         filling = set(self._partitions)
         while filling:
             for partition in sorted(filling):
                 indexer = indexers[partition]
                 if not await indexer.step() or indexer.offset >= ends[partition]:
                     filling.discard(partition)
+
             self._filled = [max(indexer.offset, 0) for indexer in indexers]
             filled = sum(min(indexer.offset, end) for indexer, end in zip(indexers, ends, strict=True))
             self._on_progress("fill", filled if filling else sum(ends), sum(ends))

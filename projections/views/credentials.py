@@ -25,6 +25,7 @@ def view(fact: Fact) -> Sequence[Op]:
             key = keys.client(tenant, created.client)
             row = created.model_dump(exclude={"client"}) | {"id": created.client}
             return _index_credential(fact, key, row, "client", created.client)
+
         case TokenCreated() as created:
             key = keys.token(tenant, created.token)
             row = created.model_dump(exclude={"token", "token_sha256"}) | {
@@ -32,16 +33,19 @@ def view(fact: Fact) -> Sequence[Op]:
                 "source": fact.source.packed,
             }
             return _index_credential(fact, key, row, "token", created.token_sha256)
+
         case KeyCreated() as created:
             key = keys.key(tenant, created.key)
             row = created.model_dump(exclude={"key"}) | {"id": created.key}
             return _index_credential(fact, key, row, "key", created.key)
+
         case ClientRevoked(client=client):
             return [Drop(keys.client(tenant, client))]
         case TokenRevoked(token=token):
             return [Drop(keys.token(tenant, token))]
         case KeyRevoked(key=key_id):
             return [Drop(keys.key(tenant, key_id))]
+
         case _:
             return []
 

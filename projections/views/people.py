@@ -16,6 +16,7 @@ def view(fact: Fact) -> Sequence[Op]:
     """Return the view changes for a fact about a person."""
     identifier = own_id(fact.stream)
     key = keys.person(fact.tenant, identifier)
+
     match fact.payload:
         case PersonHeld() | PersonErasing() as payload:
             kind = "hold" if isinstance(payload, PersonHeld) else payload.what
@@ -28,6 +29,7 @@ def view(fact: Fact) -> Sequence[Op]:
                 Rank(key, "tenant", keys.index("persons", fact.tenant), fact.time),
                 Rank(key, "all", keys.PERSONS, fact.time),
             ]
+
         case PersonErased(ends="erasure", things=things):
             return [Drop(key), *list_finished(fact, "person", len(things))]
         case PersonErased():

@@ -20,6 +20,7 @@ def view(fact: Fact) -> Sequence[Op]:
     """
     identifier = own_id(fact.stream)
     key = keys.space(fact.tenant, identifier)
+
     match fact.payload:
         case SpaceCreated() as created:
             row = {"id": identifier, "created": fact.time} | created.model_dump()
@@ -32,7 +33,9 @@ def view(fact: Fact) -> Sequence[Op]:
             return [Put(key, dump_given(change))]
         case SpaceDeleted():
             return [Drop(key), *list_as_hidden(fact, "space")]
-        case SpaceErased(ended=ended):
-            return [Drop(key), *([Drop(keys.hidden_key(fact.tenant, "space", identifier))] if ended else [])]
+        case SpaceErased(ended=True):
+            return [Drop(key), Drop(keys.hidden_key(fact.tenant, "space", identifier))]
+        case SpaceErased():
+            return [Drop(key)]
         case _:
             return []

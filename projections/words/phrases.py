@@ -35,10 +35,11 @@ class Phrase:
     def __init__(self, text: str) -> None:
         escaped = {json.dumps(text, ensure_ascii=only_ascii)[1:-1] for only_ascii in (False, True)}
         escaped_twice = {json.dumps(spelling, ensure_ascii=False)[1:-1] for spelling in escaped}
+
         self._folded = _fold_case(text)
         self._readings = _list_readings(self._folded)
         self._in_json = {_fold_case(spelling) for spelling in escaped | escaped_twice}
-        self._plain_readings = {plain for reading in self._readings if (plain := normalize_text(reading)).strip()}
+        self._plain_readings = {plain for plain in map(normalize_text, self._readings) if plain.strip()}
         self._joined = _join_words(text)
         self._letters = extract_letters(text)
 
