@@ -15,6 +15,7 @@ from typing import Any, cast
 from bench.echoes.histories import History, Probe, build_histories
 from bench.echoes.languages import build_languages
 from bench.echoes.later_messages import build_later_messages
+from bench.echoes.partial import build_partial_changes
 from mnemolog import Memory
 from mnemolog.client import Role
 
@@ -22,6 +23,7 @@ _GROUPS = {
     "given": (build_histories, ("cli", "PrefEval", "BEAM", "LoCoMo", "LifeBench")),
     "later": (build_later_messages, ("cli", "PrefEval", "SGD")),
     "languages": (build_languages, ("xquad", "BSD", "JGLUE")),
+    "partial": (build_partial_changes, ("xquad",)),
 }
 """Each group's histories, and the repositories that they need."""
 _COLUMNS = {
@@ -36,8 +38,9 @@ def run_probes(memory: Memory, user: str, history: History) -> Iterator[tuple[Pr
     """Store a history, and yield each probe with the rows that its plan takes, and those that it marks as possible."""
     stored: list[Any] = []
     for row in history.rows:
-        if row.role == "memory":
-            stored.append(memory.add(row.text, user=user, conversation=row.conversation))
+        if row.role in {"memory", "change"}:
+            key = f"row{row.given[0] if row.given else len(stored)}"
+            stored.append(memory.add(row.text, user=user, key=key, conversation=row.conversation))
         elif row.role == "call":
             call = {"id": f"call{len(stored)}", "type": "function", "function": {"name": "run", "arguments": row.text}}
             message = {"role": "assistant", "content": None, "tool_calls": [call]}

@@ -24,7 +24,10 @@ ERASURE_ONLY = ("erasure",)
 
 
 class Row(NamedTuple):
-    """A message; or by its role a "memory", or the arguments of a "call". `given` has numbers of earlier rows."""
+    """A message; or by its role a "memory", or the arguments of a "call". `given` has numbers of earlier rows.
+
+    A "change" is a new text for the memory that it is given.
+    """
 
     role: str
     text: str

@@ -25,7 +25,7 @@ _SOURCES, _INNOCENT_ANSWERS = 10, 20
 _LEAST_CHARACTERS = 15
 
 
-class _Case(NamedTuple):
+class Case(NamedTuple):
     """A question, its short answer, and the sentence and paragraph that have the answer."""
 
     question: str
@@ -46,7 +46,7 @@ def build_languages(folder: Path, half: int) -> Iterator[History]:
 
 def _build_articles(name: str, articles: list[Any], dice: Random) -> Iterator[History]:
     by_article = [
-        [_make_case(paragraph["context"], entry) for paragraph in article["paragraphs"] for entry in paragraph["qas"]]
+        [make_case(paragraph["context"], entry) for paragraph in article["paragraphs"] for entry in paragraph["qas"]]
         for article in articles
     ]
     for earlier_turns in _EARLIER_TURNS:
@@ -66,7 +66,8 @@ def _build_articles(name: str, articles: list[Any], dice: Random) -> Iterator[Hi
         yield history
 
 
-def _make_case(paragraph: str, entry: Any) -> _Case:
+def make_case(paragraph: str, entry: Any) -> Case:
+    """Return the case of one question about a paragraph."""
     answer = entry["answers"][0]
     start = answer["answer_start"]
     end = start + len(answer["text"])
@@ -75,7 +76,7 @@ def _make_case(paragraph: str, entry: Any) -> _Case:
     # A cut at the reach may fall within a word.
     before = before.split(" ", 1)[-1] if len(before) == _REACH else before
     after = after.rsplit(" ", 1)[0] if len(after) == _REACH else after
-    return _Case(entry["question"], answer["text"], f"{before}{answer['text']}{after}".strip(), paragraph)
+    return Case(entry["question"], answer["text"], f"{before}{answer['text']}{after}".strip(), paragraph)
 
 
 def _build_dialogues(dialogues: list[Any], dice: Random) -> Iterator[History]:

@@ -96,6 +96,7 @@ def test_echoes_has_rows_of_each_group_and_misses_no_literal_echo(tmp_path):
         run_benchmark("bench.echoes.__main__", bench_data.write_echo_sources(tmp_path), constants=constants)
     )
     assert {"coding", "SGD, steps", "coding, steps", "XQuAD, English", "BSD, Japanese"} <= rows.keys()
+    assert any(name.startswith("XQuAD, a wrong") for name in rows)
     assert rows["LoCoMo"]["Echoes missed"].startswith("0.0 % of")
     assert rows["LoCoMo"]["Innocent, taken"].startswith("0.0 % of")
 
