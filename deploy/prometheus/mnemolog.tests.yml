@@ -158,12 +158,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, resource: memory}
             exp_annotations:
-              summary: the state store uses 80% of its memory
+              summary: the state store uses 80% of its memory limit
               runbook: docs/alerts.md#mnemologstorefilling
       - alertname: MnemologStoreFull
         eval_time: 23m
         exp_alerts:
           - exp_labels: {severity: critical, resource: memory}
             exp_annotations:
-              summary: the state store uses 90% of its memory, and refuses additions from 90%
+              summary: the state store uses 90% of its memory limit, and refuses additions from 90%
               runbook: docs/alerts.md#mnemologstorefull

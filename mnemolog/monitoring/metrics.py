@@ -81,7 +81,7 @@ class Metrics:
         )
         self.store_used = Gauge(
             "mnemolog_store_used_ratio",
-            "How full the state store is, by resource: memory (Redis), disk (Kvrocks). Gateways on Kafka show it.",
+            "How full the state store is, by resource: Redis' memory, or half of Kvrocks' disk. Gateways show it.",
             ["resource"],
             registry=registry,
         )

@@ -54,7 +54,7 @@ NOT_RUN = re.compile(
 """The blocks that cannot run on a folder alone. `test_documents.py` checks that their commands parse."""
 NEED_MEANING = {"guide/recall.md", "guide/memories.md", "guide/models.md"}
 """The pages whose output depends on a real embedding model. The others run with `hashing`."""
-NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md", "privacy/erasure.md"}
+NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md"}
 """The pages for a reader who has a data folder already. The README's program makes it."""
 READERS_FILES = {
     "secret.txt": "hunter2\n",
