@@ -67,6 +67,7 @@ def strip_injected(text: str) -> str:
     pieces = []
     unclosed_names = set()
     start = position = 0
+
     while wrapper := _WRAPPER.search(text, position):
         position = wrapper.end()
         if name := wrapper[1]:
@@ -78,6 +79,7 @@ def strip_injected(text: str) -> str:
             position = closing + len(f"</{name}>")
         pieces.append(text[start : wrapper.start()].removesuffix("\n"))
         start = position
+
     return "".join([*pieces, text[start:]]).strip()
 
 

@@ -92,11 +92,13 @@ def _iterate_lines(node: dict[str, Any] | list[Any], known_text: str, depth: int
             continue
         if key and is_data and not _FIELD_NAME.fullmatch(key):  # A result may be keyed by names or numbers.
             plain_values.append(key)
+
         value = _parse_json(field) if depth < _MAX_DEPTH else field
         if isinstance(value, dict | list) and depth < _MAX_DEPTH:
             yield from _iterate_lines(value, known_text, depth + 1, is_data=is_data or key in _TOOL_DATA_KEYS)
         elif value and isinstance(value, str):
             plain_values.append(value)
+
     if plain_values:
         yield ("; " if isinstance(node, dict) else "\n").join(plain_values)
 

@@ -78,11 +78,13 @@ def decode_blocks(blocks: Iterable[bytes], encoding: str = "") -> Iterator[str]:
             block = block[mark_length:] if name == detected_encoding else block  # noqa: PLW2901 -- the rest of it
         if decoder is None:
             return
+
         try:
             text = pending_return + decoder.decode(block or b"", final=block is None)
         except UnicodeError:
             message = f"this begins like {name.upper()}, and is none"
             raise Malformed(message) from None
+
         # A carriage return at the end of a block is held back, as its line feed may begin the next block.
         pending_return = "\r" if text.endswith("\r") and block is not None else ""
         yield text.removesuffix(pending_return).replace("\r\n", "\n").replace("\r", "\n")

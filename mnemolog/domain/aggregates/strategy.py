@@ -146,15 +146,17 @@ def refusal(
     """Return a rejection if the new strategies add a disabled `never` trigger or change an executed strategy."""
     new_strategies = fold_strategies(reader, new)
     old_strategies = state.strategies if state else ()
+
     unending_types = {strategy.type for strategy in old_strategies if strategy.trigger == "never"}
     if not rules.never_allowed and any(
         candidate.trigger == "never" and candidate.type not in unending_types for candidate in new_strategies
     ):
         return Rejected(Reason.INVALID, "the trigger 'never' is not enabled on this server; use ttl, idle or a count")
+
     for fired_type in state.fired if state else ():
-        if {strategy.mark for strategy in old_strategies if strategy.type == fired_type} != {
-            strategy.mark for strategy in new_strategies if strategy.type == fired_type
-        }:
+        old_marks = {strategy.mark for strategy in old_strategies if strategy.type == fired_type}
+        new_marks = {strategy.mark for strategy in new_strategies if strategy.type == fired_type}
+        if old_marks != new_marks:
             detail = f"the lifecycle strategy {fired_type} has been executed and cannot be changed; send it unchanged"
             return Rejected(Reason.STRATEGY_EXECUTED, detail)
     return None

@@ -102,6 +102,7 @@ def _find_secret_end(assignment: re.Match[str]) -> int | None:
     text, start = assignment.string, assignment.end()
     if bar <= _Bar.RANDOM and not re.match(_LONG_RUN, _look_ahead(assignment)):  # Most assignments end here.
         return None
+
     extent = re.compile(_choose_extent(assignment, bar))
     value = _read_value(extent, text, start, start + _JUDGED_CHARACTERS)
     # People choose short passwords, so the name decides on the length, even where the value must look like one.
@@ -110,6 +111,7 @@ def _find_secret_end(assignment: re.Match[str]) -> int | None:
         return None
     if not _is_secret(value, bar) or (not assignment["quote"] and _is_code(value, assignment)):
         return None
+
     return start + len(_read_value(extent, text, start, len(text)))
 
 
@@ -141,6 +143,7 @@ def _choose_bar(assignment: re.Match[str]) -> _Bar:
             return _Bar.NOTHING
         is_stated = name.startswith("--") or bar is _Bar.ANY_WORD
         return min(bar, _Bar.PASSWORD_LIKE if is_stated else _Bar.RANDOM)
+
     # A variable of the environment is in capitals, but so is a label such as `BEFORE:`.
     if name.isupper() and (assignment["tight"] or "_" in name or bar > _Bar.LONG_RANDOM):
         bar = _Bar(bar + 1)
@@ -175,12 +178,14 @@ def _choose_extent(assignment: re.Match[str], bar: _Bar) -> str:
         return "[^<]*+"
     if bar is _Bar.ANY_TEXT and not assignment["tight"] and _is_yaml(assignment):
         return r"[\w ]*+"
+
     before = _look_behind(assignment)
     if not _is_setting(assignment) or not re.search(_LINE_START, before):
         ends = {"?": "&#", "&": "&#", ";": ";"}.get(before[-1:], "") if assignment["tight"] else ""
         # Closing quotes and the punctuation of a sentence belong to the text around, and so does the next pair.
         around = r"[\"'`*.,;:?)\]}]{1,6}+(?:\s|\Z)|[;,&][A-Za-z ]{2,20}=|[\"'],|\\n"
         return rf"(?:(?!{around})(?:{_choose_characters(assignment, bar)})(?<![{ends}`]))*+"
+
     if bar >= _Bar.ANY_WORD and _takes_line(assignment):
         return r"(?:\S|[ \t]{1,9}+(?![\s#]|\\\r?\n|\Z|[A-Z_]{2,80}=))*+"
     return r"\S*+"
@@ -222,6 +227,7 @@ def _is_secret(value: str, bar: _Bar) -> bool:
         return bar >= _Bar.PASSWORD_LIKE
     if bar >= _Bar.ANY_WORD:
         return not re.fullmatch(r"[A-Z][a-z]+(?: [a-z\d]+){2,}[.!]?", value) or bar is _Bar.ANY_TEXT  # a message
+
     if " " in value:
         return False
     if bar is _Bar.PASSWORD_LIKE:

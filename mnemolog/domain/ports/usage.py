@@ -238,6 +238,7 @@ def find_erased_usage(record: FactRecord) -> UsageFilter | None:
     """Return a filter for the usage records that must be erased because of a fact; None for most facts."""
     if record.value is None or record.headers.get("ce_type") not in _ERASING_RECORDS:
         return None
+
     fact = decode_fact(record, linked=False)
     match fact.payload:
         case OwnerErased(agent=agent, invoker=invoker):
@@ -262,17 +263,16 @@ def find_erased_queries(record: FactRecord) -> UsageFilter | None:
     """
     if record.value is None or record.headers.get("ce_type") not in _ERASING_TEXTS:
         return None
+
     fact = decode_fact(record, linked=False)
     before = fact.time
     if fact.actor.startswith(WORKERS):
-        subjects = (
-            [erased_fact.subject for erased_fact in fact.payload.took]
-            if isinstance(fact.payload, Erased)
-            else [fact.subject]
-        )
-        before = min(
-            before, max((time_in(message_of(subject)) for subject in subjects), default=0) + _TURN_MICROSECONDS
-        )
+        if isinstance(fact.payload, Erased):
+            subjects = [erased_fact.subject for erased_fact in fact.payload.took]
+        else:
+            subjects = [fact.subject]
+        newest = max((time_in(message_of(subject)) for subject in subjects), default=0)
+        before = min(before, newest + _TURN_MICROSECONDS)
     return UsageFilter(fact.tenant, before=before, queries_in=fact.slot)
 
 

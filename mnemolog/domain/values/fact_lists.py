@@ -59,9 +59,11 @@ def _name_lists(record: FactRecord) -> Iterator[str]:
     identifier = own_id(stream)
     yield of_stream(tenant, identifier)
     yield of_tenant(tenant)
+
     if record.value is None:
         yield of_slot(slot_in(identifier) if parse_id(identifier) else slot_of(tenant))
         return
+
     slot = int(record.headers["slot"])
     kind = kind_of(stream)
     yield of_slot(slot)

@@ -34,6 +34,7 @@ class NightlyReport:
         """Append the line for the sweep of `night`, which ended at `now` (both in µs). Raises OSError."""
         if self._path is None:
             return
+
         lines = self._path.read_bytes().splitlines() if self._path.exists() else []
         entry = {
             "night": to_text(night),
@@ -43,6 +44,7 @@ class NightlyReport:
             "before": _hash(lines[-1]) if lines else _FIRST_HASH,
         }
         line = json.dumps(entry).encode() + b"\n"
+
         with self._path.open("ab", buffering=0) as file:
             size = file.tell()
             if file.write(line) < len(line):  # the disk is full, and half a line would look like tampering
@@ -76,19 +78,22 @@ def report_nights(path: Path, *, as_json: bool) -> int:
         except (ValueError, KeyError, TypeError):
             entry = {}
             is_linked = False
+
         if not is_linked:
             sys.stderr.write("the report was changed here: a night is missing or was edited\n")
             broken = True
         previous_hash = _hash(line)
+
         if as_json:
             sys.stdout.write(json.dumps(entry) + "\n")
         elif entry:
             deleted = _format_counts(entry.get("deleted", ()))
             not_deleted = _format_counts(entry.get("kept", ()))
             summary = deleted or ("nothing" if not_deleted else "nothing was due")
-            sys.stdout.write(
-                f"{entry.get('night', '?')[:16]}  {summary}{not_deleted and f'; not deleted: {not_deleted}'}\n"
-            )
+            if not_deleted:
+                summary += f"; not deleted: {not_deleted}"
+            sys.stdout.write(f"{entry.get('night', '?')[:16]}  {summary}\n")
+
     if not lines:
         sys.stderr.write("no night has been swept yet\n")
     return int(broken or not lines)
