@@ -34,12 +34,15 @@ def collect_items(items: Iterable[Item]) -> ChatExport:
     """Return all items as one export. Raises Malformed for the first problem."""
     export = ChatExport()
     name_counts: Counter[str] = Counter()
+
     for item in items:
         match item:
             case Chat(name):
                 name_counts[name] += 1
-                name += f"/{name_counts[name]}" if name_counts[name] > 1 else ""
-                export.talks[name], export.chats[name] = item.messages, item
+                if name_counts[name] > 1:
+                    name += f"/{name_counts[name]}"
+                export.talks[name] = item.messages
+                export.chats[name] = item
             case ExportedMemory():
                 export.memories.append(item)
             case ExportedPerson():

@@ -165,7 +165,9 @@ def build_chat(about: Fields, parsed: Sequence[ExportedMessage | Skipped], sourc
         yield replace(skipped, count=count)
     if not messages:
         return
-    identifier, title = find_name(about, *CHAT_FIELDS, "uuid", "id"), find_name(about, "name", "title")
+
+    identifier = find_name(about, *CHAT_FIELDS, "uuid", "id")
+    title = find_name(about, "name", "title")
     first_message_hash = hash_text(f"{messages[0].role}\n{messages[0].text}")
     yield Chat(
         identifier or title or f"{source.stem}/{first_message_hash}",

@@ -95,24 +95,24 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
         raise Malformed(message)
     if _PORTAL_UPLOADS.match(path.name):
         return []
+
     members = _describe_members(archive, str(path), sorted(archive.infolist(), key=lambda member: member.filename))
     is_wanted = _select_portal_chats([file.path for file in members])
     if path.name.startswith(_PORTAL_CHATS) and "chatgpt" in path.name:
         members = [file for file in members if file.path.name.startswith("conversations")]
     files = _choose_files([file for file in members if is_wanted(file.path)])
+
     unpacked_bytes = sum(file.size for file in files)  # zipfile never reads more than a member declares
     for member in archive.infolist():
         name = _parse_member_name(member)
         if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not _is_hidden(name):
             # An archive hardly compresses a second time, so the size of its pictures does not count here either.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
-            inner_files = (
-                _list_inner_archive(archive, member, f"{path}/{name}", archives)
-                if unpacked_bytes <= MAX_UNPACKED
-                else []
-            )
-            unpacked_bytes += sum(file.size for file in inner_files)
-            files += inner_files
+            if unpacked_bytes <= MAX_UNPACKED:
+                inner_files = _list_inner_archive(archive, member, f"{path}/{name}", archives)
+                unpacked_bytes += sum(file.size for file in inner_files)
+                files += inner_files
+
     if unpacked_bytes > MAX_UNPACKED:
         message = f"{path}: {_TOO_LARGE}"
         raise Malformed(message)
@@ -166,11 +166,14 @@ def _open_archive(source: Path | Callable[[], _InnerArchive], label: str) -> zip
 
 
 def _describe_members(archive: zipfile.ZipFile, label: str, members: list[zipfile.ZipInfo]) -> list[ExportFile]:
-    return [
-        ExportFile(f"{label}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member))
-        for member in members
-        if not _is_hidden(name := _parse_member_name(member))
-    ]
+    files = []
+    for member in members:
+        name = _parse_member_name(member)
+        if not _is_hidden(name):
+            files.append(
+                ExportFile(f"{label}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member))
+            )
+    return files
 
 
 def _parse_member_name(member: zipfile.ZipInfo) -> PurePosixPath:

@@ -42,6 +42,7 @@ class Owners:
                 if not isinstance(item, Chat | ExportedMemory | ExportedPerson):
                     yield item
                     continue
+
                 owner = Account(item.user) if item.user else item.account or _NOBODY
                 if owner != _NOBODY:
                     self._named_accounts.add(owner)
@@ -49,13 +50,16 @@ class Owners:
                     self._owner_fields |= {field for field, name in item.owner_hints if self._is_picked(name)}
                     spool.write(_pickle_item(item, owner))
                     continue
+
                 if (person := self._user or item.user) and self._is_wanted(owner):
                     self._note_hints(item)
                     yield replace(item, user=person)
                     continue
+
                 self._left_out[owner] += 1
                 if self._find_only_person():
                     spool.write(_pickle_item(item, owner))
+
             self._renamed = self._find_only_person()
             if self._renamed:
                 del self._left_out[self._renamed]
@@ -80,6 +84,7 @@ class Owners:
         spellings = defaultdict(list)
         for name in sorted({owner.id[:_NAME_CHARACTERS] for owner in self._named_accounts}):
             spellings[name.casefold()].append(repr(name))
+
         notices = [
             f"{field!r} seems to name several people, such as {' and '.join(map(repr, names.values()))}, but all of"
             f" these rows go to {self._user!r}: if it says whose a row is, pick one of them with --from-user"
@@ -101,11 +106,13 @@ class Owners:
         spool.seek(0)
         # If nothing in the export has the picked name, any field that hints at a person may be the one that was meant.
         is_name_known = bool(self._owner_fields) or any(map(self._is_wanted, self._named_accounts))
+
         while spool.tell() < end:
             item = pickle.load(spool)  # noqa: S301 -- written by `assign`
             if isinstance(item, Problem):
                 yield item
                 continue
+
             hints = sorted(item.owner_hints) if self._from_user else []
             names = [name for field, name in hints if field in self._owner_fields or not is_name_known]
             if other_names := [name for name in names if not self._is_picked(name)]:

@@ -28,6 +28,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
     header_line, separator, columns = _find_header(head)
     if set(columns).isdisjoint(ROLE_FIELDS) or set(columns).isdisjoint(TEXT_FIELDS):
         columns[columns.index(next(name for name in _TEXT_COLUMNS if name in columns))] = "memory"
+
     body = (f"{line}\n" for line in chain(head[header_line:], lines))
     rows = csv.reader(body, delimiter=separator, skipinitialspace=True, strict=True)
     while True:
@@ -40,6 +41,7 @@ def read_table(lines: Iterator[str]) -> Iterator[Record | Problem]:
         except (csv.Error, Malformed) as error:
             yield Problem(f"line {line}: the CSV cannot be read: {error}")
             continue
+
         if any(map(str.strip, cells[len(columns) :])):
             yield Problem(f"line {line}: it has more cells than the header; put texts with {separator!r} in quotes")
         elif row := _parse_row(columns, cells):

@@ -74,6 +74,7 @@ class PageFile:
         order = ">" if header.startswith(_BIG_ENDIAN_WAL) else "<"
         salts = header[16:24]
         previous_checksum = header[24:]
+
         frame_bytes = _FRAME_HEADER_BYTES + self.page_bytes
         end = self._log.seek(0, 2)
         starts = range(_WAL_HEADER_BYTES, end - frame_bytes + 1, frame_bytes)
@@ -81,6 +82,7 @@ class PageFile:
             heads = (_read_at(self._log, start + 8, 8) for start in starts)
             salts = next((candidate for candidate in heads if any(candidate)), salts)
             self.damage.frames += 1
+
         pending: dict[int, int | None] = {}
         damaged = 0
         follows_gap = self.damage.frames > 0
@@ -88,14 +90,16 @@ class PageFile:
             frame = _read_at(self._log, start, frame_bytes).ljust(frame_bytes, b"\0")
             number, pages_after_commit = struct.unpack_from(">II", frame)
             if frame[8:16] != salts:  # left from before the log restarted, unless a commit follows
-                damaged = damaged + 1
+                damaged += 1
                 follows_gap = True
                 continue
+
             intact = follows_gap or _compute_checksum(frame[:8] + frame[24:], previous_checksum, order) == frame[16:24]
             previous_checksum = frame[16:24]
             follows_gap = False
             pending[number] = start + _FRAME_HEADER_BYTES if intact else None
             damaged += not intact
+
             if pages_after_commit:
                 self._frames |= pending
                 self.page_count = pages_after_commit
@@ -136,6 +140,7 @@ class RecordReader:
                 self._file.damage.pages.setdefault(number, name)
                 continue
             self._visited.add(number)
+
             try:
                 page = _TreePage(self._file, number)
                 page_stack += reversed(page.list_children())
@@ -144,6 +149,7 @@ class RecordReader:
                 # The page may still have readable cells, so the search for stray pages tries it again.
                 self._visited.discard(number)
                 continue
+
             for record in page.read_records() if with_records else ():
                 if record is None:
                     self._file.damage.pages[number] = name
@@ -205,11 +211,14 @@ class _TreePage:
             max_local = usable - 35
         if size <= max_local:
             return Record(rowid, _parse_values(self._page[start : start + size]))
+
         min_local = (usable - 12) * 32 // 255 - 23
         local_bytes = min_local + (size - min_local) % (usable - 4)
-        local_bytes = local_bytes if local_bytes <= max_local else min_local
+        if local_bytes > max_local:
+            local_bytes = min_local
         payload = bytearray(self._page[start : start + local_bytes])
         (next_page,) = struct.unpack_from(">I", self._page, start + local_bytes)
+
         # A damaged chain may contain a cycle.
         visited: set[int] = set()
         while len(payload) < size and next_page not in visited:
@@ -230,6 +239,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
         if kind in _CONSTANTS:
             values.append(_CONSTANTS[kind])
             continue
+
         length = _INTEGER_BYTES.get(kind, 8) if kind < _FIRST_BLOB_TYPE else (kind - _FIRST_BLOB_TYPE) // 2
         raw = payload[start : start + length]
         start += length
@@ -237,6 +247,7 @@ def _parse_values(payload: bytes) -> tuple[Any, ...]:
             values.append(int.from_bytes(raw, signed=True))
         else:
             values.append(raw.decode() if kind % 2 else raw)
+
     if start != len(payload):
         message = "the values do not fill their record"
         raise ValueError(message)

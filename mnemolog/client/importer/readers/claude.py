@@ -68,11 +68,11 @@ def _read_memories(record: Fields, account_id: str) -> Iterator[Item]:
 
 
 def _parse_with_attachments(message: Fields, source: Source) -> ExportedMessage | Skipped:
-    attachments = [
-        f"{find_name(file, 'file_name') or 'Attachment'}:\n{text}"
-        for file in map(as_dict, as_list(message.get("attachments")))
-        if (text := extract_text(file.get("extracted_content")))
-    ]
+    attachments = []
+    for file in map(as_dict, as_list(message.get("attachments"))):
+        content = extract_text(file.get("extracted_content"))
+        if content:
+            attachments.append(f"{find_name(file, 'file_name') or 'Attachment'}:\n{content}")
 
     def clean(text: str) -> str:
         return "\n\n".join(filter(None, [_PLACEHOLDER.sub("", text).strip(), *attachments]))

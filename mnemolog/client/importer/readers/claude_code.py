@@ -69,6 +69,7 @@ def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[Exported
     ]
     last_prompts = {find_name(steps[index], "parentUuid"): index for index in prompts}
     replaced_prompts = set(prompts).difference(last_prompts.values())
+
     interjections = _find_interjections(steps)
     rewound_ids: set[str] = set()
     is_rewound = False
@@ -79,6 +80,7 @@ def _parse_current(steps: Sequence[Fields], source: Source) -> Iterator[Exported
         if is_rewound:
             rewound_ids.add(find_name(step, "uuid"))
             continue
+
         asides = [("user", interjections[step_index])] if step_index in interjections else list(_find_asides(step))
         for role, text in asides:
             yield _parse_speech({"role": role, "text": text}, step, source)
@@ -103,14 +105,17 @@ def _find_asides(step: Fields) -> Iterator[tuple[str, str]]:
     attachment = as_dict(step.get("attachment"))
     if any(map(step.get, _INTERNAL)) or attachment.get("isMeta") or as_dict(step.get("message")).get("model"):
         return
+
     if attachment.get("type") == "queued_command" and attachment.get("commandMode") in (None, "prompt"):
         yield "user", extract_text(attachment.get("prompt"))
+
     content = as_dict(step.get("message")).get("content") or step.get("content")
     if command := _COMMAND.match(extract_text(content).lstrip()):
         yield "user", f"{command[1]} {command[2]}"
     for part in map(as_dict, as_list(content)):
         if part.get("is_error") and (refusal := _REFUSAL.match(extract_text(part.get("content")))):
             yield "user", refusal[1]
+
     tool_result = as_dict(step.get("toolUseResult"))
     for question, answer in as_dict(tool_result.get("answers") if "questions" in tool_result else None).items():
         notes = as_dict(as_dict(tool_result.get("annotations")).get(question)).get("notes")
@@ -139,4 +144,5 @@ def _find_interjections(steps: Sequence[Fields]) -> dict[int, str]:
             for place in [place for place in candidates if f"\n{queued[place]}\n" in lines]:
                 recent.remove(place)
                 del queued[place]
+
     return {place: text for place, text in queued.items() if not _BARE_COMMAND.fullmatch(text)}

@@ -42,6 +42,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
     if "subagent" in as_dict(header.get("source")):  # Its prompts are another agent's.
         yield Skipped(len(rows), cause="subagent")
         return
+
     roles_with_events = {_EVENT_ROLES.get(find_name(_find_payload(row), "type")) for row in rows}
     messages: list[ExportedMessage] = []
     for row in rows[1:]:
@@ -53,6 +54,7 @@ def read_rows(rows: Sequence[Fields], source: Source) -> Iterator[Item]:
             _roll_back(messages, payload.get("num_turns"))
         elif is_speech and (text := _extract_speech(payload, role)):
             messages.append(ExportedMessage(role, text, source.find_time(row)))
+
     yield from build_transcript({"id": header.get("id"), "timestamp": header.get("timestamp")}, messages, source)
 
 

@@ -52,6 +52,7 @@ def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
     """Return the header and the messages after all changes. A later line with the same id replaces a message."""
     header: Fields = {}
     transcript = _Transcript()
+
     for row in rows:
         if "$rewindTo" in row:
             transcript.rewind(find_name(row, "$rewindTo"))
@@ -67,6 +68,7 @@ def _replay(rows: Sequence[Fields]) -> tuple[Fields, list[Fields]]:
                 transcript.set_history(
                     {find_name(message, "id") or str(index): message for index, message in enumerate(history)}
                 )
+
     return header, list(transcript.messages.values())
 
 
@@ -111,6 +113,7 @@ class _Transcript:
                 later_messages = []
             elif text:
                 later_messages.append((name, (find_name(message, "type"), text)))
+
         copies = {originals[content].pop(): name for name, content in reversed(later_messages) if originals[content]}
         if 2 * len(copies) > len(later_messages):  # Otherwise somebody has only said the same twice.
             copy_names = set(copies.values())

@@ -70,6 +70,7 @@ class _Block:
         """Return the words with which this block introduces the next one, if it does."""
         if self.is_item or following.section is not self.section:
             return ""
+
         lead = self.text if len(self.text) <= _LONGEST_LEAD_CHARACTERS else self.lines[-1]
         announces = lead.rstrip("*_").endswith(_COLONS)
         if announces or (following.is_item and following.attached):
@@ -78,6 +79,7 @@ class _Block:
             return ""
         if not lead.endswith(_SENTENCE_ENDS):
             return lead[-_LONGEST_LEAD_CHARACTERS:]
+
         # A sentence such as "Never give her these." decides what its list means. Without its full stop, the lead
         # differs from the paragraph, which so stays a note of its own.
         sentence = _SENTENCE_GAP.split(lead)[-1][-_LONGEST_LEAD_CHARACTERS:-1]
@@ -152,6 +154,7 @@ def _mark_code(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
             opening = _FENCE.match(line)
             fence = opening["fence"] if opening else ""
             yield line, bool(opening and not opening["bullet"])
+
     yield from ((line, False) for line in comment)  # It was never closed, so it is text.
 
 
@@ -163,10 +166,12 @@ def _split_blocks(lines: Iterable[tuple[str, bool]]) -> Iterator[_Block]:
         if not line and not is_code:
             after_gap = True
             continue
+
         # What is indented after an empty line still belongs to its item.
         continues = not after_gap or (block.is_item and line[0].isspace())
         heading = None if is_code else _HEADING.match(line)
         bullet = None if is_code else _BULLET.match(line)
+
         if heading:
             yield block
             name = heading[2] or heading[3] or ""

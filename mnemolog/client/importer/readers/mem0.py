@@ -40,11 +40,13 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
     if not isinstance(record.get("memories"), list):
         yield _parse_memory(record, source)
         return
+
     owner = as_dict(record.get("user"))
     name = find_name(owner, "user_id") or find_name(record, *USER_FIELDS)
     categories = {
         find_name(category, "id"): category.get("name") for category in map(as_dict, as_list(record.get("categories")))
     }
+
     for memory in record["memories"]:
         row = dict(as_dict({"memory": memory} if isinstance(memory, str) else memory))
         if find_name(row, *USER_FIELDS) in {"", find_name(owner, "id")}:  # rows have the key of OpenMemory's database
@@ -60,6 +62,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
         return Skipped(cause="deleted")
     if not text:
         return Skipped(cause="no text")
+
     metadata = {
         name: value
         for name, value in row.items()
@@ -68,6 +71,7 @@ def _parse_memory(row: Fields, source: Source) -> Item:
     for name in ("metadata", "metadata_"):
         if isinstance(metadata.get(name), dict):
             metadata |= metadata.pop(name)
+
     identifier = find_name(row, "id")
     return ExportedMemory(
         f"mem0/{identifier}" if identifier else f"import/{hash_text(text)}",

@@ -36,6 +36,7 @@ def read(record: Fields, source: Source) -> Iterator[Item]:
         messages = trace_branch(nodes, leaf_id if leaf_id in nodes else next(reversed(nodes), ""), "parentId")
     else:
         messages = list(map(as_dict, as_list(chat["messages"])))
+
     header = {
         "id": record.get("id"),
         "title": record.get("title") or chat.get("title"),
