@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from mnemolog.domain.ports.queries import Filter, MessageRow, PageEnd
 from mnemolog.projections.queries import StoreQueries
-from mnemolog.service.paging import PAGE_BYTES, ROWS_AT_ONCE, measure_row, parse_cursor
+from mnemolog.service.paging import ROWS_AT_ONCE, exceeds_page, measure_row, parse_cursor
 
 MOST_DISTANCE = 500
 _SEPARATOR = "_"
@@ -57,7 +57,7 @@ class TurnPager:
         size = 0
         for position in positions:
             size += measure_row(found[position])
-            if _is_full(len(page) + 1, size, limit):
+            if exceeds_page(len(page) + 1, size, limit):
                 return page, positions[len(page) - 1].format()
             page.append(found[position])
         return page, None
@@ -76,7 +76,7 @@ class TurnPager:
             if is_due and self._keep(row) and (after is None or position > after):
                 found[position] = row
                 size += measure_row(row)
-                if last is None and _is_full(len(found), size, limit):
+                if last is None and exceeds_page(len(found), size, limit):
                     last = row
         return found
 
@@ -96,7 +96,7 @@ class TurnPager:
             waiting = [position for position in waiting if position.anchor < _get_place(row)]
             count += len(reached)
             size += sum(measure_row(found[position]) for position in reached)
-            if _is_full(count, size, limit):
+            if exceeds_page(count, size, limit):
                 break
         return found
 
@@ -152,8 +152,3 @@ def _parse_position(cursor: str | None) -> _Position | None:
 
 def _get_place(row: MessageRow) -> PageEnd:
     return PageEnd(row["created"], row["id"])
-
-
-def _is_full(count: int, size: int, limit: int) -> bool:
-    """Tell whether so many messages are more than a page. One always fits, or paging could never get past it."""
-    return count > limit or (count > 1 and size > PAGE_BYTES)
