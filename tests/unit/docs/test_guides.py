@@ -57,6 +57,7 @@ NEED_MEANING = {"guide/recall.md", "guide/memories.md", "guide/models.md"}
 NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md"}
 """The pages for a reader who has a data folder already. The README's program makes it."""
 READERS_FILES = {
+    "handbook.md": "# Office\n\nLunch is at noon.\n",
     "secret.txt": "hunter2\n",
     "mem0.json": json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}),
     "chroma.json": json.dumps({"ids": ["n1"], "documents": ["Likes cake"], "metadatas": [{"user": "cy"}]}),

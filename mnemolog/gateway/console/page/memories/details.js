@@ -10,8 +10,8 @@ import { hasRight, hooks, route, saveRoute, showPane } from "../frame/frame.js";
 import { renderUser } from "./echoes.js";
 import { correctMemory, togglePinned, toggleRetired } from "./edit.js";
 import { eraseMemory } from "./erase.js";
-import { linkToMemory, RETIRED, SHARED } from "./labels.js";
-import { undoVersion, undoWriter } from "./undo.js";
+import { linkToMemory, RETIRED } from "./labels.js";
+import { renderUndoVersion, undoWriter } from "./undo.js";
 
 const ANSWERS = 10;
 
@@ -117,12 +117,11 @@ function renderVersion(owner, id, version, previous) {
         ? h("button.link", { onclick: travel, title: "Show the memories at this time" }, formatMoment(time))
         : formatMoment(time),
     );
-  const undoLabel = owner.user === SHARED ? "Who was told? Undo…" : "Undo…";
   const actions =
     actor &&
     h(
       "div.who",
-      h("button.link", { onclick: () => undoVersion(owner, id, version) }, undoLabel),
+      renderUndoVersion(owner, id, version),
       h("button.link", { onclick: () => undoWriter(owner, actor, time) }, "Undo this author…"),
     );
   return h(previous ? "li.changed" : "li", header, describeVersion(version, previous), actions);

@@ -24,12 +24,17 @@ const CONFLICTS = {
 };
 const FIRST_ITEMS = 50;
 
-/** Preview the undo of one version of a memory. A version that an undo has made goes by reversing that undo. */
-export function undoVersion({ user }, memory, { version, changes }) {
+/** Return the button that undoes one version of a memory, or reverses the undo that has made this version. */
+export function renderUndoVersion({ user }, memory, { version, changes }) {
   const undo = changes.find(({ field }) => field === "undo")?.after;
-  const title = `Undo version ${version}`;
+  const selection = undo ? { of: undo, user } : { memory, version, user };
+  const label = undo ? "Reverse this undo…" : `${user === SHARED ? "Who was told? " : ""}Undo…`;
+  return h("button.link", { onclick: () => openPreview(`Undo version ${version}`, selection) }, label);
+}
+
+function openPreview(title, selection) {
   const dialog = openDialog(title, h("div.card", h("h2", title), h("p.quiet.loading", { role: "status" }, "Loading…")));
-  showPreview(dialog, undo ? { of: undo, user } : { memory, version, user }).catch((error) =>
+  showPreview(dialog, selection).catch((error) =>
     fill(dialog, h("div.card", h("h2", title), renderError(error), h("div.end", renderClose("Close")))),
   );
 }

@@ -12,6 +12,7 @@ import { describeAction, isReadMark, renderFactText } from "../log/facts.js";
 import { showMemory } from "../memories/details.js";
 import { addMemory } from "../memories/edit.js";
 import { forgetMatches } from "../memories/erase.js";
+import { SHARED } from "../memories/labels.js";
 import { renderMemories, renderRetired } from "../memories/list.js";
 import { undoWriter } from "../memories/undo.js";
 import { erasePerson } from "./erase.js";
@@ -113,6 +114,7 @@ function renderTitle(owner, news) {
     "div.title",
     h("h1", userText(user)),
     agent && h("label.sub", "Agent ", agents.length > 1 ? h("select", { onchange }, options) : h("b", userText(agent))),
+    user === SHARED && h("span.chip", "Shared with everybody"),
     person.hold && h("span.chip.then", "Legal hold"),
     news,
     h("span.gap"),
