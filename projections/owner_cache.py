@@ -86,7 +86,8 @@ class OwnerCache(Generic[_T]):
 
     def _measure(self, entry: _Entry[_T]) -> None:
         size = entry.owner.size + _ENTRY_BYTES
-        self.size, entry.size = self.size + size - entry.size, size
+        self.size += size - entry.size
+        entry.size = size
         while self.size > self._most_bytes and len(self._entries) > 1:
             self._drop(next(iter(self._entries)))
 

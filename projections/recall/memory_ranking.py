@@ -118,7 +118,8 @@ class MemoryRanking:
 
     def _score_dates(self, count: int) -> tuple[list[Candidate], bool]:
         """Return the newest memories with scores that fall from 1 to 0.5, and whether there are no others."""
-        dates, eligible = self._words.dates, self._filter.eligible
+        dates = self._words.dates
+        eligible = self._filter.eligible
         places = np.arange(len(dates)) if eligible is None else np.flatnonzero(eligible)
         newest = places[np.argsort(dates[places], kind="stable")[::-1][:count]]
         names = self._list_names(newest.tolist())
@@ -137,7 +138,8 @@ class MemoryRanking:
 
     async def _score_both(self, query: Encoding | None, count: int) -> tuple[list[Candidate], bool]:
         """Return the best candidates, and whether there are no others. Outside a named period, they must be strong."""
-        eligible, on_topic = self._filter.eligible, self._filter.on_topic
+        eligible = self._filter.eligible
+        on_topic = self._filter.on_topic
         candidates, highest_left = await self._score_among(query, count, eligible)
         if on_topic is None:
             return candidates, self._is_exhausted(highest_left)

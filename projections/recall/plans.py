@@ -62,7 +62,8 @@ def _choose_days(mentions: DayMentions, language: Language, today: date) -> set[
     words = split_words(mentions.rest)
     if sum(not word[0].isdigit() for word in find_subject(words, language)) > _SPARE_WORDS:
         return set()
-    vocabulary, rest = load_vocabulary(language), join_words(words, language)
+    vocabulary = load_vocabulary(language)
+    rest = join_words(words, language)
     if vocabulary.about_talk.search(rest):  # "What did we discuss yesterday?" asks for that day's talk alone.
         return {day for day in mentions.days if day >= today} | mentions.dates
     if words and not vocabulary.about_plans.search(rest):

@@ -41,7 +41,8 @@ class TolerantRecords:
         """Return the next batch."""
         batch = self._batches.next_batch()
         size = _LENGTH.stop + int.from_bytes(self._unread[_LENGTH])
-        packed, self._unread = self._unread[:size], self._unread[size:]
+        packed = self._unread[:size]
+        self._unread = self._unread[size:]
         is_marker = batch.is_control_batch and int.from_bytes(packed[_RECORD_COUNT]) > 0
         return batch if is_marker else _TolerantBatch(batch, packed, self._count_bytes)
 

@@ -93,7 +93,8 @@ def encode_dead_letter(letter: DeadLetter) -> ProducedRecord:
 def decode_dead_letter(record: FetchedRecord) -> DeadLetter | None:
     """Return a dead letter, or None for a record that another program has sent to their topic."""
     try:
-        key, value = (record.key or b"").decode(), canonical_json.loads(record.value or b"")
+        key = (record.key or b"").decode()
+        value = canonical_json.loads(record.value or b"")
     except ValueError:
         return None
     reason = value.get("reason") if isinstance(value, dict) else None

@@ -99,7 +99,8 @@ def _find_secret_end(assignment: re.Match[str]) -> int | None:
     bar = _choose_bar(assignment)
     if bar is _Bar.NOTHING:
         return None
-    text, start = assignment.string, assignment.end()
+    text = assignment.string
+    start = assignment.end()
     if bar <= _Bar.RANDOM and not re.match(_LONG_RUN, _look_ahead(assignment)):  # Most assignments end here.
         return None
 
@@ -163,7 +164,8 @@ def _is_setting(assignment: re.Match[str]) -> bool:
     """Tell whether an assignment is from a shell, a settings file or a connection string, rather than from code."""
     if not assignment["tight"]:
         return bool(assignment["declared"])
-    name, before = assignment["name"], _look_behind(assignment)
+    name = assignment["name"]
+    before = _look_behind(assignment)
     if name.isupper() or name.startswith("--") or before.endswith((";", "?", "&")):
         return True
     line = _look_ahead(assignment).partition("\n")[0].rstrip()

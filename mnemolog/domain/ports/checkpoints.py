@@ -61,7 +61,8 @@ async def _was_replaced(log: Log, partition: int, checkpoint: Checkpoint) -> boo
 
     Only a later record causes that: an `Erased` fact, or the next control record.
     """
-    start, end = checkpoint.offset, await log.end(partition)  # A folder's log may have replaced it just now.
+    start = checkpoint.offset
+    end = await log.end(partition)  # A folder's log may have replaced it just now.
     while start < end and (page := await log.facts(partition, start, _PAGE_FACTS)):
         if after := next(filter(_has_position, page), None):
             try:
@@ -88,7 +89,8 @@ async def read_last_record(
             page = await log.facts(partition, start, limit)
             last = next((record for record in reversed(page) if record.offset < below and is_wanted(record)), last)
             start = page[-1].offset + 1 if is_full_page(page, limit) else below
-        below, reach = first, reach * _TAIL_OFFSETS
+        below = first
+        reach = reach * _TAIL_OFFSETS
     return last
 
 

@@ -146,7 +146,8 @@ def _parse_position(cursor: str | None) -> _Position | None:
         return None
 
     anchor, separator, place = cursor.partition(_SEPARATOR)
-    anchor_end, place_end = parse_cursor(anchor), parse_cursor(place if separator else anchor)
+    anchor_end = parse_cursor(anchor)
+    place_end = parse_cursor(place if separator else anchor)
     return anchor_end and place_end and _Position(anchor_end, place_end)
 
 
