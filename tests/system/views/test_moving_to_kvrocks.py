@@ -68,5 +68,9 @@ def test_guarantee_7_a_rebuild_moves_the_views_and_erased_bytes_leave_the_new_se
         assert "kvrocks manifest" in stack.run("retention", "status")
         kvrocks.restart()
         until(lambda: (receipt := read_receipt()) and "kvrocks manifest" not in receipt["left"], pause=0.5)
+
+        # Kafka has not compacted the erased facts yet, so a rebuild writes their rows again.
+        assert "is live" in stack.run("projections", "rebuild")
+        until(lambda: not is_in_files("numbat", "quokka"), pause=0.5)
         assert "nothing differs" in stack.run("audit", "verify")
         assert redis.ask("DBSIZE") == ":0"

@@ -61,6 +61,31 @@ def test_an_edit_that_keeps_the_id_replaces_even_the_first_turn(memory, talk):
     assert list_standing(talk) == ["Book Lima.", "Lima is booked.", "Thanks.", "Bye."]
 
 
+@pytest.mark.parametrize("answer", ["Lima is booked.", "Booked with hunter2."])
+def test_an_erased_edit_that_kept_its_id_does_not_pass_for_the_first_version(memory, talk, answer):
+    agent, model = make_agent(memory, "Oslo is booked.", answer, "Bye.")
+    agent.invoke({"messages": [HumanMessage("Book Oslo.", id="first")]}, THREAD)
+    before = next(state for state in agent.get_state_history(THREAD) if state.next == ("model",))
+    edit = HumanMessage("Book Lima with hunter2.", id="first")
+    agent.invoke(None, agent.update_state(before.config, {"messages": [edit]}))
+    memory.plan_erasure(user="ann", containing="hunter2").apply()
+    agent.invoke({"messages": "Thanks."}, THREAD)
+    assert "hunter2" not in repr(model.requests[-1])
+    assert "Book Oslo." not in list_standing(talk)
+
+
+def test_a_thread_without_refs_loses_a_message_that_is_erased_after_its_next_turn(memory, talk):
+    """Release 0.3.0 stored only the texts."""
+    talk.begin_turn("My password is hunter2.").finish("Noted.")
+    history = [HumanMessage("My password is hunter2.", id="old"), AIMessage("Noted.", id="reply")]
+    agent, model = make_agent(memory, "At nine.", "I do not know.")
+    agent.invoke({"messages": [*history, ("user", "When do you open?")]}, THREAD)
+    assert "hunter2" in repr(model.requests[-1])
+    memory.plan_erasure(user="ann", containing="hunter2").apply()
+    agent.invoke({"messages": "What was my password?"}, THREAD)
+    assert "hunter2" not in repr(model.requests[-1])
+
+
 def test_chats_without_a_thread_may_share_their_ids(memory, talk):
     agent, _ = make_agent(memory, "Oslo is booked.", "Lima is booked.", has_checkpoints=False)
     for text in ("Book Oslo.", "Book Lima."):
