@@ -135,6 +135,7 @@ def start_process(running, command):
     return process
 
 
+@pytest.mark.timeout(900)
 def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis, tmp_path, monkeypatch):
     def export_printed(output):
         for name, value in re.findall(r"(MNEMOLOG_\w+)=(\S+)", output):
@@ -196,6 +197,8 @@ def check_restore(export_printed):
     with ExitStack() as running:
         for command in join_lines(find("worker sequencer")):
             start_process(running, command)
-        assert run_shell(find("erasures apply") + find("config rules")).endswith("nothing differs\n")
+        apply, verify = find("erasures apply").splitlines()
+        until(lambda: subprocess.run(apply.split(), capture_output=True, check=False).returncode == 0)
+        assert run_shell(f"{verify}\n{find('config rules')}").endswith("nothing differs\n")
         replayed = run_shell("mnemolog audit show --agent assistant --user ann")
     assert ("Ann rows on Sundays." in replayed, "dark mode" in replayed) == (True, False)

@@ -1,7 +1,6 @@
 """Each page of the manual runs as typed, in an empty folder, and prints what it shows."""
 
 import io
-import json
 import os
 import re
 import shlex
@@ -9,6 +8,7 @@ import shutil
 import sys
 import tarfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -59,8 +59,6 @@ NEED_A_FOLDER = {"troubleshooting.md", "operate/backup.md"}
 READERS_FILES = {
     "handbook.md": "# Office\n\nLunch is at noon.\n",
     "secret.txt": "hunter2\n",
-    "mem0.json": json.dumps({"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}),
-    "chroma.json": json.dumps({"ids": ["n1"], "documents": ["Likes cake"], "metadatas": [{"user": "cy"}]}),
     "export/conversations.json": (ROOT / "examples" / "conversations.json").read_text("utf-8"),
 }
 
@@ -121,8 +119,9 @@ def run_page(tmp_path, monkeypatch, capsys, model):
         monkeypatch.setenv(name, value)
     names = {}
 
-    def run(page):
-        """Run the steps in order. The programs of a page share their variables."""
+    def run(page, **given):
+        """Run the steps in order. The programs of a page share their variables, which begin as `given`."""
+        names.update(given)
         if page not in NEED_MEANING:
             monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
         if page in NEED_A_FOLDER:
@@ -159,7 +158,13 @@ def test_a_page_prints_what_it_shows(run_page, page):
 
 
 def test_the_data_of_mem0_and_chromadb_reach_their_people(run_page):
-    run_page("guide/importing.md")
+    """Neither package is installed, so two stand-ins return results in their formats."""
+    from_mem0 = {"results": [{"id": "1", "memory": "Likes tea", "user_id": "bob"}]}
+    from_chromadb = {"ids": ["n1"], "documents": ["Likes cake"], "metadatas": [{"user": "cy"}]}
+    old, collection = SimpleNamespace(get_all=lambda **_: from_mem0), SimpleNamespace(get=lambda: from_chromadb)
+
+    run_page("guide/importing.md", old=old, collection=collection)
+
     with Memory("./memory") as memory:
         assert [entry.text for entry in memory.list(user="bob")] == ["Likes tea"]
         assert [(entry.key, entry.text) for entry in memory.list(user="cy")] == [("n1", "Likes cake")]
