@@ -74,11 +74,11 @@ def test_an_answer_was_given_both_halves(call, form):
     assert [item["id"] for item in turn["given"]] == [message["id"] for message in form]
 
 
-def test_the_answer_of_an_overlapping_turn_is_set_apart_from_the_later_question(call, read):
+def test_the_answer_of_an_overlapping_turn_stands_under_its_own_question(call, read):
     chat = {"name": "chat", "user": "ann"}
     first, _ = (call("turns.begin", **chat, question=f"Are you allergic to {food}?") for food in ("eggs", "milk"))
     call("turns.finish", **chat, id=first["question"]["id"], answer="Yes.", given=[])
-    assert read(threshold=0) == "eggs? milk? … Yes."
+    assert read(threshold=0) == "eggs? Yes. … milk?"
 
 
 def write_chat(*lines):
