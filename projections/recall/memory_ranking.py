@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
@@ -151,8 +152,14 @@ class MemoryRanking:
 
     def _is_exhausted(self, highest_left: float | None) -> bool:
         """Return whether no other memory can be a hit, given an upper bound for their scores."""
-        least_score = self._question.least_score
-        return highest_left is None or (least_score is not None and highest_left < least_score)
+        return highest_left is None or highest_left < self._find_least_score()
+
+    def _find_least_score(self) -> float:
+        """Return the score that a hit needs, which only a question with `must_match` limits."""
+        if not self._question.must_match:
+            return -math.inf
+        share = min(math.log(len(self._words.scores) or 1, WEIGHTS.many_memories), 1.0)
+        return WEIGHTS.match_among_one + share * (WEIGHTS.match_among_many - WEIGHTS.match_among_one)
 
     async def _score_among(
         self, query: Encoding | None, count: int, among: Mask | None
@@ -199,8 +206,8 @@ class MemoryRanking:
                 for candidate in candidates
                 if candidate.similarity is not None and meets_threshold(candidate.similarity, threshold)
             ]
-        if (least_score := self._question.least_score) is not None:
-            candidates = [candidate for candidate in candidates if candidate.score >= least_score]
+        least_score = self._find_least_score()
+        candidates = [candidate for candidate in candidates if candidate.score >= least_score]
 
         identical = set(self._list_names(self._filter.identical))
         top = max((candidate.score for candidate in candidates), default=0.0)

@@ -34,6 +34,20 @@ def test_marks_make_the_route_and_a_window_cheaper_and_their_prompts_have_the_ev
         assert row["Evidence"] == 1
 
 
+def test_shared_finds_a_quoted_rule_and_loses_no_personal_evidence(tmp_path):
+    rules, said = {str(number): make_sentence() for number in range(5)}, make_sentence()
+    turn = {"dia_id": "D1:1", "speaker": "Ann", "clean_text": said, "date_time": "29.12.2023, 00:51:12"}
+    chat = {"session_1": [turn], "qa": [{"question": f"{said[:-1]}?", "evidence": ["D1:1"]}]}
+    asked = {"question": f"{rules['2'][:-1]}?", "scenario": "I am new here.", "gold_snippet_id": "2"}
+    files = {"locomo": bench_data.make_locomo(), "realtalk/1.json": chat, "realtalk/2.json": chat}
+    write_files(tmp_path, files | {"sharc/id2snippet.json": rules, "sharc/open_retrieval_sharc_test.json": asked})
+
+    paths = [tmp_path / name for name in ("locomo", "realtalk", "sharc")]
+    rows = read_table(run_benchmark("bench.shared", *paths, "--chats", 1, "--turns", 2, model="hashing"))
+    assert float(rows["the right rule, for a bare question"]["On"]) == 1
+    assert [float(rows[f"{corpus}: personal evidence"]["On"]) for corpus in ("LoCoMo", "REALTALK")] == [1, 1]
+
+
 def test_recall_finds_the_evidence_in_locomo_and_a_quoted_preference(tmp_path):
     stated = make_sentence()
     files = {

@@ -12,6 +12,7 @@ from mnemolog.client import Invalid, NotAllowed, NotFound
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import slot_in
 from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.recall.weights import WEIGHTS
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.projections.vectors.freshness import Freshness
 from mnemolog.projections.vectors.indexer import Indexer
@@ -108,6 +109,13 @@ def test_at_most_three_come_and_only_if_they_match(memory):
     assert list_shared(memory, question, include=["messages"]) == []
     assert list_shared(memory, question, where={"topic": "travel"}) == []
     assert list_shared(memory, question, until="2020-01-01") == []
+
+
+def test_a_single_rule_needs_a_lower_score_than_one_among_many(memory):
+    question = "How much is refunded for hotel stays?"
+    memory.add(RULE, user=SHARED)
+    (hit,) = memory.search(question, user=SHARED)
+    assert (hit.score < WEIGHTS.match_among_many, list_shared(memory, question)) == (True, [RULE])
 
 
 def test_an_overview_gets_only_the_pinned_ones(memory):

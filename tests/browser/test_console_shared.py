@@ -1,0 +1,59 @@
+"""Shared memories in the console: from an answer to its rule, to those who were told it, and to the undo."""
+
+import pytest
+
+from mnemolog import SHARED, Memory
+from tests.support.browser.house import House
+from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
+from tests.support.sharing import tell_people
+
+# ruff: noqa: F811 -- arguments name the imported fixture
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def house(browser, tmp_path_factory):
+    del browser
+    with House(tmp_path_factory.mktemp("shared"), shared="true") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def memory(house):
+    with Memory(house.server.url, token=house.token(name="handbook")) as client:
+        yield client
+
+
+def test_a_wrong_version_leads_to_the_people_who_were_told_it_and_to_its_undo(tab, memory):
+    question = "Up to how many euros are hotel stays refunded?"
+    rule = memory.add("Hotel stays are refunded up to 140 euros a night.", user=SHARED)
+    right = memory.conversation("trip", user="ann").begin_turn(question).finish("Up to 140 euros.")
+    wrong = memory.update(rule.id, text=rule.text.replace("140", "410"))
+    echo = memory.conversation("trip", user=f"bob {MARKUP}").begin_turn(question).finish("Up to 410 euros.")
+    memory.conversation("trip", user="cem").begin_turn(question).finish("Ask your manager.")
+    *_, last = tell_people(memory, wrong, "You get 410 euros a night.", 52)
+
+    visit(tab, "talk/cem/assistant/trip")
+    tab.click("Why did it say that?")
+    tab.see("Shared memory")
+    tab.eval("document.querySelector('aside .hit a').click()")
+    tab.see("given version 2 · to cem")
+
+    tab.click("Who was told?", ".story .changed button")
+    tab.see("Told to 53 people")
+    tab.see("It was in the prompt of 54 answers to 54 people.")
+    assert "person-9" not in tab.eval("document.querySelector('dialog section').innerText")
+    tab.click("Show all 53", "dialog section p button")
+    assert "person-9" in tab.eval("document.querySelector('dialog section').innerText")
+
+    tab.click("Apply 54 changes")
+    tab.see("Undone")
+    assert [memory.get_message(answer.id).withdrawn for answer in (right, echo, last)] == [False, True, True]
+    assert memory.get(rule.id).text == rule.text
+
+    tab.click("Done")
+    tab.see("Version 3")
+    tab.click("Reverse this undo…", ".story button")
+    tab.click("Apply 54 changes")
+    tab.see("Reversed")
+    assert (memory.get_message(last.id).withdrawn, memory.get(rule.id).text) == (False, wrong.text)
