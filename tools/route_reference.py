@@ -15,6 +15,8 @@ A credential needs one of the
 [rights](../../SECURITY.md#credentials-and-rights) in a row, and `person` reaches only that
 person's data. At `/v1/admin/erasures` only an `eraser` may erase the whole tenant, and at `/commands` only an `admin`
 may set the retention policy.
+
+A request to `/conversations/{name}/learn` learns one piece. Repeat it with `after` as long as the response has `next`.
 """
 _SDK_TITLES = {"/v1/": "For SAP's SDK", "/api/v2/": "For DataRobot's SDK"}
 """These routes come last, because only the users of those SDKs need them."""
