@@ -41,6 +41,14 @@ ROUNDS = {
         {"type": "function_call", "call_id": "c1", "name": "track", "arguments": '{"order": 7}'},
         {"type": "function_call_output", "call_id": "c1", "output": json.dumps(PARCEL)},
     ],
+    "a whole response of Responses": [
+        {
+            "object": "response",
+            "text": {"format": {"type": "text"}},
+            "output": [{"type": "function_call", "call_id": "c1", "name": "track", "arguments": '{"order": 7}'}],
+        },
+        {"type": "function_call_output", "call_id": "c1", "output": json.dumps(PARCEL)},
+    ],
     "Anthropic": [
         {"role": "assistant", "content": [{"type": "tool_use", "id": "c1", "name": "track", "input": {"order": 7}}]},
         {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "c1", "content": json.dumps(PARCEL)}]},
@@ -118,6 +126,7 @@ def test_a_memory_has_the_fields_of_the_http_api():
         (TURN, CHAT | {"messages": [ANSWER], "zora": 1}, "data", "has only these fields: user, agent"),
         (TURN, CHAT | {"messages": [{"role": "USER", "text": "zora"}]}, "data.messages.0", "in lower case"),
         (TURN, CHAT | {"messages": [{"content": "zora"}]}, "data.messages.0", "needs a `role`"),
+        (TURN, CHAT | {"messages": [{"parts": [{"text": "zora"}]}]}, "data.messages.0", "needs a `role`"),
         (TURN, CHAT | {"messages": ["zora"]}, "data.messages.0", "must be an object"),
         (TURN, CHAT | {"messages": [{"role": "user", "text": ""}]}, "data.messages.0", "`text` or `content`"),
         (TURN, CHAT | {"messages": [QUESTION | {"zora": 1}]}, "data.messages.0", "into `metadata`"),
