@@ -8,8 +8,10 @@ question without its context, and must omit reasoning that a provider signed for
 - **A provider's cache can serve the instructions and the history.** Anthropic caches only up to a breakpoint. If a
   LangChain request has the setting `cache_control`, which `AnthropicPromptCachingMiddleware` sets, the message before
   the question gets a breakpoint too, unless the messages and the system prompt have two already. If you make a new
-  `MnemologMiddleware` for each run, list the caching middleware before it. In the OpenAI Agents SDK, put the breakpoint
-  before the newest question yourself.
+  `MnemologMiddleware` for each run, list the caching middleware before it. In the OpenAI Agents SDK, put Anthropic's
+  breakpoint before the newest question yourself.
+- **OpenAI's newer models also cache only at breakpoints.** If a request's settings or its model have
+  `prompt_cache_options`, both adapters mark the two questions before the newest.
 - **Signed thinking of earlier turns is left out**, because Claude binds it to that turn's context. OpenAI's own
   reasoning stays.
 - **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
