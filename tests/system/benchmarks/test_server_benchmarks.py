@@ -72,6 +72,11 @@ def test_kafka_size_reports_each_goal():
     assert "100 messages; all processes took" in output
 
 
+def test_the_inbox_prints_a_ratio_for_each_kind_of_event(kafka):
+    figures = json.loads(run_benchmark("bench.inbox", "--events", 8, "--rounds", 1, "--kafka", kafka.servers))
+    assert [kind["commands"]["wall ratio"] > 0 for kind in figures.values()] == [True] * 3
+
+
 def test_kafka_events_prints_a_row_for_each_system():
     from bench.kafka_events import _PEER_PACKAGES
 
