@@ -200,5 +200,6 @@ def check_restore(export_printed):
         apply, verify = find("erasures apply").splitlines()
         until(lambda: subprocess.run(apply.split(), capture_output=True, check=False).returncode == 0)
         assert run_shell(f"{verify}\n{find('config rules')}").endswith("nothing differs\n")
-        replayed = run_shell("mnemolog audit show --agent assistant --user ann")
+        show = "mnemolog audit show --agent assistant --user ann --tenant"
+        replayed = run_shell(f"{show} local\n{show} acme")
     assert ("Ann rows on Sundays." in replayed, "dark mode" in replayed) == (True, False)
