@@ -7,6 +7,7 @@ import pytest
 
 from mnemolog import SHARED, Memory
 from mnemolog.settings.kept import keep_settings
+from tests.support.over_http import expect, open_app
 from tests.support.turn_drivers import MODULES
 from tests.support.turn_drivers.base import Driver, Script
 
@@ -38,3 +39,18 @@ def test_a_shared_rule_reaches_the_model_and_its_undo_the_answer(name, tmp_path,
         assert [(change.user, change.text) for change in undone.changes if change.echo] == [
             (chat.user, "Fenwick does.")
         ]
+
+
+def test_the_context_of_mcp_has_a_shared_rule_that_its_tools_cannot_change(tmp_path):
+    with open_app(tmp_path, shared=True) as app:
+        program = app.connect("acme")
+        rule = expect(program("POST", "/memories", {"text": "Fenwick books hotel rooms.", "user": SHARED}))
+
+        def call_tool(name, **arguments):
+            call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": name, "arguments": arguments}}
+            return expect(program("POST", "/mcp?user=ann", call))["result"]
+
+        assert f"shared memory: {rule['text']}" in str(call_tool("context", query="Who books hotel rooms?"))
+        assert call_tool("update_memory", id=rule["id"], text="Ann does.")["isError"]
+        assert call_tool("delete_memory", id=rule["id"])["isError"]
+        assert expect(program("GET", f"/memories/{rule['id']}")) == rule

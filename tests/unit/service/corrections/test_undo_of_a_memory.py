@@ -5,10 +5,11 @@ import re
 
 import pytest
 
-from mnemolog import SHARED
+from mnemolog import SHARED, Memory
 from mnemolog.cli.main import main
 from mnemolog.client import Conflict, Invalid, NotFound, TooLarge
 from mnemolog.service.corrections.echoes import EchoFinder
+from tests.support import models
 from tests.support.sharing import memory, shared_folder, tell_people  # noqa: F401 -- fixtures
 
 # ruff: noqa: F811 -- arguments name the imported fixtures
@@ -138,6 +139,23 @@ def test_too_many_answers_are_rejected_before_any_comparison_with_a_split_that_w
     assert first.id == second.id
     memory.undo(of=first.id, user=SHARED).apply()
     assert not any(list_withdrawn(memory, *echoes))
+
+
+def test_a_part_takes_what_was_learned_from_its_echoes_and_the_later_echoes_of_that(memory, shared_folder, tenant):
+    rule = memory.add(WRONG, user=SHARED)
+    first = ask(memory, "ann", "Fenwick does.")
+    memory.conversation("chat", user="ann").add("user", "OK, good.")
+    with (
+        models.serving() as model,
+        Memory(shared_folder, model="hashing", tenant=tenant, extract_url=model.url, extract_model="small") as learner,
+    ):
+        notes = json.dumps({"memories": [{"text": "The user's agency is Fenwick.", "event": 2}]})
+        model.says = lambda request: models.said(request, notes)
+        (learned,) = learner.conversation("chat", user="ann").learn().added
+    later = memory.conversation("later", user="ann").add("assistant", "Call Fenwick.", given=[learned])
+
+    memory.undo(memory=rule.id, version=1, user=SHARED, answers_until=first.created).apply()
+    assert (list_withdrawn(memory, first, later), memory.list(user="ann")) == ([True, True], [])
 
 
 def test_the_shell_names_the_people_and_shows_its_progress(memory, shared_folder, tenant, monkeypatch, capsys):

@@ -89,6 +89,13 @@ def test_a_matching_memory_is_labelled_and_recorded_for_everybody(memory):
     assert [message.user for message in memory.answers(rule.id)] == ["ann", "bob"]
 
 
+def test_a_follow_up_keeps_the_rule_of_its_request(memory):
+    memory.add(RULE, user=SHARED)
+    talk = memory.conversation("trip", user="ann")
+    talk.begin_turn(QUESTION).finish("Shall I look it up?")
+    assert f"shared memory: {RULE}" in talk.begin_turn("Yes, please.").system
+
+
 def test_the_audience_is_the_agent_and_those_who_name_it(memory, shared_folder):
     memory.add(RULE, user=SHARED, agent="team:sales")
     assert list_shared(memory) == []

@@ -177,7 +177,7 @@ function renderReach(answers) {
   return h(
     "section",
     h("h3", `Told to ${countPeople(told.length)}`),
-    h("p.quiet.small", `It was in the prompt of ${plural(answers.length, "answer")} to ${countPeople(given.size)}.`),
+    h("p.quiet.small", `It has reached ${plural(answers.length, "answer")} to ${countPeople(given.size)}.`),
     h("p", renderFirst(told, (user) => [renderUser(user), " "], "span")),
   );
 }
