@@ -142,17 +142,17 @@ def test_too_many_answers_are_rejected_before_any_comparison_with_a_split_that_w
 
 
 def test_a_part_takes_what_was_learned_from_its_echoes_and_the_later_echoes_of_that(memory, shared_folder, tenant):
-    rule = memory.add(WRONG, user=SHARED)
-    first = ask(memory, "ann", "Fenwick does.")
+    rule = memory.add("The account is 6666.", user=SHARED, pinned=True)
+    first = ask(memory, "ann", "It goes to 6666.", question="My refund is late. I like tea.")
     memory.conversation("chat", user="ann").add("user", "OK, good.")
     with (
         models.serving() as model,
         Memory(shared_folder, model="hashing", tenant=tenant, extract_url=model.url, extract_model="small") as learner,
     ):
-        notes = json.dumps({"memories": [{"text": "The user's agency is Fenwick.", "event": 2}]})
+        notes = json.dumps({"memories": [{"text": "The user's refund goes to 6666.", "event": 2}]})
         model.says = lambda request: models.said(request, notes)
         (learned,) = learner.conversation("chat", user="ann").learn().added
-    later = memory.conversation("later", user="ann").add("assistant", "Call Fenwick.", given=[learned])
+    later = memory.conversation("later", user="ann").add("assistant", "Use 6666.", given=[learned])
 
     memory.undo(memory=rule.id, version=1, user=SHARED, answers_until=first.created).apply()
     assert (list_withdrawn(memory, first, later), memory.list(user="ann")) == ([True, True], [])
