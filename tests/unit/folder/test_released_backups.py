@@ -19,7 +19,7 @@ pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
 
 
-@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969"])
+@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85"])
 def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
@@ -45,7 +45,7 @@ def test_a_released_backup_is_restored_with_its_released_list(run: Run, release:
     assert b"asthma" in Path("backup.tar").read_bytes()
     restored = run("restore", "backup.tar", "--erasures", "erasures.jsonl", where=RESTORED)
     assert restored.code == 0, restored
-    assert ("knows nothing of later legal holds" in restored.err) == (release not in {"38f171e3", "a7fbf969"})
+    assert ("knows nothing of later legal holds" in restored.err) == (release in {"fd3f048", "f761e94", "e4da470"})
     check_folder(run, RESTORED, ["Bob likes tea."])
 
 
