@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
 
+import httpx
 import pytest
 
 from deploy.stack.kafka import free_port
@@ -22,7 +23,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 PAGE = Path(__file__).parents[3] / "docs" / "kafka" / "publishing.md"
-*STORY, CONFLUENT, OVER_HTTP, SIGNED = read_programs("kafka/publishing.md")
+*STORY, FORGET, CONFLUENT, OVER_HTTP, SIGNED = read_programs("kafka/publishing.md")
 (KAFKAJS,) = read_programs("kafka/publishing.md", "js")
 (CONSUMER,) = read_programs("kafka/consuming.md")
 KAFKA = "localhost:9092"
@@ -63,7 +64,6 @@ def test_the_story_of_the_publishing_page(site, monkeypatch, capsys):
         site.memory.conversation("barrier", user="ann").add("system", "This returns once the views show it.")
         names = run_program(program, **names)
         check_output(program, printed := capsys.readouterr().out)
-    names["memory"].close()
 
     command, shown = read_programs("kafka/publishing.md", "console")[0].split("\n", 1)
     arguments = fill_in(command, UNSIGNED | {"TIME": printed.strip()}).split()[2:]
@@ -73,13 +73,18 @@ def test_the_story_of_the_publishing_page(site, monkeypatch, capsys):
     assert "Bergen" in json.loads(run_shell(context))["text"]
 
     outcomes = {"memory.outcomes": site.cluster.topic("memory.outcomes")}
-    run_program(fill_in(CONFLUENT, site.inbox | outcomes))
+    position = run_program(fill_in(CONFLUENT, site.inbox | outcomes))["position"]
     check_output(CONFLUENT, capsys.readouterr().out)
+    headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": position}
+    assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
 
     if "TEST_KAFKAJS" in os.environ:  # a folder with `npm install kafkajs`
         command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
         subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
         assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
+
+    run_program(FORGET, **names)["memory"].close()
+    check_output(FORGET, capsys.readouterr().out)
 
 
 def test_the_readmes_program_finds_what_it_has_published(site, monkeypatch, capsys):

@@ -137,6 +137,7 @@ def test_a_memory_has_the_fields_of_the_http_api():
         (TURN, CHAT | {"messages": [ANSWER], "given": [{"id": "zora"}]}, "data.given.0.id", "`items` of the context"),
         (MEMORY, {"user": "zora", "content": "zora"}, "data.text", "send the memory's text"),
         (MEMORY, {"user": "zora", "text": "zora", "expected": 1}, "data.expected", "send `key`"),
+        (MEMORY, "zora", "data", "a JSON object"),
         ("conversation.add.v1", CHAT, "type", f"send {TURN}"),
     ],
 )
