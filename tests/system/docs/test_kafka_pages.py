@@ -205,6 +205,8 @@ def check_restore(export_printed):
         apply, verify = find("erasures apply").splitlines()
         until(lambda: subprocess.run(apply.split(), capture_output=True, check=False).returncode == 0)
         assert run_shell(f"{verify}\n{find('config rules')}").endswith("nothing differs\n")
-        show = "mnemolog audit show --agent assistant --user ann --tenant"
-        replayed = run_shell(f"{show} local\n{show} acme")
-    assert ("Ann rows on Sundays." in replayed, "dark mode" in replayed) == (True, False)
+
+        show = ["mnemolog", "audit", "show", "--agent", "assistant", "--user", "ann", "--tenant"]
+        erased = subprocess.run([*show, "local"], capture_output=True, text=True, check=False)
+        assert (erased.stdout, "erased to the end" in erased.stderr) == ("", True)
+        assert "Ann rows on Sundays." in subprocess.check_output([*show, "acme"], text=True)
