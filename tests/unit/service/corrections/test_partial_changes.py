@@ -21,7 +21,8 @@ def list_withdrawn(ann, *answers):
     [
         (410, "What is the limit for taxis?", "It is 410 euros.", True),
         (410, "What about taxis?", RULE.format(410), True),
-        (410, "Are taxi rides refunded up to 410 euros?", "Yes, taxi rides are refunded up to 410 euros.", True),
+        (410, f"{RULE.format(410)[:-1]}?", f"Yes. {RULE.format(410)}", True),
+        (410, "Is 410 prime?", "410 is even.", False),
         (2, "What about taxis?", RULE.format(2), True),
         (410, *TRUE_PART, False),
         (410, "What about taxis?", RULE.format(140), False),
@@ -37,6 +38,29 @@ def test_only_an_answer_with_the_wrong_figure_is_withdrawn(ann, wrong, question,
     plan.apply()
     assert [listed.id for listed in plan.answers] == [stored.id]
     assert list_withdrawn(ann, stored) == [is_taken]
+
+
+@pytest.mark.parametrize(
+    ("true", "wrong", "answer", "verdict"),
+    [
+        ("2.5", "25", "You take 25 mg.", "echo"),
+        ("2.5", "25", "You take 25mg of warfarin.", "echo"),
+        ("2.5", "25", "25mg.", "possible"),
+        ("2.5", "25", "You take 2.5 mg of warfarin.", None),
+        ("2.5", "25", "You take warfarin daily.", None),
+        ("25", "2.5", "You take 2,5 mg.", "echo"),
+        ("25", "2.5", "You take 25 mg.", None),
+        ("1,400", "4,100", "It is 4100.00 mg.", "echo"),
+        ("1,400", "4,100", "It is 4 100 mg.", "echo"),
+        ("1,400", "4,100", "A box has 100 mg.", None),
+    ],
+)
+def test_a_figure_counts_by_its_value(ann, true, wrong, answer, verdict):
+    ann.add(f"Ann takes {true} mg of warfarin daily.", key="dose")
+    ann.add(f"Ann takes {wrong} mg of warfarin daily.", key="dose", conversation="typo")
+    ask(ann, "Remind me of my dose?", answer)
+    (listed,) = ann.undo(conversation="typo").answers
+    assert (listed.echo, listed.possible) == (verdict == "echo", verdict == "possible")
 
 
 def test_a_later_correction_says_which_part_holds(ann):

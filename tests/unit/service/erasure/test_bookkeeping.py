@@ -75,6 +75,7 @@ def test_marks_and_random_ids_never_match(add, plan, containing, metadata, name)
     [
         ("4711", {REF: "message-4711"}),
         ("4711", make_call("{}")),
+        ("4711", {"sent": 1767047115}),
         ("function", make_call("{}")),
         ("Ann", {"item": json.dumps(ITEM), "format": "openai-agents"}),
         ("agent", {"item": json.dumps(ITEM), "format": "openai-agents"}),
@@ -106,6 +107,14 @@ def test_a_match_in_the_format_around_the_content_is_only_possible(add, plan, co
 def test_content_matches_wherever_it_is_stored(add, plan, containing, metadata, name):
     message = add(metadata=metadata, name=name, role="assistant")
     assert plan(containing=containing) == [[message], []]
+
+
+def test_a_chat_goes_by_its_name_only_with_a_warning_and_not_by_a_part_of_a_number(add, plan, call):
+    by_chance = add(name="order-147115")
+    assert plan(containing="4711") == [[], [by_chance]]
+    assert call("erasure_plans.preview", user="ann", containing="morning")["warnings"] == []
+    (warning,) = call("erasure_plans.preview", user="ann", containing="order")["warnings"]
+    assert "only in the name of their conversation" in warning
 
 
 def test_a_mark_makes_no_echo(add, plan):
