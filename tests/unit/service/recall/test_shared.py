@@ -164,6 +164,13 @@ def test_a_recalled_answer_carries_the_correction_of_its_rule(memory):
     assert "Fenwick books hotel rooms. [since changed: The agency Egencia books hotel rooms.]" in text
 
 
+def test_a_recalled_answer_is_outdated_once_its_rule_is_retired(memory):
+    rule = memory.add(RULE, user=SHARED)
+    memory.conversation("monday", user="ann").begin_turn(QUESTION).finish(RULE)
+    memory.retire(rule.id)
+    assert f"assistant (outdated): {RULE}" in memory.context(QUESTION, user="ann", threshold=0).text
+
+
 def test_a_turn_does_not_wait_for_their_vectors_and_finds_them_by_words(memory, monkeypatch):
     may_index, waits = threading.Event(), []
     embed, wait_until_fresh = Indexer._embed_texts, Freshness.wait_until_fresh
