@@ -129,7 +129,7 @@ def _list_plain_prompts(script: _Script) -> list[Prompt]:
 
 def _replay_route(memory: Memory, url: str, model: _Model, user: str, script: _Script) -> list[Prompt]:
     headers = {"mnemolog-user": user, "mnemolog-conversation": "chat"}
-    prompts = []
+    prompts: list[Prompt] = []
     with create_client(url, timeout=_TIMEOUT_SECONDS) as client:
         for messages, (_, answer) in zip(_list_plain_prompts(script), script.list_requests(), strict=True):
             memory.wait_indexed(user=user)

@@ -13,7 +13,7 @@ from tools import turn_table
 from tools.python_reference import describe_definition
 
 _INTEGRATIONS = Path(__file__).parents[1] / "mnemolog" / "integrations"
-_ADAPTERS = (
+_ADAPTERS: tuple[tuple[str, str, list[str]], ...] = (
     ("openai_agents/session.py", "MnemologSession", ["recall"]),
     ("langchain/middleware.py", "MnemologMiddleware", []),
     ("langgraph/store.py", "MnemologStore", ["migrate"]),

@@ -42,6 +42,7 @@ class WriteTimeout:
         """Cancel the block and raise TimeoutError once it has waited too long, like `asyncio.timeout`."""
         loop = asyncio.get_running_loop()
         deadline = self._read_clock() + self._seconds
+        timer: asyncio.TimerHandle
 
         def check_deadline() -> None:
             nonlocal timer
