@@ -33,7 +33,7 @@ x-settings: &settings
   MNEMOLOG_METRICS_TOKEN_FILE: /secrets/metrics-token
 
 x-mnemolog: &mnemolog
-  image: mnemolog:0.4.0-light
+  image: mnemolog:0.5.0-light
   pull_policy: never  # `secrets` builds it, once
   environment: *settings
   read_only: true
@@ -244,7 +244,7 @@ services:
   demo:
     <<: *mnemolog
     profiles: [demo]
-    image: mnemolog:0.4.0-demo
+    image: mnemolog:0.5.0-demo
     build:
       <<: *build
       target: demo
