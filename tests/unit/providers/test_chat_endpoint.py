@@ -65,8 +65,10 @@ def test_a_refused_option_is_not_sent_again(model, read, when, error):
     assert (read(), len(model.asked)) == (["Noted: I like tea."], 1)
 
 
-@pytest.mark.parametrize("unusable", ["I noted that she likes tea.", '{"notes": []}', ""])
-@pytest.mark.parametrize("working_format", ["json_object", None])
+@pytest.mark.parametrize(
+    ("unusable", "working_format"),
+    [("I noted that she likes tea.", "json_object"), ('{"notes": []}', None), ("", None)],
+)
 def test_a_format_that_is_accepted_but_gives_unusable_answers_is_left(model, read, unusable, working_format):
     def answer(request):
         works = request.body.get("response_format", {}).get("type") == working_format

@@ -141,7 +141,8 @@ def test_a_list_asks_for_exactly_what_was_filtered() -> None:
     server = Server()
     query = {"$filter": "agentID eq 'O''B' and contains(metadata, '\"a\":')", "$top": "100000", "$skip": "3"}
     assert server.sap("GET", "/v1/memories", params=query).json() == {"value": []}
-    assert server.world.filters == [(Filter(agent="O'B", contains=(Match("metadata", '"a":'),)), 3, 100_000)]
+    wanted = Filter(agent="O'B", contains=(Match("metadata", '"a":'),), notes=False)
+    assert server.world.filters == [(wanted, 3, 100_000)]
 
 
 def test_a_count_is_a_number_before_paging() -> None:
