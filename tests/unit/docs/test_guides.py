@@ -31,6 +31,7 @@ RUN_ELSEWHERE = {
     "connect/coding-agents.md": "system/hooks/test_hooks.py",
     "kafka/consuming.md": "system/docs/test_kafka_pages.py",
     "connect/http.md": "system/docs/test_http_page.py",
+    "connect/sdks.md": "sdk/test_page.py",
     "connect/frameworks.md": "unit/docs/test_integrations.py",
     "kafka/recovery.md": "system/docs/test_kafka_pages.py",
     "kafka/setup.md": "system/docs/test_kafka_pages.py",

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from mnemolog import Memory
 from mnemolog.client import Invalid
 from mnemolog.service.conversations import turn_pages
 from tests.support.turns import call_tool
@@ -16,22 +15,6 @@ TURNS = [
     ("Are the lemon biscuits free of peanuts?", "They are not.", "lemon biscuits"),
     ("Which gate does my flight to Lisbon leave from?", "B27.", "Lisbon flight"),
 ]
-
-
-@pytest.fixture(scope="module")
-def memory():
-    with Memory(":memory:", model="hashing") as opened:
-        yield opened
-
-
-@pytest.fixture
-def ann(memory, tenant):
-    return memory.for_user(tenant)
-
-
-@pytest.fixture
-def talk(ann):
-    return ann.conversation("shop")
 
 
 def use_tools(talk):

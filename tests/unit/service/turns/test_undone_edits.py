@@ -12,17 +12,6 @@ pytestmark = pytest.mark.unit
 ORIGINAL = ["I take warfarin daily.", "Noted.", "My daughter is called Mia.", "Hello to her."], ["Takes warfarin."]
 
 
-@pytest.fixture(scope="module")
-def memory():
-    with Memory(":memory:", model="hashing") as opened:
-        yield opened
-
-
-@pytest.fixture
-def ann(memory, tenant):
-    return memory.for_user(tenant)
-
-
 def store_chat(person):
     """Store the original turns with their memory, and return the id of the first question."""
     talk = person.conversation("health")
