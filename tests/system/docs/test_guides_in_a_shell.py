@@ -121,7 +121,7 @@ def test_a_server_is_monitored(monkeypatch):
     settings = find_block("operate/monitoring.md", "LOG_FORMAT") + find_block("operate/console.md", "CONSOLE=")
 
     with start_command(" ".join([*settings.replace("export ", "").split(), serve])) as lines:
-        wait_for_line(lines, "search is ready")
+        wait_for_line(lines, "search is ready, after")  # The log says so earlier.
         for block in read_programs("operate/monitoring.md", "console"):
             run_session(block)
         assert httpx2.get(f"http://127.0.0.1:{os.environ['MNEMOLOG_PORT']}/console").status_code == 404
