@@ -23,7 +23,7 @@ MESSAGES = st.fixed_dictionaries(
 
 def make_rows(*messages):
     return [
-        {**message, "id": str(number), "number": number, "content": message["content"].format(number)}
+        {"metadata": None, **message, "id": str(number), "number": number, "content": message["content"].format(number)}
         for number, message in enumerate(messages)
     ]
 
