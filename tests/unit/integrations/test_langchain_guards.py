@@ -288,20 +288,37 @@ def test_a_model_that_cannot_be_observed_gets_a_warning(memory, caplog):
     assert "a reply was not stored" in caplog.text
 
 
-@pytest.mark.parametrize("executor", [ThreadPoolExecutor, ContextThreadPoolExecutor])
-def test_a_model_call_in_a_thread_is_stored_or_gets_a_warning_with_the_remedy(memory, caplog, executor):
+def build_time_limit(executor):
     @wrap_model_call
     def time_limit(request, handler):
         with executor(1) as pool:
             return pool.submit(handler, request).result(timeout=60)
 
-    middleware = [MnemologMiddleware(memory, user="ann"), time_limit]
+    return time_limit
+
+
+@pytest.mark.parametrize("executor", [ThreadPoolExecutor, ContextThreadPoolExecutor])
+def test_a_model_call_in_a_thread_is_stored_or_gets_a_warning_with_the_remedy(memory, caplog, executor):
+    middleware = [MnemologMiddleware(memory, user="ann"), build_time_limit(executor)]
     ask(create_agent(ScriptedModel(replies=["Noted."]), middleware=middleware), "Send my orders to Oslo.")
 
     stored = [message.text for message in memory.conversation("chat", user="ann").messages()]
     is_observable = executor is ContextThreadPoolExecutor
     assert stored == (["Send my orders to Oslo.", "Noted."] if is_observable else [])
     assert ("ContextThreadPoolExecutor" in caplog.text) is not is_observable
+
+
+def test_the_middleware_in_a_plain_thread_fails_with_a_remedy_that_works(memory):
+    def run(executor):
+        middleware = [build_time_limit(executor), MnemologMiddleware(memory, user="ann")]
+        ask(create_agent(ScriptedModel(replies=["Noted."]), middleware=middleware), "Send my orders to Oslo.")
+
+    with pytest.raises(RuntimeError, match="use LangChain's `ContextThreadPoolExecutor`"):
+        run(ThreadPoolExecutor)
+    run(ContextThreadPoolExecutor)
+
+    stored = [message.text for message in memory.conversation("chat", user="ann").messages()]
+    assert stored == ["Send my orders to Oslo.", "Noted."]
 
 
 def test_without_langchains_private_handler_a_run_is_stored_and_the_program_is_warned(memory, monkeypatch, caplog):
