@@ -158,7 +158,7 @@ class RestoringWorld(World):
                         for what in ("erased", "held", "released", "revised"):
                             repeated[what] += getattr(result, what)
                     await world.settle_all()
-                await self.judge_restored(world, before, histories)
+                await self.judge_restored(world, before, histories, result.warnings)
                 lasting = {user for user in await self.read_held() if (await people.person("acme", user)).known}
                 assert lasting <= await world.read_held() <= await self.read_held(), "holds"
                 again = await apply(*arguments)
@@ -167,11 +167,15 @@ class RestoringWorld(World):
                     await QUESTIONS[question](world)
         return repeated
 
-    async def judge_restored(self, world, before, backed_up):
+    async def judge_restored(self, world, before, backed_up, warnings):
+        """A memory may stay retired, with a warning, if the write that had freed its key is lost with the log."""
         final, restored, histories = await self.read_visible(), await world.read_visible(), self.read_histories()
         assert restored.keys() == before.keys() & final.keys(), "something came back, or was lost"
         for identifier, row in restored.items():
-            assert describe_standing(row) == describe_standing(final[identifier]), identifier
+            if describe_standing(row) != describe_standing(final[identifier]):
+                assert row.get("retired"), identifier
+                assert has_rival(row, restored.values()), identifier
+                assert any(identifier in line and "has its key" in line for line in warnings), identifier
             writes = [fact.payload for fact in histories[identifier] if is_write(fact)]
             known = [fact.payload.content for fact in backed_up[identifier] if is_write(fact)]
             if writes and getattr(writes[-1], "undo", None) and writes[-1].content in known:
@@ -185,7 +189,12 @@ class RestoringWorld(World):
 
 def has_lost_its_key(row, rows, now):
     """Tell whether a memory has expired and another has its key. An undo cannot make such a memory current again."""
-    if not row.get("key") or not 0 < (row.get("expires") or 0) <= now:
+    return 0 < (row.get("expires") or 0) <= now and has_rival(row, rows)
+
+
+def has_rival(row, rows):
+    """Tell whether another memory that is not retired has this one's key."""
+    if not row.get("key"):
         return False
     rivals = (other for other in rows if other is not row and not other.get("retired"))
     return any(all(other.get(name) == row[name] for name in ("agent", "invoker", "key")) for other in rivals)
