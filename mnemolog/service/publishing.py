@@ -6,7 +6,6 @@ idempotency key, so a retry changes nothing (guarantee 3).
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -30,20 +29,21 @@ class Publishing(UseCases):
 
     @use_case("person", "program", "admin")
     async def publish(
-        self, ctx: Context, events: Sequence[Any], *, batch: bool, wait_seconds: float, timeout_seconds: float
+        self, ctx: Context, events: Sequence[Any], *, batch: bool, wait_seconds: float
     ) -> list[tuple[Envelope, PublishResult]]:
         """Validate all events, publish their commands in order, and wait up to `wait_seconds` for the outcomes.
 
-        Raises ServiceError if an event is invalid or forbidden, if the log takes no command, or after
-        `timeout_seconds`. With `batch`, the error for an event includes its index.
+        Raises ServiceError if an event is invalid or forbidden, if the log takes no command, or if it does not take
+        them in time. With `batch`, the error for an event includes its index.
         """
         envelopes = [await self._admit(ctx, event, index if batch else None) for index, event in enumerate(events)]
+
+        # The timeout is the log's own, because only the log knows when a rewrite makes writes wait.
         try:
-            async with asyncio.timeout(timeout_seconds):
-                results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
+            results = await require_port(self.ports.server.commands).publish(envelopes, wait_seconds)
         except WriteRefused as error:
             raise ServiceError(Failure.AWAY, f"no command was taken: {error}", retry_after=error.retry_after) from None
-        except (Unavailable, TimeoutError):
+        except Unavailable:
             detail = (
                 f"{len(envelopes)} commands were sent, the first of them {envelopes[0].id}, but it is not known whether"
                 " all were taken; send the same request again, with the same ids, which is safe"

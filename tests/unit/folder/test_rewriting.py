@@ -6,13 +6,16 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 
+import httpx
 import pytest
 
 from mnemolog import Memory
+from mnemolog.domain import cloud_event
 from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.write_timeout import WriteTimeout
 from mnemolog.workers.log import sqlite_scrub
 from tests.support.erasure.judge import search_files
+from tests.support.served_folder import serve_folder
 
 pytestmark = pytest.mark.unit
 SECRET = "xylophone"
@@ -92,8 +95,8 @@ def test_guarantee_7_the_next_program_rewrites_what_a_killed_holder_has_put_off(
     assert search_files(folder, [SECRET.encode()]) == {}
 
 
-@pytest.mark.parametrize("occasion", ["night", "receipt"])
-def test_a_write_waits_for_a_rewrite_that_outlasts_its_timeout(folder, occasion, monkeypatch):
+def hold_rewrites(monkeypatch):
+    """Return two events: a rewrite sets the first, and then waits for the second."""
     begun, may_end, rewrite = threading.Event(), threading.Event(), sqlite_scrub.rewrite
 
     def rewrite_slowly(database):
@@ -101,10 +104,16 @@ def test_a_write_waits_for_a_rewrite_that_outlasts_its_timeout(folder, occasion,
         assert may_end.wait(60)
         rewrite(database)
 
+    monkeypatch.setattr(sqlite_scrub, "rewrite", rewrite_slowly)
+    return begun, may_end
+
+
+@pytest.mark.parametrize("occasion", ["night", "receipt"])
+def test_a_write_waits_for_a_rewrite_that_outlasts_its_timeout(folder, occasion, monkeypatch):
     monkeypatch.setattr(log_loop, "WriteTimeout", lambda _: WriteTimeout(WRITE_WAIT_SECONDS))
     with Memory(folder) as memory, Memory(folder, patience=0) as writer, ThreadPoolExecutor() as threads:
         writer.add("Coffee.", user="bob")
-        monkeypatch.setattr(sqlite_scrub, "rewrite", rewrite_slowly)
+        begun, may_end = hold_rewrites(monkeypatch)
         if occasion == "night":
             monkeypatch.setattr(housekeeping, "_TIDY_SECONDS", 0)
         erasing = threads.submit(memory.forget, user="ann", receipt=occasion == "receipt")
@@ -117,6 +126,27 @@ def test_a_write_waits_for_a_rewrite_that_outlasts_its_timeout(folder, occasion,
 
         assert was_waiting
         assert writing.result().text == "Tea."
+        erasing.result()
+
+
+def test_a_published_command_waits_for_a_rewrite_that_outlasts_its_timeout(folder, monkeypatch):
+    owner = {"agent": "assistant", "invoker": "bob"}
+    event = cloud_event.encode_event("tea", "memory.add-memory.v1", owner, [{"content": "Tea."}], source="agent")
+    headers = {"content-type": cloud_event.STRUCTURED}
+    with (
+        serve_folder(folder, write_wait=WRITE_WAIT_SECONDS) as url,
+        Memory(url) as memory,
+        ThreadPoolExecutor() as threads,
+    ):
+        begun, may_end = hold_rewrites(monkeypatch)
+        erasing = threads.submit(memory.forget, user="ann", receipt=True)
+        assert begun.wait(60)
+
+        publishing = threads.submit(httpx.post, f"{url}/commands", content=event, headers=headers, timeout=60)
+        wait([publishing], WRITE_WAIT_SECONDS + 0.5)
+        may_end.set()
+
+        assert publishing.result().status_code == 202
         erasing.result()
 
 
