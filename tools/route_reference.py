@@ -29,15 +29,20 @@ def render_page() -> str:
 
     sections: dict[str, list[str]] = defaultdict(list, {title: [] for title in _FIRST_TITLES})
     sdk_sections: dict[str, list[str]] = {title: [] for title in _SDK_TITLES.values()}
+    notes = []
     for operation in operations():
         sdk_title = _find_sdk_title(operation.path)
         rows = sdk_sections[sdk_title] if sdk_title else sections[operation.tag]
         rights = "none" if operation.entrance == "open" else ", ".join(operation.rights) or "any"
         rows.append(f"| `{operation.method} {operation.path}` | {operation.summary} | {rights} |\n")
-    return _INTRODUCTION + "".join(
+        if operation.description:
+            notes.append(f"\n### {operation.method} {operation.path}\n\n{operation.description}")
+
+    tables = "".join(
         f"\n## {title}\n\n| Route | What it does | Rights |\n|---|---|---|\n{''.join(rows)}"
         for title, rows in (sections | sdk_sections).items()
     )
+    return _INTRODUCTION + tables + "\n## Notes on single routes\n" + "".join(notes)
 
 
 def _find_sdk_title(path: str) -> str | None:

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from mnemolog.cli.operator.connection import TenantCalls, connect
-from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
+from mnemolog.cli.terminal.options import add_notes, add_subcommand, add_verbs, bind_command
 from mnemolog.cli.terminal.tables import escape_controls
 from mnemolog.cli.terminal.tenant import add_tenant_option
 from mnemolog.domain.values.outcomes import Reason
@@ -19,6 +19,11 @@ from mnemolog.service.erasure.use_cases import Erasure, ErasurePreview, ErasureR
 from mnemolog.service.errors import ServiceError
 from mnemolog.service.models import parse_request
 from mnemolog.settings.settings import Settings
+
+_TENANT_NOTES = """\
+The tenant keeps its credentials and its retention policy, and its usage log
+stays without names. Over HTTP, use `POST /v1/admin/erasures`.
+"""
 
 
 async def erase(settings: Settings, options: argparse.Namespace) -> int:
@@ -152,6 +157,7 @@ def add_erase(parser: argparse.ArgumentParser) -> None:
     )
     tenant.add_argument("tenant", help="the tenant")
     _add_erase_options(tenant, "tenant")
+    add_notes(tenant, _TENANT_NOTES)
 
 
 def _add_erase_options(command: argparse.ArgumentParser, kind: str) -> None:

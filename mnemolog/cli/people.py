@@ -17,6 +17,7 @@ from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.terminal.options import (
     add_common_options,
     add_json_option,
+    add_notes,
     add_runtime_option,
     add_subcommand,
     add_verbs,
@@ -28,6 +29,20 @@ from mnemolog.domain.person_copy import page
 from mnemolog.domain.values.times import from_text
 from mnemolog.service.people.models import PeoplePage, Person, PersonCopy, PersonErased, PersonPreview, SpokenIn
 from mnemolog.settings.settings import Settings
+
+_HOLD_NOTES = """\
+The person must have some data already. The hold covers every agent, and what
+is stored later. Until its release, a deletion is refused with `Conflict`, and
+retention skips the person. Memories can still be changed, retired and undone,
+and they can expire, but all their versions stay. A restore keeps the hold.
+
+A hold does not stop an erasure that began before it. Nor does it keep the
+usage log, whose records still expire by the tenant's policy.
+
+The person's own token and `for_user` view show the hold without its reason. An
+export by an operator or a program has the reason in its JSON, but not on the
+readable page.
+"""
 
 _PAGE_PEOPLE = 1_000
 
@@ -198,6 +213,7 @@ def add_people(parser: argparse.ArgumentParser) -> None:
             command.add_argument("--out", type=Path, metavar="FILE", help="where to write (default: print)")
         if verb == "hold":
             command.add_argument("--reason", help="the reason, such as a case number")
+            add_notes(command, _HOLD_NOTES)
         if verb == "erase":
             command.add_argument("--dry-run", action="store_true", help="only show what would be erased")
             command.add_argument("--idempotency-key", metavar="KEY", help="a repeat with it spares what is newer")

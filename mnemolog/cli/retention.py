@@ -13,7 +13,7 @@ from mnemolog.cli.operator.connection import TenantCalls, connect
 from mnemolog.cli.operator.deployment import open_audit_log
 from mnemolog.cli.retention_policy import add_policy_verbs
 from mnemolog.cli.terminal.moments import instant
-from mnemolog.cli.terminal.options import add_subcommand, add_verbs, bind_command
+from mnemolog.cli.terminal.options import add_notes, add_subcommand, add_verbs, bind_command
 from mnemolog.domain.values.outcomes import Reason
 from mnemolog.domain.values.times import to_text
 from mnemolog.process.clock import now
@@ -34,6 +34,40 @@ _PLACE_DESCRIPTIONS = {
     "commands": "commands, which contain their data, even if it was erased, until the topic's retention deletes them",
 }
 _QDRANT_DESCRIPTIONS = {unpurged.VECTORS: "erased points that stay in Qdrant until a `vectors` worker removes them"}
+
+_SWEEP_NOTES = """\
+The nightly sweep runs at `MNEMOLOG_RETENTION_AT`, in the time zone
+`MNEMOLOG_RETENTION_ZONE`. A server that was down at that time sweeps at its
+next start. You can interrupt a sweep, repeat it, or run two at once.
+`mnemolog retention set` changes the policy, and `mnemolog retention report`
+lists what each night has erased.
+
+A sweep leaves three things:
+
+- the data of people under a legal hold, which a preview counts separately;
+- the memories that were learned from expired messages;
+- the hashes by which an erased or expired message is recognised when a program
+  sends it again. They have no text, but are stored under the person's name. So
+  the person stays listed with 0 messages until `mnemolog people erase`.
+"""
+_STATUS_NOTES = """\
+Once a folder is closed, no file contains erased data, because closing after an
+erasure rewrites `mnemolog.db`. If its last program is killed, the next program
+finishes the cleanup.
+
+While a folder stays open, erased rows and vectors are removed within about ten
+seconds. SQLite may have left copies of a row elsewhere in the file, and only a
+rewrite removes these. Writes wait for it, so its time depends on the size:
+
+- A file of up to 4 MB is rewritten within a minute.
+- A file of up to 80 MB is rewritten when a receipt is made, when a command
+  erases, or when a program that has erased ends. With `MNEMOLOG_LINGER`, such
+  a program's end has a file of any size rewritten.
+- Otherwise the file is rewritten at night, at `MNEMOLOG_RETENTION_AT`.
+
+An index that a change of the embedding model has left unused is deleted when
+the next receipt is made, or after three days.
+"""
 
 
 async def status(calls: TenantCalls, settings: Settings, *, scan: bool, as_json: bool) -> int:
@@ -126,10 +160,14 @@ def add_retention(parser: argparse.ArgumentParser) -> None:
     sweep.add_argument("--as-of", metavar="T", help="sweep as of this time; a day is all of it (default: now)")
     sweep.add_argument("--tenant", help="one tenant only")
     sweep.add_argument("--dry-run", action="store_true", help="only count what would be deleted")
+    add_notes(sweep, _SWEEP_NOTES)
+
     status = add_subcommand(
         group, "status", "show what is hidden but not erased, and what may still contain erased data"
     )
     status.add_argument("--log", action="store_true", help="also search the log for erased values")
+    add_notes(status, _STATUS_NOTES)
+
     report = add_subcommand(group, "report", "show what was deleted each night, and whether the report was altered")
     for command, verb in ((sweep, "sweep"), (status, "status"), (report, "report")):
         bind_command(command, _run_retention, verb=verb)

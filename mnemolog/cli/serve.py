@@ -5,8 +5,20 @@ from __future__ import annotations
 import argparse
 
 from mnemolog.cli.operator.deployment import serve
-from mnemolog.cli.terminal.options import add_common_options, add_runtime_option
+from mnemolog.cli.terminal.options import add_common_options, add_notes, add_runtime_option
 from mnemolog.settings.settings import Settings
+
+_NOTES = """\
+The first start on a folder without tokens prints one with the right `program`,
+and a link to the console, unless `MNEMOLOG_FIRST_TOKEN=false`. A second server
+on the same folder refuses to start.
+
+On SIGTERM, the server drains its in-flight requests. One that takes more than
+three further seconds gets 504, and can be retried. Running answers of the chat
+route get 30 seconds. Shutdown also waits for a model that is being loaded. A
+kill loses no acknowledged write, but may lose the last seconds of the usage
+log.
+"""
 
 
 def add_serve(parser: argparse.ArgumentParser) -> None:
@@ -21,6 +33,7 @@ def add_serve(parser: argparse.ArgumentParser) -> None:
         help="accept requests without credentials; for local development only",
     )
     add_runtime_option(parser, "what it runs on")
+    add_notes(parser, _NOTES)
     parser.set_defaults(run=_run_serve)
 
 

@@ -67,6 +67,8 @@ def _render_route(route: _Route, schemas: dict[str, Schema]) -> str:
     parts = [f"<h3><code>{escape(name)}</code></h3>", f"<p>{_render_text(operation['summary'])}</p>"]
     if rights := operation.get("x-mnemolog-rights"):
         parts.append(f"<p class=quiet>Needs the right {' or '.join(f'<code>{right}</code>' for right in rights)}.</p>")
+    if description := operation.get("description"):
+        parts += map(_render_block, description.strip().split("\n\n"))
     if operation["parameters"]:
         parts += ["<h4>Parameters</h4>", _render_table(map(_render_parameter, operation["parameters"]))]
     for media, content in operation.get("requestBody", {}).get("content", {}).items():
@@ -172,6 +174,15 @@ def _render_example(example: object) -> str:
 
 def _render_paragraphs(text: str) -> str:
     return "".join(f"<p>{_render_text(paragraph)}</p>" for paragraph in text.split("\n\n") if paragraph)
+
+
+def _render_block(block: str) -> str:
+    """Return the HTML for a paragraph or a list of a route's description."""
+    if not block.startswith("- "):
+        return f"<p>{_render_text(block)}</p>"
+
+    items = block.removeprefix("- ").split("\n- ")
+    return f"<ul>{''.join(f'<li>{_render_text(item)}' for item in items)}</ul>"
 
 
 def _render_text(text: str) -> str:

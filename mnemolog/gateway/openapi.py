@@ -99,6 +99,8 @@ def _describe_operation(operation: Operation, schemas: dict[str, Any]) -> dict[s
         "parameters": parameters,
         "responses": _describe_responses(operation, schemas),
     }
+    if operation.description:
+        description["description"] = operation.description
     if operation.entrance != "open":
         description["security"] = [{scheme: []} for scheme in ("client", "token")]
         description["x-mnemolog-rights"] = list(operation.rights)

@@ -36,6 +36,7 @@ class Operation:
     3. `answer` is the response's model or typed dict, None if it has no body. `also` lists further statuses
        with the same answer.
     4. `media` gives schema and example for each media type, for bodies that are not plain JSON.
+    5. `description` has what `summary` leaves out, as paragraphs and lists with `code`.
     """
 
     method: str
@@ -46,6 +47,7 @@ class Operation:
     summary: str
     entrance: AuthScheme
     effect: Effect
+    description: str = ""
     rights: tuple[Right, ...] = ("person", "program")
     status: int = 200
     also: tuple[int, ...] = ()

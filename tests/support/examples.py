@@ -25,6 +25,12 @@ def read_programs(page, language="python"):
     return re.findall(rf"```{language}\n(.*?)```", (_ROOT / "docs" / page).read_text("utf-8"), re.DOTALL)
 
 
+def read_web_application():
+    """Return the guide's `app.py`, and the function that it needs in place of one for Anthropic's API."""
+    *parts, for_anthropic = read_programs("guide/web-application.md")
+    return "\n\n".join(parts), for_anthropic
+
+
 def find_block(page, text, language="sh"):
     """Return the one block of a page that contains this text."""
     (block,) = [block for block in read_programs(page, language) if text in block]

@@ -92,7 +92,9 @@ def chat(handler, text="Noted."):
     """Answer as a chat's model: call the first tool if the user spoke last, else say the text, streamed if asked."""
     body = handler.body
     if body.get("tools") and body["messages"][-1]["role"] == "user":
-        function = {"name": body["tools"][0]["function"]["name"], "arguments": "{}"}
+        tool = body["tools"][0]["function"]
+        arguments = dict.fromkeys(tool.get("parameters", {}).get("properties", ()), text)
+        function = {"name": tool["name"], "arguments": json.dumps(arguments)}
         call = {"id": f"call-{len(body['messages'])}", "type": "function", "function": function}
         choice = {"message": {"role": "assistant", "tool_calls": [call]}, "finish_reason": "tool_calls"}
         written(handler, 200, json.dumps({"choices": [choice]}).encode())

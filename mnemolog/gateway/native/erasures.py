@@ -97,6 +97,11 @@ FORGETTING = (
         handle=erase,
         tag="Retention",
         summary="Erase at once one thing, all that an agent stores about a person, or all data of the tenant",
+        description=(
+            "To erase a tenant, repeat the request with the same `Idempotency-Key` until the response is `done`.\n"
+            "If its `reason` is `hold`, wait for the hold's release first. An erased tenant keeps its credentials\n"
+            "and its retention policy, and its usage log stays without names.\n"
+        ),
         entrance="client",
         effect="write",
         status=202,

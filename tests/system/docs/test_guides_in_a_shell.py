@@ -23,7 +23,8 @@ from mnemolog import Memory
 from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from tests.support import models
-from tests.support.examples import fill_in, find_block, matches, read_programs, run_program
+from tests.support.chat_model import serve_chat_model
+from tests.support.examples import fill_in, find_block, matches, read_programs, read_web_application, run_program
 from tests.support.web import served
 
 pytestmark = pytest.mark.system
@@ -95,6 +96,9 @@ def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
         with run_program(program)["memory"] as memory:
             assert memory.count(user="ann") == 1
 
+        credentials = run_shell(read_programs("connect/sdks.md", "sh")[1])
+        assert [word in credentials for word in ("secret", "MNEMOLOG_TOKEN=")] == [True, True]
+
         link = re.search(r"http\S+", run_shell(find_block("operate/console.md", "mnemolog console")))[0]
         assert link.startswith(url)
         assert httpx2.get(link, follow_redirects=True, timeout=60).status_code == 200
@@ -105,6 +109,32 @@ def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
         assert asyncio.run(list_over_http(entry["url"], entry["headers"])) == ["Ann likes tea."]
         codex = tomllib.loads(fill_in(*read_programs("connect/mcp.md", "toml"), {SERVER: url}))
         assert codex["mcp_servers"]["memory"]["url"] == entry["url"]
+
+
+@pytest.fixture
+def chat_model(monkeypatch):
+    """Start the chat route as its page does, paste the line that it prints, and return its model."""
+    with serve_chat_model() as model:
+        command = fill_in(find_block("connect/chat-proxy.md", "mnemolog serve"), {OLLAMA: model.url, "export ": ""})
+        with start_command(" ".join(command.split())) as lines:
+            for name, value in re.findall(r"(\w+)=(\S+)", wait_for_line(lines, "MNEMOLOG_TOKEN=")):
+                monkeypatch.setenv(name, value)
+            yield model
+
+
+def test_openais_client_chats_through_the_chat_route(chat_model, capsys):
+    pytest.importorskip("openai")
+    chat_model.script += ["Noted.", "It is 314."]
+    program = fill_in("".join(read_programs("connect/chat-proxy.md")), {SERVER: os.environ["MNEMOLOG_URL"]})
+
+    names = run_program(program)
+
+    with names["memory"] as memory, names["client"]:
+        assert "monday" not in [chat.name for chat in memory.conversations(user="ann")]
+    assert capsys.readouterr().out == "".join(read_programs("connect/chat-proxy.md", "text"))
+    _, friday, saturday, *_ = (request.body for request in chat_model.requests)
+    assert "My locker number is 314." in str(friday["messages"])
+    assert saturday["cache_control"] == {"type": "ephemeral"}
 
 
 def run_session(block):
@@ -137,6 +167,23 @@ def test_a_variable_sets_the_port():
     port = str(free_port())
     with start_command(fill_in(*read_programs("reference/settings.md", "sh"), {"8081": port})) as lines:
         assert f":{port} " in wait_for_line(lines, "mnemolog serves")
+
+
+def test_options_set_the_address_and_a_variable_sends_traces():
+    """The server stays on loopback."""
+    port, paths = str(free_port()), []
+    serve = fill_in(find_block("operate/server.md", "--host"), {"0.0.0.0": "127.0.0.1", "8080": port})  # noqa: S104
+
+    def collect(request):
+        paths.append(request.path)
+        request.reply(b"")
+
+    with served(collect) as url:
+        tracing = fill_in(find_block("operate/monitoring.md", "OTEL_"), {"http://collector:4318": url, "export ": ""})
+        with start_command(f"{tracing.strip()} {serve}") as lines:
+            assert f"127.0.0.1:{port} " in wait_for_line(lines, "mnemolog serves")
+            httpx2.get(f"http://127.0.0.1:{port}/memories", timeout=60)
+    assert "/v1/traces" in paths
 
 
 def test_the_settings_for_an_identity_provider_are_valid():
@@ -198,7 +245,7 @@ def test_the_tutorials_chat_runs_twice():
 def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
     pytest.importorskip("openai")
     pytest.importorskip("fastapi")
-    Path("app.py").write_text(read_programs("guide/web-application.md")[0])
+    Path("app.py").write_text(read_web_application()[0])
     page = (Path(__file__).parents[3] / "docs" / "guide/web-application.md").read_text("utf-8")
     port = str(free_port())
     with models.serving() as model:
@@ -209,9 +256,10 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
         with start_command(re.search(r"`(uvicorn app:app[^`]*)`", page)[1]) as lines:
             for _ in range(2):
                 wait_for_line(lines, "Application startup complete")
-            script = fill_in(*read_programs("guide/web-application.md", "sh"), {":8000": f":{port}"})
-            assert run_shell(script) == "Noted." * 3
-    assert ["called Mia" in body["messages"][-1]["content"] for _, body in model.asked] == [True, True, False]
+            script = fill_in("".join(read_programs("guide/web-application.md", "sh")), {":8000": f":{port}"})
+            assert run_shell(script) == "Noted." * 5
+    assert ["called Mia" in question for question in model.questions[:3]] == [True, True, False]
+    assert len(model.asked) == 4  # The retry asked no model.
 
 
 def test_a_damaged_page_is_repaired_without_loss():

@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import tarfile
 from pathlib import Path
@@ -16,7 +17,7 @@ from mnemolog import Memory
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
 from tests.support import models
-from tests.support.examples import join_lines, matches, read_programs, run_program
+from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
 from tests.support.files import find_files
 
 pytestmark = pytest.mark.unit
@@ -44,7 +45,7 @@ RUN_ELSEWHERE = {
 }
 """The pages with a test of their own, mostly because they need a server or a language model."""
 NOT_RUN = re.compile(
-    r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # other programs, which no test types
+    r"^(pip|make|docker|sudo|kafka-consumer-groups\.sh) |kcadm\.sh"  # reference/tested.md names these
     r"|mnemolog models get"  # test_readme.py
     r"|^export |^MNEMOLOG_(OIDC|LINGER)|mnemolog (serve|console|vectors)"  # system/docs/test_guides_in_a_shell.py
     r"|^\$ curl "  # system/docs/test_http_page.py
@@ -144,6 +145,7 @@ def run_page(tmp_path, monkeypatch, capsys, model):
             for name, value in re.findall(r"^(MNEMOLOG_AUTHORIT\w+)=(\w+)$", printed, re.MULTILINE):
                 monkeypatch.setenv(name, value)
             assert shown is None or matches(shown, printed), f"{code}\nprints:\n{printed}"
+        return names
 
     yield run
     for value in names.values():
@@ -152,10 +154,29 @@ def run_page(tmp_path, monkeypatch, capsys, model):
 
 
 @pytest.mark.parametrize(
-    "page", sorted(set(PAGES) - {"guide/importing.md", "privacy/requests.md", "operate/upgrading.md"})
+    "page", sorted(set(PAGES) - {"guide/importing.md", "guide/turns.md", "privacy/requests.md", "operate/upgrading.md"})
 )
 def test_a_page_prints_what_it_shows(run_page, page):
     run_page(page)
+
+
+def test_what_the_model_stores_with_a_tool_belongs_to_its_chat(run_page):
+    memory = run_page("guide/turns.md")["ann"]
+    assert memory.count() == 1
+    memory.undo(conversation="shop").apply()
+    assert memory.count() == 0
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not on the path")
+def test_prometheus_takes_the_configuration_for_monitoring(tmp_path):
+    shutil.copy(ROOT / "deploy/prometheus/mnemolog.rules.yml", tmp_path)
+    (tmp_path / "metrics").write_text("made-up")
+    configuration = fill_in(*read_programs("operate/monitoring.md", "yaml"), {"/run/secrets": str(tmp_path)})
+    (tmp_path / "prometheus.yml").write_text(configuration)
+
+    command = [shutil.which("promtool"), "check", "config", "prometheus.yml"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (done.returncode, "1 rule files found" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
 def test_the_data_of_mem0_and_chromadb_reach_their_people(run_page):
