@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from mnemolog.projections.redis_store.kvrocks import REQUIRED_SETTINGS
 from mnemolog.settings.reference import reference
 from mnemolog.settings.settings import MEANINGS, OF_EMBEDDING, OF_FOLDER, OF_PROGRAM, PREFIX
 
@@ -54,13 +55,79 @@ warning for a 5xx response goes to the logger `mnemolog.requests`, with `method`
 
 Spans are sent as `http/protobuf`, and OpenTelemetry's standard variables work as usual. Health checks and metrics are
 not traced."""
-_KAFKA_NOTES = """
+_KVROCKS_ROWS = "\n".join(
+    f"| `{name}` | {f'`{value}`' if value else 'empty'} | {risk} |" for name, (value, risk) in REQUIRED_SETTINGS.items()
+)
+_KAFKA_NOTES = f"""
+
+### Logins
+
+For Kafka, set `MNEMOLOG_KAFKA_TLS=true`, and choose a mechanism with `MNEMOLOG_KAFKA_SASL`. All names in this table
+begin with `MNEMOLOG_KAFKA_`.
+
+| Login | `SASL` | Further settings |
+|---|---|---|
+| a user and a password | `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512` | `USER`, `PASSWORD` |
+| OAuth2 client credentials | `OAUTHBEARER` | `OAUTH_URL`, the client's id as `USER`, and its secret as `PASSWORD` |
+| IAM at Amazon MSK | `OAUTHBEARER` | `AWS_REGION`, and the extra `msk`, which the images include |
+| a client certificate | none | `CERTIFICATE`, `KEY` |
+
+With OAuth2, `OAUTH_SCOPE` and `OAUTH_EXTENSIONS` are optional. IAM's credentials come from AWS' default chain.
+`Publisher` reads no settings: pass it kafka-python's options, such as `sasl_oauth_token_provider`.
+
+Redis takes an ACL user, and Qdrant a key. With TLS, each server's certificate and name are always checked.
+
+### The token key
+
+Gateways use `MNEMOLOG_TOKEN_KEY` where a folder's server uses [its file
+`token.key`](../operate/monitoring.md#if-a-secret-has-leaked): for access tokens, the console's sessions and, without
+`MNEMOLOG_AUDIT_KEY`, receipts. So all gateways need the same. A link from `mnemolog console` still works only at the
+gateway whose data folder made it.
+
+### How long commands are kept
+
+With `MNEMOLOG_COMMAND_HOURS`, an audit cannot replay the decisions of the commands that were deleted. Kafka removes a
+file when its segment is closed. In a partition without new records, that happens only after `retention.ms`.
+
+With this setting, `topics check` also accepts a `retention.ms` as short as an hour. Commands are then lost if the
+sequencers are down for longer.
+
+### Redis Cluster
+
+`MNEMOLOG_REDIS` names one node, or better a name that stands for all of them. Every process must reach the other nodes
+under the addresses that they announce. With TLS, each certificate must contain that address or the name in
+`MNEMOLOG_REDIS`. Each partition lies on one node, and its reads fail while it moves to another.
+
+### Kvrocks
+
+mnemolog detects [Kvrocks](../kafka/scaling.md#views-on-disk-with-kvrocks) by itself. Use database 0, and log in with
+the password of `requirepass`, because the token of a namespace may not read the server's settings.
+
+These settings are checked at each start, and every minute. With any other value, reads and writes are rejected, and
+`/health/ready` names the setting. Only the first two differ from Kvrocks' defaults. Limit its size by the volume.
+
+| Setting | Value | Otherwise |
+|---|---|---|
+{_KVROCKS_ROWS}
+
+- **Kvrocks writes one batch at a time.** A list with a large `offset` scans the rows that it skips; cursors do not.
+- **A compaction** (`COMPACT`) is requested `MNEMOLOG_REDIS_REWRITE` seconds after the last one, if rows were removed
+  since. Deletions, regenerated answers and sweeps remove rows, too. It needs as much free disk as the data has, however
+  little was erased. Until it has ended, receipts and `retention status` list the place `redis files`. Replicas are not
+  asked to compact.
+- **The file `MANIFEST-…`** lists the first and last key of each data file that RocksDB has had, and only a restart
+  rewrites it. A key can contain the name of a person, an agent or a conversation, or a memory's `key`. Until the
+  restart, receipts and `retention status` list the place `kvrocks manifest`, which has no metric. The files
+  `db/LOG.old.*` may quote such keys in hex, and receipts do not cover them.
+- **After a `BGSAVE`**, erasures stay listed until `max-backup-to-keep` is 0, which deletes the backup. One from before
+  the server's last start is not noticed.
 
 ### Qdrant
 
 Qdrant must be 1.17 or newer, because writes are conditional. A URL without a port means 6333, or 443 with `https://`.
 Gateways store no vectors, but they [ask the workers](../design/adr/0033-a-search-asks-for-the-vectors-of-messages.md)
-for those of messages by writing to the collection. The `retention` worker reads it, too.
+for those of messages by writing to the collection, so it has only the messages of users who were searched. The
+`retention` worker reads it, too. Qdrant's own indexes come on top of the [measured sizes](measurements.md).
 
 Shards and replicas apply when a collection is created. To change them, delete the collection, and the workers fill a
 new one from the log.

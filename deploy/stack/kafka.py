@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import os
 import shutil
 import socket
 import ssl
@@ -27,7 +26,7 @@ from deploy.stack.fetching import lock_download
 
 _HERE = Path(__file__).parent
 LIBRARIES = _HERE.parents[1] / ".stack" / "kafka-libs"
-_JAR_COUNT = 46
+_JAR_COUNT = 47
 JAVA_OPTIONS = ["-Xmx384m", "-XX:+UseSerialGC"]
 _WAIT_SECONDS = 90.0
 _HOST = "127.0.0.1"
@@ -292,8 +291,7 @@ class Broker:
             raise CannotStart(message)
 
     def _command(self, main: str, *arguments: str) -> Sequence[str]:
-        nice = ["nice", "-n", "10"] if shutil.which("nice") and os.name == "posix" else []
-        return [*nice, *self._java, main, *arguments]
+        return [*self._java, main, *arguments]
 
     def _is_answering(self) -> bool:
         """Ask for the supported requests (ApiVersions), as all clients do first; return whether the broker answers."""

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Apache Kafka without Docker: `mvn dependency:copy-dependencies` fetches the broker as 46 jars (43 MB). -->
+<!-- Apache Kafka without Docker: `mvn dependency:copy-dependencies` fetches the broker and its tools as 47 jars. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>mnemolog</groupId>
@@ -11,6 +11,18 @@
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
       <version>4.3.1</version>
+    </dependency>
+    <!-- The classes behind kafka-acls.sh and kafka-consumer-groups.sh. These two need only the broker's libraries. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-tools</artifactId>
+      <version>4.3.1</version>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <!-- Kafka logs through slf4j; without a binding it says nothing, also not why it did not start. -->
     <dependency>

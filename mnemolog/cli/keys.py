@@ -12,6 +12,7 @@ from mnemolog.cli.terminal import secret_file
 from mnemolog.cli.terminal.options import (
     add_common_options,
     add_json_option,
+    add_notes,
     add_runtime_option,
     add_subcommand,
     add_verbs,
@@ -22,6 +23,30 @@ from mnemolog.domain.integrity.signatures import SigningKey
 from mnemolog.producers.signing import KeyFile, Signer, renewed
 from mnemolog.server.command_signing import new_seed
 from mnemolog.settings.settings import BadConfiguration, Settings
+
+_CREATE_NOTES = """\
+A key needs a current grant, which expires after MNEMOLOG_GRANT_HOURS. Any
+gateway gives out the next one at `POST /keys/{id}/grant`. Rate-limit that route
+at the proxy, like `/oauth/token`.
+
+A key cannot create credentials: in a tenant that must sign, only operators and
+workers can. Actors that begin with `operator/`, `worker/`, `client/`, `token/`
+or `oidc/` get no key.
+
+Commands are signed with Ed25519, and not encrypted. A signature is valid for a
+day less ten minutes, and within that time a replayed command is deduplicated by
+its id. Two kinds are not: rejected commands, and accepted ones after 10,000
+newer ones of their slot. Clock skew of up to five minutes is tolerated.
+"""
+_AUTHORITY_NOTES = """\
+Once MNEMOLOG_AUTHORITIES is set, a signature must be valid if there is one.
+Projectors and audits do not need MNEMOLOG_AUTHORITY_KEY.
+
+To rotate the authority, name both public keys in MNEMOLOG_AUTHORITIES,
+sequencers first. Then give gateways and workers the new key, and remove the old
+public key after MNEMOLOG_GRANT_HOURS. Before each step, add the output of
+`mnemolog config rules` to the file MNEMOLOG_FORMER_RULES, for audits.
+"""
 
 
 def authority(settings: Settings, options: argparse.Namespace) -> int:
@@ -58,6 +83,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     create.add_argument("--id", help="the key's id (default: a random one)")
     create.add_argument("--url", help="the server where a Publisher renews the grant; written into the key file")
     secret_file.add_out_option(create)
+    add_notes(create, _CREATE_NOTES)
     revoke = add_subcommand(
         group, "revoke", "revoke a key: it gets no further grant, and the last one ends within hours"
     )
@@ -79,6 +105,7 @@ def add_keys(parser: argparse.ArgumentParser) -> None:
     )
     add_json_option(authority)
     secret_file.add_out_option(authority)
+    add_notes(authority, _AUTHORITY_NOTES)
     authority.set_defaults(run=_run_authority)
 
 

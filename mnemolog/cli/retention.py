@@ -67,6 +67,13 @@ rewrite removes these. Writes wait for it, so its time depends on the size:
 
 An index that a change of the embedding model has left unused is deleted when
 the next receipt is made, or after three days.
+
+On Kafka, `--log` reads the facts and the commands, but not the inbox. The
+metric `mnemolog_erased_not_gone` also counts data in its grace period.
+
+With a Qdrant server, at most 20,000 facts of each partition's backlog are read
+to count its erased points. While Qdrant is down, the metric keeps its last
+value, and this command warns and leaves the points out.
 """
 
 

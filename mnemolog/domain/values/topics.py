@@ -71,7 +71,7 @@ TOPICS = (
         "slot",
         "slot % N",
         "deleted after 7 days",
-        "agents, gateway, workers",
+        "gateway, router, other workers, and publishers that sign or bypass the inbox",
         _COMMAND_SETTINGS,
     ),
     Topic(
@@ -109,7 +109,7 @@ TOPICS = (
         "topic@partition@offset",
         "any",
         "deleted after 30 days",
-        "workers",
+        "router, sequencer",
         _make_settings(cleanup_policy="delete", retention_ms=30 * _DAY_MS),
     ),
     Topic(INBOX, "any", "any", "deleted after 7 days", "agents", _COMMAND_SETTINGS, optional=True),

@@ -1,52 +1,153 @@
-"""The programs and commands of the pages on Kafka run with a test's addresses and topic names."""
+"""Every block of the pages on Kafka runs, with a test's addresses and topic names, and prints what its page shows.
+
+All tests share the deployment that the page on setting up makes. It has two partitions instead of eight, because
+exports, rebuilds and audits work through each of them, even if it is empty.
+"""
 
 import json
 import os
 import re
+import shutil
+import socket
 import subprocess
 import sys
 import uuid
-from contextlib import ExitStack
+from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
+from types import SimpleNamespace
 
 import httpx
 import pytest
+from redis import Redis
 
-from deploy.stack.kafka import free_port
+from deploy.stack.kafka import JAVA_OPTIONS, CannotStart, free_port, libraries
 from deploy.stack.story import tell_story
 from mnemolog import Memory, Publisher
-from tests.support.examples import fill_in, find_block, join_lines, matches, read_programs, run_program
-from tests.support.redis_servers import RedisServer
-from tests.support.system.signing_site import SigningSite
+from tests.support.containers import skip_or_fail
+from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
+from tests.support.redis_servers import KVROCKS, RedisServer
+from tests.support.system.terminal import Page, Terminal
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
-PAGE = Path(__file__).parents[3] / "docs" / "kafka" / "publishing.md"
-*STORY, FORGET, CONFLUENT, OVER_HTTP, SIGNED = read_programs("kafka/publishing.md")
-(KAFKAJS,) = read_programs("kafka/publishing.md", "js")
-(CONSUMER,) = read_programs("kafka/consuming.md")
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+ROOT = Path(__file__).parents[3]
 KAFKA = "localhost:9092"
-UNSIGNED = {"acme": "free"}
+METRICS_TOKEN = "figures"
+KAFKAS_TOOLS = {
+    "kafka-acls.sh": "org.apache.kafka.tools.AclCommand",
+    "kafka-consumer-groups.sh": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+}
+
+
+def make_prefix():
+    return f"t{uuid.uuid4().hex[:8]}."
+
+
+def fetch(port, path):
+    """Return the body of a worker's or a gateway's page; empty unless it answers with 200."""
+    with suppress(httpx.TransportError), httpx.Client(trust_env=False, verify=False) as http:  # noqa: S501 -- plain HTTP
+        page = http.get(f"http://127.0.0.1:{port}{path}", headers={"authorization": f"Bearer {METRICS_TOKEN}"})
+        return page.text if page.is_success else ""
+    return ""
+
+
+def wait_ready(port):
+    until(lambda: fetch(port, "/health/ready"), pause=0.3, timeout=240)
+
+
+def move_folder(terminal, page, kafka, redis):
+    """Make a folder with two users, and move it to new topics. Return the token that it had."""
+    with Memory("./memory") as memory:
+        memory.add("Ann prefers dark mode.", user="ann")
+        memory.add("Fay prefers light mode.", user="fay")
+    terminal.paste(terminal.type("mnemolog tokens create --data ./memory"))
+
+    servers = {KAFKA: kafka.servers, "redis://localhost:6379/0": redis.url, "PARTITIONS=8": "PARTITIONS=2"}
+    terminal.run(page.take("config check", servers))
+    for command in ("topics create", "topics check", "--accept", "audit import"):
+        terminal.run(page.take(command))
+    return os.environ["MNEMOLOG_TOKEN"]
+
+
+def start_processes(terminal, page, worker_port, gateway_port):
+    """Start the gateway, and the worker with the port that the page on operations gives it."""
+    with_port = Page("kafka/operations.md").take("HEALTH_PORT", {"9090": str(worker_port)}).code.strip()
+    worker, gateway = join_lines(page.take("serve", {"mnemolog worker all --data ./worker": with_port}).code)
+    terminal.start(worker)
+    terminal.start(f"{gateway} > gateway.out")
+
+    wait_ready(worker_port)
+    wait_ready(gateway_port)
+    assert until(Path("gateway.out").read_text).startswith("mnemolog serves ")
 
 
 @pytest.fixture(scope="module")
 def site(kafka, tmp_path_factory):
-    """Return a deployment in which the tenant acme must sign, with a token and a client of the tenant free."""
-    redis = RedisServer()
-    site = SigningSite(kafka, redis, tmp_path_factory.mktemp("site"))
-    site.token = site.operate("tokens", "create", "--tenant", "free")["token"]
-    site.inbox = {KAFKA: site.cluster.servers, "memory.inbox": site.cluster.topic("memory.inbox")} | UNSIGNED
-    site.address = {f'"{KAFKA}"': f"{site.cluster.servers!r}, topic_prefix={site.cluster.prefix!r}"}
-    with Memory(site.url, token=site.token) as site.memory:
-        yield site
-    site.stop()
-    redis.remove()
+    """Return a deployment in which the tenant bank must sign, with a client of the tenant acme."""
+    folder, page, prefix = tmp_path_factory.mktemp("site"), Page("kafka/setup.md"), make_prefix()
+    (folder / "redis.conf").write_text(page.take("maxmemory").code)
+    redis = RedisServer("--include", str(folder / "redis.conf"))
+    worker_port, gateway_port = free_port(), free_port()
+
+    try:
+        with pytest.MonkeyPatch.context() as patch, Terminal(patch) as terminal:
+            patch.chdir(folder)
+            patch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+            terminal.paste(f"MNEMOLOG_MODEL=hashing MNEMOLOG_TOPIC_PREFIX={prefix} MNEMOLOG_PORT={gateway_port}")
+            patch.setenv("MNEMOLOG_METRICS_TOKEN", METRICS_TOKEN)
+            folders_token = move_folder(terminal, page, kafka, redis)
+
+            security = Page("kafka/security.md")
+            terminal.paste(terminal.run(security.take("keys authority")))
+            terminal.run(security.take("SIGNED_TENANTS"))
+
+            start_processes(terminal, page, worker_port, gateway_port)
+
+            _activate, create_token = join_lines(Page("kafka/publishing.md").take("tokens create").code)
+            terminal.paste(terminal.type(create_token))
+            with Memory() as memory:
+                yield SimpleNamespace(
+                    servers=kafka.servers,
+                    prefix=prefix,
+                    redis=redis,
+                    url=os.environ["MNEMOLOG_URL"],
+                    token=os.environ["MNEMOLOG_TOKEN"],
+                    folders_token=folders_token,
+                    memory=memory,
+                    worker_port=worker_port,
+                    setup_page=page,
+                    address={f'"{KAFKA}"': f"{kafka.servers!r}, topic_prefix={prefix!r}"},
+                )
+    finally:
+        redis.remove()
 
 
-def check_output(program, printed):
-    shown = re.match(r"```\n\n```text\n(.*?)```", PAGE.read_text("utf-8").partition(program)[2], re.DOTALL)
-    assert shown is None or matches(shown[1], printed), printed
+@pytest.fixture
+def terminal(site, tmp_path, monkeypatch):
+    """Return a terminal with the site's variables, in an empty folder. What it starts ends with the test."""
+    monkeypatch.chdir(tmp_path)
+    with Terminal(monkeypatch) as terminal:
+        yield terminal
+
+
+def check_settings(block):
+    """Check the settings that a block exports. They may name servers that do not exist, so nothing is started."""
+    with pytest.MonkeyPatch.context() as patch:
+        terminal = Terminal(patch)
+        terminal.run(block)
+        assert terminal.type("mnemolog config check").endswith("the settings can be used\n")
+
+
+def test_a_folder_has_moved_to_kafka(site, terminal):
+    with site.setup_page as page, Memory(site.url, token=site.folders_token) as memory:
+        assert [entry.text for entry in memory.list(user="ann")] == ["Ann prefers dark mode."]
+        terminal.run(page.take("audit verify"))
+        check_settings(page.take("QDRANT", {"…": "secret"}))
+
+    with closing(Redis.from_url(site.redis.url, decode_responses=True)) as client:
+        limits = client.config_get("maxmemory*")
+    assert (limits["maxmemory"], limits["maxmemory-policy"]) == (str(4 << 30), "noeviction")
 
 
 def describe_turn(memory, user):
@@ -55,72 +156,84 @@ def describe_turn(memory, user):
     return [(message.role, message.text, message.metadata) for message in (question, *replies)]
 
 
-def test_the_story_of_the_publishing_page(site, monkeypatch, capsys):
-    monkeypatch.setenv("MNEMOLOG_URL", site.url)
-    monkeypatch.setenv("MNEMOLOG_TOKEN", site.token)
-    names = run_program(fill_in(STORY[0], site.address | UNSIGNED))
-    for program in STORY[1:]:
-        # A reader takes longer from one program to the next than the views need.
-        site.memory.conversation("barrier", user="ann").add("system", "This returns once the views show it.")
-        names = run_program(program, **names)
-        check_output(program, printed := capsys.readouterr().out)
+def test_the_story_of_the_publishing_page(site, terminal):
+    inbox = {KAFKA: site.servers, "memory.inbox": f"{site.prefix}memory.inbox"}
 
-    command, shown = read_programs("kafka/publishing.md", "console")[0].split("\n", 1)
-    arguments = fill_in(command, UNSIGNED | {"TIME": printed.strip()}).split()[2:]
-    assert matches(shown, site.run(*arguments).stdout)
+    with Page("kafka/publishing.md", "## Publish a turn", "## Other ways in") as page:
+        terminal.run(page.take("inbox=True", site.address))
+        for program in ("def put_home", "def say", "memory.given", "memory.history"):
+            # A reader takes longer from one program to the next than the views need.
+            site.memory.conversation("barrier", user="ann").add("system", "This returns once the views show it.")
+            printed = terminal.run(page.take(program))
 
-    context = next(block for block in read_programs("kafka/publishing.md", "sh") if "/context" in block)
-    assert "Bergen" in json.loads(run_shell(context))["text"]
+        terminal.run(page.take("audit replay", {"TIME": printed.strip()}))
+        terminal.run(page.take("conversations shop"))
+        assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]
 
-    outcomes = {"memory.outcomes": site.cluster.topic("memory.outcomes")}
-    position = run_program(fill_in(CONFLUENT, site.inbox | outcomes))["position"]
-    check_output(CONFLUENT, capsys.readouterr().out)
-    headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": position}
-    assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
+        terminal.run(page.take("confluent_kafka", inbox | {"memory.outcomes": f"{site.prefix}memory.outcomes"}))
+        headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": terminal.get_variable("position")}
+        assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
 
-    if "TEST_KAFKAJS" in os.environ:  # a folder with `npm install kafkajs`
-        command = ["node", "--input-type=module", "--eval", fill_in(KAFKAJS, site.inbox)]
-        subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
-        assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
+        kafkajs = page.take("kafkajs", inbox)
+        if "TEST_KAFKAJS" in os.environ:  # a folder with `npm install kafkajs`
+            command = ["node", "--input-type=module", "--eval", kafkajs.code]
+            subprocess.run(command, cwd=os.environ["TEST_KAFKAJS"], check=True)
+            assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
-    run_program(FORGET, **names)["memory"].close()
-    check_output(FORGET, capsys.readouterr().out)
+        terminal.run(page.take("memory.forget"))
+        terminal.get_variable("memory").close()
 
 
-def test_the_readmes_program_finds_what_it_has_published(site, monkeypatch, capsys):
-    monkeypatch.setenv("MNEMOLOG_URL", site.url)
-    monkeypatch.setenv("MNEMOLOG_TOKEN", site.token)
-    run_program(fill_in(*read_programs("../README.md", "py"), site.address | UNSIGNED))
+def test_the_readmes_program_finds_what_it_has_published(site, capsys):
+    run_program(fill_in(*read_programs("../README.md", "py"), site.address))
     assert capsys.readouterr().out == "Dee prefers dark mode.\n"
 
 
-def test_the_consumer_sees_what_each_publisher_sends_and_its_erasure(site, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def publish_in_other_ways(site, terminal):
+    """Publish "Cy rows." once with a signature and once over HTTP, and a memory each with curl and from a file."""
     add = 'publisher.publish("memories.add.v1", {"user": "cy", "text": "Cy rows."})'
-    key = site.operate("keys", "create", "--tenant", "acme", "--actor", "agent/planner")
-    (tmp_path / "key.json").write_text(json.dumps(key))
-    run_program(fill_in(SIGNED, site.address | {"...": add}), Publisher=Publisher)
-    over_http = fill_in(OVER_HTTP.strip(), {"http://127.0.0.1:8080": site.url, "…": site.token})
-    run_program(f"with {over_http} as publisher: {add}", Publisher=Publisher)
+
+    with Page("kafka/publishing.md", "## Other ways in") as page:
+        terminal.type("mnemolog keys create --tenant bank --actor agent/rower --out key.json")
+        assert "renewed until" in terminal.run(page.take("keys renew"))
+        terminal.run(page.take("signing=", site.address | {"...": add}), Publisher=Publisher)
+
+        over_http = page.take("token=", {"http://127.0.0.1:8080": site.url, "…": site.token})
+        run_program(f"with {over_http.code.strip()} as publisher: {add}", Publisher=Publisher)
+        assert "accepted" in terminal.run(page.take("/commands", {'"ann"': '"al"'}))
+
+        Path("events.jsonl").write_text(page.take("Sundays").code)
+        terminal.run(page.take("mnemolog publish", {KAFKA: site.servers}))
+        until(lambda: site.memory.list(user="dan"))
+        assert "Dan rows on Sundays." in terminal.type("mnemolog search rows --user dan")
+
+
+def test_consumers_see_what_each_publisher_sends_and_its_erasure(site, terminal):
+    publish_in_other_ways(site, terminal)
     (entry,) = until(lambda: site.memory.list(user="cy"))
 
-    program = fill_in(CONSUMER, {KAFKA: site.cluster.servers, "memory.facts": site.cluster.topic("memory.facts")})
-    with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, text=True) as consumer:
+    with Page("kafka/consuming.md") as page:
+        terminal.paste(terminal.run(page.take("tokens create")))
+        feed = json.loads(terminal.run(page.take("after=start")))
+        assert entry.id in [change["subject"] for change in feed["entries"]]
+        terminal.run(page.take("follow_changes.py", {"examples/": f"{ROOT}/examples/"}))
+        assert b"Cy rows." in Path("memories.db").read_bytes()
+
+        program = page.take("KafkaConsumer", {KAFKA: site.servers, "memory.facts": f"{site.prefix}memory.facts"})
+
+    with subprocess.Popen([sys.executable, "-uc", program.code], stdout=subprocess.PIPE, text=True) as consumer:
         try:
             lines = iter(consumer.stdout.readline, "")
             kept = list(islice((line for line in lines if line.endswith(" cy Cy rows.\n")), 2))
             assert f"keep {entry.id} cy Cy rows.\n" in kept
             site.memory.delete(entry.id)
-            assert next(line for line in lines if entry.id in line).startswith("delete ")
+            assert next(line for line in lines if entry.id in line) == f"delete ('{entry.id}',)\n"
         finally:
             consumer.terminate()
 
 
-def test_the_demo_of_the_stack_tells_its_story(site, monkeypatch, capsys):
-    for name, value in site.environment.items():
-        monkeypatch.setenv(name, value)
-
-    tell_story(site.url, site.cluster.servers, site.cluster.prefix)
+def test_the_demo_of_the_stack_tells_its_story(site, terminal, capsys):
+    tell_story(site.url, site.servers, site.prefix)
 
     before, after = capsys.readouterr().out.split("Ann is forgotten")
     for told in ("rejected, version-mismatch", 'track({"order": 7})', "Oslo.', which now reads 'Ann lives in Bergen"):
@@ -130,83 +243,185 @@ def test_the_demo_of_the_stack_tells_its_story(site, monkeypatch, capsys):
     assert re.search(r"erased .* was there.*nothing differs", after, re.DOTALL)
 
 
-def run_shell(script):
-    return subprocess.check_output(["/bin/sh", "-ec", script], text=True)
+def test_the_page_on_security(site, terminal, tmp_path):
+    (tmp_path / "kafka-password").write_text("secret\n")
+
+    with Page("kafka/security.md") as page:
+        page.take("keys authority")  # The site runs these two, and a test of its own the third.
+        page.take("SIGNED_TENANTS")
+        page.take("kafka-acls.sh")
+
+        check_settings(page.take("KAFKA_SASL", {"/secrets": str(tmp_path)}))
+        check_settings(page.take("TOKEN_KEY"))
+        terminal.run(page.take("config check"))
+
+        terminal.run(page.take("keys create", {"https://memory.example.org": site.url}))
+        assert "agent/planner" in terminal.run(page.take("keys list"))
+        terminal.run(page.take("Publisher", site.address))
+        terminal.run(page.take("keys revoke"))
+        assert terminal.attempt("mnemolog keys renew key.json")[0] == 1
 
 
-def start_process(running, command):
-    process = running.enter_context(subprocess.Popen(["/bin/sh", "-c", f"exec {command}"], stdout=subprocess.PIPE))
-    running.callback(process.terminate)
-    return process
+def test_kafkas_own_tools_show_the_lag_and_grant_a_rule(site, terminal):
+    if not shutil.which("java"):
+        skip_or_fail("java is not on the path")
+    try:
+        java = f"java {' '.join(JAVA_OPTIONS)} -cp '{libraries()}/*'"
+    except CannotStart as error:
+        skip_or_fail(str(error))
+
+    def take(page, script, values):
+        """Return a block with the command that Kafka's script consists of."""
+        return Page(page).take(script, {script: f"{java} {KAFKAS_TOOLS[script]}", KAFKA: site.servers} | values)
+
+    group = f"{site.prefix}mnemolog.sequencer"
+    lag = terminal.run(take("kafka/operations.md", "kafka-consumer-groups.sh", {"mnemolog.sequencer": group}))
+    assert re.search(rf"^{group} +{site.prefix}memory.commands +\d+ +\d+ +\d+ +\d+ ", lag, re.MULTILINE), lag
+
+    topic = f"{make_prefix()}memory.inbox"  # A rule on the site's inbox would lock everybody else out.
+    granted = terminal.run(take("kafka/security.md", "kafka-acls.sh", {"memory.inbox": topic}))
+    assert f"name={topic}," in granted
+    assert set(re.findall(r"principal=User:agent, host=\*, operation=(\w+)", granted)) == {"WRITE", "DESCRIBE"}
 
 
-@pytest.mark.timeout(900)
-def test_a_folder_moves_to_kafka_and_is_published_to_and_backed_up(kafka, redis, tmp_path, monkeypatch):
-    def export_printed(output):
-        for name, value in re.findall(r"(MNEMOLOG_\w+)=(\S+)", output):
-            monkeypatch.setenv(name, value)
+def test_the_page_on_erasure(terminal, tmp_path, monkeypatch):
+    with Page("kafka/erasure.md") as page:
+        terminal.paste(terminal.run(page.take("tokens create")))
+        erasure, _done = terminal.run(page.take("memory.forget")).split()
+        monkeypatch.setenv("ID", erasure)
+        terminal.run(page.take("/audit/erasures"))
+        terminal.run(page.take("retention status"))
+        check_settings(page.take("COMMAND_HOURS"))
 
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
-    monkeypatch.setenv("MNEMOLOG_PORT", str(free_port()))  # 8080 may be taken
-    with Memory("./memory") as memory:
-        memory.add("Ann prefers dark mode.", user="ann")
-    export_printed(run_shell("mnemolog tokens create --data ./memory"))
-    monkeypatch.setenv("MNEMOLOG_TOPIC_PREFIX", f"t{uuid.uuid4().hex[:8]}.")
-    settings, topics, check, moving, processes, _qdrant, managed = read_programs("kafka/setup.md", "sh")
-    settings = fill_in(settings, {KAFKA: kafka.servers, "redis://localhost:6379/0": redis.url})
-    export_printed(run_shell(f"{settings}env"))
-    run_shell(topics + check + managed + moving)
+        for name in ("dump.rdb", "temp-812.rdb"):
+            (tmp_path / name).touch()
+        terminal.run(page.take("temp-", {"/var/lib/redis": str(tmp_path)}))
+        assert [path.name for path in tmp_path.glob("*.rdb")] == ["dump.rdb"]
 
-    with ExitStack() as running:
-        health_port = str(free_port())
-        worker = fill_in(find_block("kafka/operations.md", "HEALTH_PORT"), {"9090": health_port}).strip()
-        processes = fill_in(processes, {"mnemolog worker all --data ./worker": f"env {worker}"})
-        _, gateway = (start_process(running, command) for command in join_lines(processes))
-        assert gateway.stdout.readline().startswith(b"mnemolog serves ")
-        memory = running.enter_context(Memory())
-        assert [entry.text for entry in memory.list(user="ann")] == ["Ann prefers dark mode."]
-        verify, shown = read_programs("kafka/setup.md", "console")[0].removeprefix("$ ").split("\n", 1)
-        assert matches(shown, run_shell(verify))
 
-        Path("events.jsonl").write_text(*read_programs("kafka/publishing.md", "json"))
-        (publish,) = [block for block in read_programs("kafka/publishing.md", "sh") if block.startswith("mnemolog")]
-        run_shell(fill_in(publish, {KAFKA: kafka.servers}))
-        export_printed(run_shell(read_programs("kafka/publishing.md", "sh")[0].splitlines()[-1]))
-        assert "Ann rows on Sundays." in run_shell("mnemolog search rows --user ann")
+def back_up_and_erase(site, terminal, page):
+    """Back up the log. Then erase Fay's memory, which came from the folder, and write the list of erasures."""
+    site.memory.add("Gil rows on Sundays.", user="gil")
+    export_log, list_erasures = join_lines(page.take("audit export", {"/backups/": ""}).code)
+    terminal.type(export_log)
 
-        ask, shown = read_programs("kafka/operations.md", "console")[0].removeprefix("$ ").split("\n", 1)
-        assert matches(shown.strip(), run_shell(fill_in(ask, {"9090": health_port})).strip())
+    with Memory(site.url, token=site.folders_token) as memory:
+        (entry,) = memory.list(user="fay")
+        memory.delete(entry.id)
+    terminal.type(list_erasures)
+
+
+def test_a_restore_does_not_bring_back_what_was_erased_since(site, terminal, capsys):
+    with Page("kafka/recovery.md") as page:
+        back_up_and_erase(site, terminal, page)
+
+        terminal.run(page.take("audit import", {"restored.": make_prefix(), "/backups/": ""}))
+        for command in join_lines(page.take("worker sequencer").code):
+            terminal.start(command)
+        apply, verify = join_lines(page.take("erasures apply", {"/backups/": ""}).code)
+        until(lambda: terminal.attempt(apply)[0] == 0, pause=1, timeout=240)
+        assert terminal.type(verify).endswith("nothing differs\n")
+
+        capsys.readouterr()
+        show = "mnemolog audit show --agent assistant"
+        assert terminal.attempt(f"{show} --user fay --tenant local")[1] == ""
+        assert "erased to the end" in capsys.readouterr().err
+        assert "Gil rows on Sundays." in terminal.type(f"{show} --user gil --tenant acme")
+
+        # The other remedies, on a log that needs none. system/kafka/test_lost_facts.py tries them on damage.
+        terminal.run(page.take("projections status"))
+        terminal.run(page.take("config rules"))
+        assert terminal.run(page.take("audit verify")).endswith("nothing differs\n")
+        check_settings(page.take("ACCEPT_LOST_COMMANDS"))
+        terminal.run(page.take("SKIP_FACTS=0@811", {"/backups/": ""}))
+        terminal.run(page.take("export MNEMOLOG_SKIP_FACTS"))
+        assert "is live" in terminal.run(page.take("rebuild --accept"))
+
+
+def test_the_log_moves_to_another_number_of_partitions(terminal):
+    with Page("kafka/scaling.md", end="## Views on disk") as page:
+        status = page.take("projections status")
+        until(lambda: status.is_shown(terminal.type(status.code)), pause=0.5)
+        terminal.run(page.take("store_used_ratio"))
+        check_settings(page.take("FULL_PERCENT"))
+
+        # The site is idle instead of stopped. system/kafka/test_growing.py takes the steps with all processes.
+        new = {"16": "1", "v2.": make_prefix()}
+        terminal.run(page.take("topics repartition", new))
+        terminal.run(page.take("export MNEMOLOG_TOPIC_PREFIX", new))
+        terminal.start(page.take("worker projector").code)
+        caught_up = "…partition 0: projected up to …, 0 behind\n"
+        until(lambda: matches(caught_up, terminal.attempt(status.code)[1]), pause=1, timeout=240)
+        terminal.run(page.take("audit verify"))
+
+
+def test_the_views_move_to_kvrocks(terminal, tmp_path):
+    program = os.environ.get(KVROCKS) or shutil.which("kvrocks")
+    if not program:
+        pytest.skip(f"Kvrocks is not on the path, and {KVROCKS} does not name it; conda-forge has it")
+    port = {"6666": str(free_port())}
+    folder = {"/var/lib/kvrocks": str(tmp_path / "store")}
+
+    def start_kvrocks():
+        process = terminal.start(f"{command.code.strip()} --bind 127.0.0.1 --pidfile {tmp_path / 'pid'}")
+        until(lambda: is_listening(int(port["6666"])))
+        return process
+
+    with Page("kafka/scaling.md", "## Views on disk") as page:
+        command = page.take("kvrocks --dir", {"kvrocks --dir": f"{program} --dir"} | port | folder)
+        kvrocks = start_kvrocks()
+        terminal.run(page.take("projections rebuild", port))
+        assert terminal.run(page.take("audit verify", port)).endswith("nothing differs\n")
+        check_settings(page.take("REDIS_REWRITE"))
+
+        kvrocks.terminate()
+        kvrocks.wait()
+        start_kvrocks()
+        assert list(tmp_path.glob("store/db/LOG.old.*"))
+        terminal.run(page.take("LOG.old", folder))
+        assert not list(tmp_path.glob("store/db/LOG.old.*"))
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def find_standbys(ports):
+    """Return the partitions for which the page's query gives 1."""
+    metrics = "".join(fetch(port, "/metrics") for port in ports)
+    return set(re.findall(r'^mnemolog_standby_ready\{partition="(\d+)"\} 1', metrics, re.MULTILINE))
+
+
+def test_a_deployment_is_watched_gets_a_standby_and_is_upgraded(site, terminal, tmp_path, monkeypatch):
+    """The upgrade is to the same release. system/releases/test_rolling_upgrade.py comes from earlier ones."""
+    with Page("kafka/operations.md") as page:
+        page.take("HEALTH_PORT")  # The site runs this, and a test of its own the next.
+        page.take("kafka-consumer-groups.sh")
+
+        terminal.run(page.take("/health/ready", {"9090": str(site.worker_port)}))
         for command in ("projections status", "outcomes tail", "projections rebuild"):
-            run_shell(find_block("kafka/operations.md", command))
+            terminal.run(page.take(command))
+        check_settings(page.take("kafka-1"))
 
-        backup = fill_in(find_block("kafka/recovery.md", "audit export"), {"/backups/": ""})
-        export_log, list_erasures = backup.splitlines()
-        run_shell(export_log)
-        memory.delete(next(entry.id for entry in memory.list(user="ann") if "dark mode" in entry.text))
-        run_shell(list_erasures)
+        port = free_port()
+        second = terminal.start(f"MNEMOLOG_HEALTH_PORT={port} {page.take('second-sequencer').code}")
+        assert page.take("max by").code.strip() in (ROOT / "deploy/prometheus/mnemolog.rules.yml").read_text()
+        until(lambda: find_standbys([site.worker_port, port]) == {"0", "1"}, pause=0.5, timeout=240)
 
-    check_restore(export_printed)
+    with Page("kafka/upgrading.md") as page:
+        (tmp_path / "kubectl").symlink_to(shutil.which("echo"))
+        monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+        assert "projections drop-old" in terminal.run(page.take("rollout.sh", {"deploy/": f"{ROOT}/deploy/"}))
 
+        terminal.run(page.take("topics create"))
+        projector_port = {"9091": str(free_port())}
+        terminal.start(page.take("new-projector", projector_port).code)
+        terminal.run(page.take("9091/health/ready", projector_port))
 
-def check_restore(export_printed):
-    """Restore the backup under a new prefix. The memory that was erased since does not come back."""
+        monkeypatch.setenv("OLD_PID", str(second.pid))
+        terminal.run(page.take("new-sequencer", {"9093": str(free_port())}))
+        assert second.wait() == 0
+        terminal.run(page.take("drop-old"))
 
-    def find(text):
-        return find_block("kafka/recovery.md", text).replace("/backups/", "")
-
-    prefix = {"restored.": f"r{uuid.uuid4().hex[:8]}."}
-    export_printed(run_shell(fill_in(find("audit import"), prefix) + "env"))
-
-    with ExitStack() as running:
-        for command in join_lines(find("worker sequencer")):
-            start_process(running, command)
-        apply, verify = find("erasures apply").splitlines()
-        until(lambda: subprocess.run(apply.split(), capture_output=True, check=False).returncode == 0)
-        assert run_shell(f"{verify}\n{find('config rules')}").endswith("nothing differs\n")
-
-        show = ["mnemolog", "audit", "show", "--agent", "assistant", "--user", "ann", "--tenant"]
-        erased = subprocess.run([*show, "local"], capture_output=True, text=True, check=False)
-        assert (erased.stdout, "erased to the end" in erased.stderr) == ("", True)
-        assert "Ann rows on Sundays." in subprocess.check_output([*show, "acme"], text=True)
+    assert site.memory.add("Hal writes after the upgrade.", user="hal").text == "Hal writes after the upgrade."
