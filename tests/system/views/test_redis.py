@@ -158,16 +158,17 @@ async def test_guarantee_6_a_rebuild_takes_over_while_all_goes_on(server: RedisS
 
 @story
 async def test_a_version_that_differs_takes_over_only_when_told_to(server: RedisServer) -> None:
-    """A damaged row is found and named; accepted, the rebuild repairs it."""
+    """Damaged rows among the samples are found and named; accepted, the rebuild repairs all."""
     here = Deployment(server, seed=22)
     await here.history.more(150)
     await here.project()
-    row = next(key for key in await here.corner.keys("1") if ":r:" in key and "/memory/" in key)
+    rows = [key for key in await here.corner.keys("1") if ":r:" in key and "/memory/" in key][:5]
     wire = here.corner.wire()
-    await wire.ask(("SET", row, forged(*await wire.ask(("GET", row)), content="forged")))
+    for row in rows:
+        await wire.ask(("SET", row, forged(*await wire.ask(("GET", row)), content="forged")))
     result = await rebuild(here).run()
     assert not result.flipped
-    assert any(row.endswith(difference.removeprefix("row ")) for difference in result.differences)
+    assert any(row.endswith(difference.removeprefix("row ")) for row in rows for difference in result.differences)
     assert await here.corner.versions().live() == "1"
     assert await here.corner.keys("2") == [], "no erasure would reach them"
     result = await rebuild(here).run(accept=True)

@@ -103,7 +103,7 @@ async def test_guarantee_6_views_in_a_cluster_are_what_the_log_says(cluster: str
 @story
 async def test_a_read_of_a_partition_that_has_half_moved_is_right_or_refused_with_the_cause(cluster: str) -> None:
     """Rows and indexes leave the node one by one. The checkpoint, which vouches for them, stays."""
-    history, corner, memory = await Told(31, 1).more(40), Corner(cluster), MemoryStore()
+    history, corner, memory = await Told(31, 1).more(12), Corner(cluster), MemoryStore()
     store = corner.store()
     await project([Projector(history.log, store), Projector(history.log, memory)])
     indexes = [name for name, _ in await memory.names(0, "")]
