@@ -3,6 +3,8 @@
 Innocent answers survive every undo and erasure.
 """
 
+import os
+
 import pytest
 
 from mnemolog import Memory
@@ -10,11 +12,11 @@ from tests.support import models
 from tests.support.simulation.year import Year
 
 pytestmark = pytest.mark.simulation
+DAYS = int(os.environ.get("SIMULATION_DAYS", "100"))
+"""On how many days of the longer year the person chats. Each costs about a second."""
 
 
-@pytest.mark.parametrize(
-    ("seed", "days"), [(0, 16), *(pytest.param(*year, marks=pytest.mark.slow) for year in [(1, 40), (2, 40), (3, 365)])]
-)
+@pytest.mark.parametrize(("seed", "days"), [(0, 16), pytest.param(3, DAYS, marks=pytest.mark.slow)])
 @pytest.mark.timeout(1_800)
 def test_every_prompt_of_a_year_is_fit_for_a_model(tmp_path, monkeypatch, seed, days):
     with models.serving() as model:

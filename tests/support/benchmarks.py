@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.java import tune_java
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -64,6 +66,7 @@ def _override(name, value):
 
 
 if __name__ == "__main__":
+    tune_java()
     module_name, overrides = sys.argv.pop(1), sys.argv.pop(1)
     for override in ast.literal_eval(overrides).items():
         _override(*override)

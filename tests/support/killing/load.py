@@ -237,7 +237,7 @@ class Load:
         turns = itertools.count(number)
         with httpx.Client(trust_env=False, timeout=20) as http:
             for n in itertools.count():
-                if self._stopping.is_set():
+                if self._stopping.wait(12 / self._rate):  # Unpaced, the clients would take whatever CPU is left.
                     return
                 text, key = f"client {number} says {n}", str(uuid.uuid4())
                 body = {"agentID": f"c{n % 31}", "invokerID": "i", "content": text}

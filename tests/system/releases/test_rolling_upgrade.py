@@ -52,7 +52,7 @@ with Memory(sys.argv[1]) as memory:
         talk.delete()
         assert memory.forget(user="guest")
         print(added.id, flush=True)
-        if select.select([sys.stdin], [], [], 0.3)[0]:
+        if select.select([sys.stdin], [], [], 1)[0]:
             break
 """
 

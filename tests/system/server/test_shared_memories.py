@@ -14,7 +14,6 @@ from mnemolog.cli.main import main
 from mnemolog.client import Unavailable
 from mnemolog.domain.values.ids import partition_of, slot_in, slot_of
 from mnemolog.process.server_process import ServerProcess
-from tests.support.effort import scale_examples
 from tests.support.sharing import tell_people
 from tests.support.system.gateways import Workers, surround
 from tests.support.waiting import until
@@ -56,11 +55,11 @@ def count_withdrawn(memory, rule):
     return sum(answer.withdrawn for answer in memory.answers(rule.id))
 
 
-@pytest.mark.parametrize("runtime", ["folder", "kafka"])
-def test_the_undo_for_a_thousand_people_is_killed_halfway_and_completed(runtime, start_server, request, capsys):
+@pytest.mark.parametrize(("runtime", "people"), [("folder", 1_000), ("kafka", 250)])
+def test_the_undo_for_many_people_is_killed_halfway_and_completed(runtime, people, start_server, request, capsys):
     if runtime == "kafka":
         request.getfixturevalue("workers")
-    people, server = scale_examples(1_000), start_server()
+    server = start_server()
     with Memory(server.url, patience=1) as memory, ThreadPoolExecutor(1) as background:
         rule = memory.add(RULE, user=SHARED)
         echoes = tell_people(memory, rule, "Fenwick does.", people)

@@ -1,0 +1,1 @@
+"""A package, or pytest would keep the servers of this suite's fixtures running until the whole run ends."""
