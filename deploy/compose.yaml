@@ -15,6 +15,7 @@
 # `down` orphans the unnamed volumes, such as the sequencers' snapshots, which hold ids and no texts. The next `up`
 # rebuilds them, and only `docker volume prune` removes the old ones.
 # A health check with a space in an argument is written as CMD-SHELL, because Podman 5 splits those of CMD at spaces.
+# The checks use no proxy, because an engine may pass the host's proxy variables to every container.
 
 name: mnemolog
 
@@ -53,7 +54,8 @@ x-worker: &worker
   healthcheck:
     test:
       - CMD-SHELL
-      - python -c "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8081/health/ready', timeout=2)"
+      - no_proxy=127.0.0.1 python -c
+        "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8081/health/ready', timeout=2)"
     interval: 10s
     timeout: 5s
     start_period: 60s
@@ -231,7 +233,8 @@ services:
     healthcheck:
       test:
         - CMD-SHELL
-        - python -c "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8080/health/ready', timeout=2)"
+        - no_proxy=127.0.0.1 python -c
+          "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8080/health/ready', timeout=2)"
       interval: 10s
       timeout: 5s
       start_period: 60s
@@ -265,7 +268,7 @@ services:
     depends_on:
       secrets: {condition: service_completed_successfully}
     healthcheck:
-      test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]
+      test: ["CMD", "wget", "-Y", "off", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]
       interval: 10s
       timeout: 3s
       retries: 6
