@@ -4,11 +4,13 @@ import asyncio
 import json
 import socket
 import uuid
+from types import SimpleNamespace
 
 import httpx
 import numpy as np
 import pytest
 
+from mnemolog.cluster import qdrant
 from mnemolog.cluster.qdrant import describe_collection, open_index_work, open_remote_search
 from mnemolog.domain.ports.storage import Point, Scope
 from mnemolog.domain.values.errors import Unavailable
@@ -93,3 +95,41 @@ def test_a_worker_waits_for_an_embeddings_endpoint_and_names_its_reason():
 
     with served(lambda request: (request.said(), request.reply(b'{"error": "try pulling it first"}', 404))) as url:
         asyncio.run(run(url))
+
+
+def test_an_idle_partition_is_polled_seldom_and_often_again_after_a_fact(monkeypatch):
+    now, polls, steps = 0.0, [], []
+    written_at, ends_at = 100.01, 110
+    indexer = SimpleNamespace(offset=0, failed=0)
+
+    async def sleep(seconds):
+        nonlocal now
+        now += seconds
+        if now > ends_at:
+            raise TimeoutError
+
+    async def read_checkpoint(_partition):
+        polls.append(now)
+        return SimpleNamespace(offset=int(now >= written_at))
+
+    async def step():
+        count = int(now >= written_at) - indexer.offset
+        indexer.offset += count
+        steps.append((now, count))
+        return count
+
+    async def create_indexer():
+        return indexer
+
+    indexer.step = step
+    monkeypatch.setattr(qdrant, "asyncio", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(qdrant, "time", SimpleNamespace(monotonic=lambda: now))
+    views = SimpleNamespace(read_checkpoint=read_checkpoint)
+    with pytest.raises(TimeoutError):
+        asyncio.run(qdrant.index(create_indexer, views, PartitionHealth(0), Instrumentation().metrics))
+
+    assert sum(90 < at <= 100 for at in polls) == pytest.approx(50, abs=1)
+    assert sum(105 < at <= 106 for at in polls) == pytest.approx(50, abs=1)
+    assert sum(50 < at <= 100 for at, _ in steps) == pytest.approx(5, abs=1), "each step asks Qdrant"
+    (indexed_at,) = (at for at, count in steps if count)
+    assert indexed_at - written_at <= 0.2
