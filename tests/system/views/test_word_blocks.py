@@ -90,7 +90,8 @@ def watch_searches(client, http, query):
             paged_rows.add(command)
     writing = {name.upper() for name in client.acl_cat("write")}
     writes = [command[:200] for command in commands if command.partition(" ")[0] in writing]
-    return hits, len(paged_rows), writes
+    # After a rebuild, the projector asks every few seconds for its turn to rewrite Redis' files.
+    return hits, len(paged_rows), [command for command in writes if not re.match(r"SET \S+:rewriting ", command)]
 
 
 def test_guarantee_7_the_projector_keeps_the_blocks_and_a_gateway_only_reads_them(kafka, redis, tmp_path):
