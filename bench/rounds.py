@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from statistics import median
 
 from bench.systems import OURS
@@ -27,18 +27,31 @@ def time_work(work: Callable[[int], object], items: int, round_: int) -> Cost:
 
 def run_rounds(turns: Mapping[str, Callable[[int], Cost]], count: int, reference: str = OURS) -> dict[str, Cost]:
     """Return each system's median cost in `count` rounds after a first one, and its median ratios to `reference`."""
-    names, rounds = list(turns), []
+    names = list(turns)
+    costs: dict[str, list[Cost]] = {name: [] for name in names}
     for round_ in range(count + 1):
         first = round_ % len(names)
-        costs = {name: turns[name](round_) for name in names[first:] + names[:first]}
-        for name in costs.keys() - {reference}:
-            costs[name] |= {
-                f"{unit} ratio": costs[name][unit] / reference_cost
-                for unit, reference_cost in costs[reference].items()
-                if reference_cost
-            }
-        rounds.append(costs)
-    return {
-        name: {unit: round(median(costs[name][unit] for costs in rounds[1:]), 2) for unit in rounds[0][name]}
-        for name in names
-    }
+        for name in names[first:] + names[:first]:
+            cost = turns[name](round_)
+            if round_:
+                costs[name].append(cost)
+
+    figures = {}
+    for name, rounds in costs.items():
+        figures[name] = {unit: round(median(cost[unit] for cost in rounds), 2) for unit in rounds[0]}
+        if name != reference:
+            figures[name] |= _compute_ratios(rounds, costs[reference])
+    return figures
+
+
+def _compute_ratios(rounds: Sequence[Cost], references: Sequence[Cost]) -> Cost:
+    """Return the median ratio for each unit, except where the reference cost nothing in some round.
+
+    Another process' CPU time is counted in clock ticks, so short work can read as 0.
+    """
+    ratios = {}
+    for unit in references[0]:
+        if all(reference[unit] for reference in references):
+            quotients = [cost[unit] / reference[unit] for cost, reference in zip(rounds, references, strict=True)]
+            ratios[f"{unit} ratio"] = round(median(quotients), 2)
+    return ratios

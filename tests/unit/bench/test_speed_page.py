@@ -33,3 +33,12 @@ def test_systems_take_turns_and_are_compared_within_each_round_but_the_first():
     costs = run_rounds({OURS: make_turn(OURS, [99, 1, 2, 10]), "peer": make_turn("peer", [1, 3, 8, 10])}, 3)
     assert order == [OURS, "peer", "peer", OURS] * 2
     assert costs == {OURS: {"cpu": 2, "wall": 5}, "peer": {"cpu": 8, "wall": 5, "cpu ratio": 3, "wall ratio": 1}}
+
+
+@pytest.mark.parametrize(
+    ("our_times", "ratios"),
+    [([10, 0, 10], {}), ([10, 10, 0], {}), ([0, 10, 10], {"cpu ratio": 2})],
+)
+def test_a_ratio_is_left_out_if_a_round_that_counts_took_less_than_a_clock_tick(our_times, ratios):
+    turns = {OURS: lambda round_: {"cpu": our_times[round_], "wall": 5}, "peer": lambda _: {"cpu": 20, "wall": 5}}
+    assert run_rounds(turns, 2)["peer"] == {"cpu": 20, "wall": 5, "wall ratio": 1} | ratios
