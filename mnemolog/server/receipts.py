@@ -23,7 +23,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 _log = logging.getLogger("mnemolog.runtime.console.receipts")
 _UNSEEN = "vectors: an index cannot be opened"
 _CATCH_UP_TIMEOUT_SECONDS = 5.0
-"""The timeout for views and vectors to catch up with the log, since a receipt is often requested right away."""
+"""The timeout for the eraser, views and vectors to catch up, since a receipt is often requested right away."""
 _POLL_SECONDS = 0.25
 
 
@@ -31,7 +31,7 @@ class ErasureReceipts:
     """Inspects erasures and signs their receipts.
 
     `own_index` is the vector index that is open in this process, `key` returns the signing key, and `hurry` finishes
-    pending erasures now.
+    pending erasures now. `is_erasing` tells whether this process' eraser is still removing facts from the log.
     """
 
     def __init__(
@@ -42,6 +42,7 @@ class ErasureReceipts:
         key: Callable[[], HeadKey],
         hurry: Callable[[], None] | None = None,
         *,
+        is_erasing: Callable[[], bool] = lambda: False,
         read_commands: bool = True,
     ) -> None:
         async def count_rows(partition: int, keys: Sequence[str]) -> int:
@@ -57,6 +58,7 @@ class ErasureReceipts:
         )
         self._key = key
         self._hurry = hurry
+        self._is_erasing = is_erasing
         self._inspection_lock = asyncio.Lock()
 
     async def inspect(self, tenant: str, identifier: str) -> Inspection:
@@ -78,25 +80,26 @@ class ErasureReceipts:
     async def receipt(self, tenant: str, identifier: str) -> Json | None:
         """Return the signed erasure receipt for an id; None if nothing with that id was erased. Raises Unavailable.
 
-        Waits for the views and vectors to catch up; after a timeout, the receipt lists what remains.
+        Waits for the eraser, the views and the vectors to catch up; after a timeout, the receipt lists what remains.
         """
         try:
             key = self._key()
         except BadConfiguration as error:
             _log.error("no receipt can be signed: %s", error)
             raise Unavailable from None
+
         start_time = now()
         deadline = time.monotonic() + _CATCH_UP_TIMEOUT_SECONDS
         while True:
-            # The deadline is checked before the inspection, so the last inspection begins after the whole wait.
+            # Both are checked before the inspection, so the last inspection begins after the whole wait.
             is_overdue = time.monotonic() > deadline
+            busy_places = {"views", "vectors", "log"} if self._is_erasing() else {"views", "vectors"}
             try:
                 inspection = await self.inspect(tenant, identifier)
             except NothingErased:
                 return None
-            behind = any(
-                remainder.amount for remainder in inspection.remains if remainder.place in {"views", "vectors"}
-            )
+
+            behind = any(remainder.amount for remainder in inspection.remains if remainder.place in busy_places)
             if is_overdue or not (behind or inspection.unseen):
                 return key.sign_document(inspection.make_receipt(start_time))
             await asyncio.sleep(_POLL_SECONDS)

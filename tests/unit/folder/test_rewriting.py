@@ -13,6 +13,7 @@ from mnemolog import Memory
 from mnemolog.domain import cloud_event
 from mnemolog.folder import housekeeping, log_loop
 from mnemolog.folder.write_timeout import WriteTimeout
+from mnemolog.server import receipts
 from mnemolog.workers.log import sqlite_scrub
 from tests.support.erasure.judge import search_files
 from tests.support.served_folder import serve_folder
@@ -28,6 +29,7 @@ with Memory(sys.argv[1]) as memory:
 LARGE_HOLDER = """
 import sys
 from mnemolog import Memory
+from mnemolog.server import receipts
 from mnemolog.workers.log import sqlite_scrub
 sqlite_scrub._BYTES_A_SECOND = 1
 memory = Memory(sys.argv[1])
@@ -93,6 +95,20 @@ def test_guarantee_7_the_next_program_rewrites_what_a_killed_holder_has_put_off(
 
     assert rewrites
     assert search_files(folder, [SECRET.encode()]) == {}
+
+
+def test_a_large_folders_receipt_waits_for_the_erasers_last_round(folder, monkeypatch):
+    monkeypatch.setattr(sqlite_scrub, "_BYTES_A_SECOND", 1)
+    monkeypatch.setattr(receipts, "_CATCH_UP_TIMEOUT_SECONDS", 60)
+    # One fact in each slow round: the last one erases the owner's name, when the views have no row of it any more.
+    monkeypatch.setattr(log_loop, "BESIDE", 1)
+    monkeypatch.setattr(log_loop, "_ERASING_WAIT_SECONDS", 0.6)
+
+    with Memory(folder) as memory:
+        memory.conversation("music", user="ann").add("user", "I play every day.")
+        left = memory.forget(user="ann", receipt=True).receipt["left"]
+
+    assert [place for place, amount in left.items() if amount] == ["files"]
 
 
 def hold_rewrites(monkeypatch):
