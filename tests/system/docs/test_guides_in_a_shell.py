@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tomllib
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import httpx2
@@ -24,7 +25,8 @@ from mnemolog.projections.embedding.model_files import DEFAULT_MODEL
 from mnemolog.projections.embedding.model_hub import MULTILINGUAL
 from tests.support import models
 from tests.support.chat_model import serve_chat_model
-from tests.support.examples import fill_in, find_block, matches, read_programs, read_web_application, run_program
+from tests.support.examples import fill_in, find_block, read_programs, read_web_application, run_program
+from tests.support.terminal import Terminal, split_session
 from tests.support.web import served
 
 pytestmark = pytest.mark.system
@@ -137,13 +139,6 @@ def test_openais_client_chats_through_the_chat_route(chat_model, capsys):
     assert saturday["cache_control"] == {"type": "ephemeral"}
 
 
-def run_session(block):
-    """Type the commands of a block of the kind `console`, and compare what they print."""
-    for command, shown in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)", block, re.MULTILINE):
-        printed = run_shell(command.replace("8080", os.environ["MNEMOLOG_PORT"]))
-        assert matches(shown, printed.rstrip("\n") + "\n"), printed
-
-
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("openssl")), reason="curl or openssl is missing")
 def test_a_server_is_monitored(monkeypatch):
     make_token, serve = find_block("operate/monitoring.md", "METRICS_TOKEN=").splitlines()
@@ -152,8 +147,9 @@ def test_a_server_is_monitored(monkeypatch):
 
     with start_command(" ".join([*settings.replace("export ", "").split(), serve])) as lines:
         wait_for_line(lines, "search is ready, after")  # The log says so earlier.
-        for block in read_programs("operate/monitoring.md", "console"):
-            run_session(block)
+        for session in read_programs("operate/monitoring.md", "console"):
+            for block in split_session(session.replace("8080", os.environ["MNEMOLOG_PORT"])):
+                Terminal(monkeypatch).run(block)
         assert httpx2.get(f"http://127.0.0.1:{os.environ['MNEMOLOG_PORT']}/console").status_code == 404
 
 
@@ -262,7 +258,7 @@ def test_curl_chats_with_two_workers_of_the_web_application(monkeypatch):
     assert len(model.asked) == 4  # The retry asked no model.
 
 
-def test_a_damaged_page_is_repaired_without_loss():
+def test_a_damaged_page_is_repaired_without_loss(monkeypatch):
     with Memory("./memory") as memory:
         memory.add_many([{"text": f"Note {number}."} for number in range(199)], user="ann")
     database, page_bytes = Path("memory/mnemolog.db"), 4_096
@@ -272,11 +268,10 @@ def test_a_damaged_page_is_repaired_without_loss():
     content[damaged] = bytes(page_bytes)
     database.write_bytes(content)
 
-    command, shown = read_programs("operate/repair.md", "console")[0].removeprefix("$ ").split("\n", 1)
-    printed = run_shell(command)
-    assert matches(re.sub(r"\d+", "…", shown), printed), printed
+    repair, verify = split_session("".join(read_programs("operate/repair.md", "console")))
+    Terminal(monkeypatch).run(replace(repair, shown=re.sub(r"\d+", "…", repair.shown)))
+    Terminal(monkeypatch).run(verify)
 
-    run_session(find_block("operate/repair.md", "audit verify", "console"))
     run_shell("".join(read_programs("operate/repair.md", "sh")))
     with Memory("repaired") as memory:
         assert memory.count(user="ann") == 200

@@ -27,7 +27,7 @@ from mnemolog import Memory, Publisher
 from tests.support.containers import skip_or_fail
 from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
 from tests.support.redis_servers import KVROCKS, RedisServer
-from tests.support.system.terminal import Page, Terminal
+from tests.support.terminal import Page, Terminal
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
@@ -171,7 +171,7 @@ def test_the_story_of_the_publishing_page(site, terminal):
         assert "Bergen" in json.loads(terminal.run(page.take("/context")))["text"]
 
         terminal.run(page.take("confluent_kafka", inbox | {"memory.outcomes": f"{site.prefix}memory.outcomes"}))
-        headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": terminal.get_variable("position")}
+        headers = {"authorization": f"Bearer {site.token}", "mnemolog-position": terminal.variables["position"]}
         assert "Likes tea." in httpx.get(f"{site.url}/memories?user=bob", headers=headers, trust_env=False).text
 
         kafkajs = page.take("kafkajs", inbox)
@@ -181,7 +181,7 @@ def test_the_story_of_the_publishing_page(site, terminal):
             assert describe_turn(site.memory, "bob") == describe_turn(site.memory, "ann")
 
         terminal.run(page.take("memory.forget"))
-        terminal.get_variable("memory").close()
+        terminal.variables["memory"].close()
 
 
 def test_the_readmes_program_finds_what_it_has_published(site, capsys):

@@ -1,28 +1,25 @@
 """Each page of the manual runs as typed, in an empty folder, and prints what it shows."""
 
-import io
 import os
 import re
-import shlex
 import shutil
 import subprocess
 import sys
 import tarfile
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from mnemolog import Memory
-from mnemolog.audit import verifier
-from mnemolog.cli.main import main
 from tests.support import models
-from tests.support.examples import fill_in, join_lines, matches, read_programs, run_program
+from tests.support.examples import fill_in, read_programs, run_program
 from tests.support.files import find_files
+from tests.support.terminal import BLOCK, Terminal, read_blocks
 
 pytestmark = pytest.mark.unit
 ROOT = Path(__file__).parents[3]
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
 LINE_CHARACTERS = 88
 RUN_ELSEWHERE = {
     "kafka/operations.md": "system/docs/test_kafka_pages.py",
@@ -70,39 +67,13 @@ READERS_FILES = {
 
 
 def list_steps(page):
-    """Return the language, the code and the shown output of each block that runs here. Output may be None."""
-    steps = []
-    for block in BLOCK.finditer((ROOT / "docs" / page).read_text("utf-8")):
-        language, code, shown = block.groups()
-        if NOT_RUN.search(code):
-            continue
-        if language == "console":
-            steps += [
-                ("sh", *step) for step in re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)", code, re.MULTILINE)
-            ]
-        elif language == "sh":
-            steps.append((language, code, shown))
-        elif language == "python":
-            comments = "".join(re.findall(r"print\(.*\)  # (.*\n)", code))
-            steps.append((language, code, shown or comments or None))
-    return steps
+    """Return the programs and the commands of a page that run here."""
+    blocks = read_blocks((ROOT / "docs" / page).read_text("utf-8"), left_out=NOT_RUN)
+    return [block for block in blocks if block.language in {"python", "sh"}]
 
 
 ALL_PAGES = sorted(page.relative_to(ROOT / "docs").as_posix() for page in ROOT.glob("docs/**/*.md"))
 PAGES = [page for page in ALL_PAGES if page not in RUN_ELSEWHERE and list_steps(page)]
-
-
-def run_command(line):
-    """Run a line in this process, which is quicker than a shell. It may have variables and read from a file."""
-    line = line.replace("$(date +%F)", "2026-12-26")
-    words = [os.path.expandvars(word) for word in shlex.split(line, comments=True)]
-    with pytest.MonkeyPatch.context() as patch:
-        while "=" in words[0]:
-            patch.setenv(*words.pop(0).split("=", 1))
-        if words[-2] == "<":
-            patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(Path(words[-1]).read_bytes())))
-            del words[-2:]
-        assert {"mnemolog": main, "mnemolog-verify": verifier.main}[words[0]](words[1:]) == 0, line
 
 
 @pytest.fixture
@@ -113,7 +84,7 @@ def model():
 
 
 @pytest.fixture
-def run_page(tmp_path, monkeypatch, capsys, model):
+def run_page(tmp_path, monkeypatch, model):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     Path("export").mkdir()
@@ -123,36 +94,26 @@ def run_page(tmp_path, monkeypatch, capsys, model):
 
     for name, value in {"OPENAI_BASE_URL": model.url, "OPENAI_API_KEY": "unused", "MODEL": "any"}.items():
         monkeypatch.setenv(name, value)
-    names = {}
+    terminal = Terminal(monkeypatch)
 
     def run(page, **given):
         """Run the steps in order. The programs of a page share their variables, which begin as `given`."""
-        names.update(given)
+        terminal.variables.update(given)
         if page not in NEED_MEANING:
             monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
         if page in NEED_A_FOLDER:
             run_program(*read_programs("../README.md"))
-            capsys.readouterr()
 
-        for language, code, shown in list_steps(page):
-            if language == "python":
-                names.update(run_program(code, **names))
-            else:
-                for line in join_lines(code):
-                    assignment = re.fullmatch(r"(\w+)=\$\((.*)\)", line)
-                    run_command(assignment[2] if assignment else line)
-                    if assignment:
-                        monkeypatch.setenv(assignment[1], capsys.readouterr().out.strip())
-            printed = capsys.readouterr().out
+        for block in list_steps(page):
+            printed = terminal.run(replace(block, code=block.code.replace("$(date +%F)", "2026-12-26")))
             if key := re.search(r"signed by (\w{64})", printed):
                 monkeypatch.setenv("KEY", key[1])
             for name, value in re.findall(r"^(MNEMOLOG_AUTHORIT\w+)=(\w+)$", printed, re.MULTILINE):
                 monkeypatch.setenv(name, value)
-            assert shown is None or matches(shown, printed), f"{code}\nprints:\n{printed}"
-        return names
+        return terminal.variables
 
     yield run
-    for value in names.values():
+    for value in terminal.variables.values():
         if isinstance(value, Memory):
             value.close()
 

@@ -10,13 +10,17 @@ from contextlib import redirect_stdout
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mnemolog.audit import verifier
 from mnemolog.cli.main import main
-from tests.support.examples import join_lines, matches, run_program
+from tests.support.examples import fill_in, join_lines, matches, run_program
 
-_DOCS = Path(__file__).parents[3] / "docs"
-_BLOCK = re.compile(r"^```(?!text)(\w+)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
-_SESSION = re.compile(r"\$ ((?:[^\n]*\\\n)*[^\n]*\n)(.*)", re.DOTALL)
-_PLAIN_COMMAND = re.compile(r"(\w+=\S+ )*mnemolog [^|>&]*")
+_DOCS = Path(__file__).parents[2] / "docs"
+BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.DOTALL | re.MULTILINE)
+_SESSION = re.compile(r"^\$ ((?:.*\\\n)*.*\n)((?:(?!\$ ).*\n)*)", re.MULTILINE)
+_PRINTED_COMMENT = re.compile(r"print\(.*\)  # (.*\n)")
+_PLAIN_COMMAND = re.compile(r"(\w+=\S+ )*mnemolog(-verify)? [^|>&(]*")
+_ASSIGNMENT = re.compile(r"(\w+)=\$\((mnemolog .*)\)")
+_PROGRAMS = {"mnemolog": main, "mnemolog-verify": verifier.main}
 
 
 @dataclass(frozen=True)
@@ -28,7 +32,26 @@ class Block:
     shown: str | None
 
     def is_shown(self, printed):
-        return self.shown is None or bool(matches(self.shown.strip(), printed.strip()))
+        """Tell whether the page shows this output. `curl` does not end its last line."""
+        return self.shown is None or bool(matches(self.shown.removesuffix("\n"), printed.removesuffix("\n")))
+
+
+def split_session(session):
+    """Return a block for each command after a `$`, with the lines below it as its output."""
+    return [Block("sh", command, output) for command, output in _SESSION.findall(session)]
+
+
+def read_blocks(text, left_out=None):
+    """Return the blocks of code in a text, but those that match `left_out`."""
+    blocks = []
+    for language, code, shown in (found.groups() for found in BLOCK.finditer(text)):
+        if language in {"", "text"} or (left_out and left_out.search(code)):
+            continue
+        if language == "console":
+            blocks += split_session(code)
+        else:
+            blocks.append(Block(language, code, shown or "".join(_PRINTED_COMMENT.findall(code)) or None))
+    return blocks
 
 
 class Page:
@@ -36,11 +59,7 @@ class Page:
 
     def __init__(self, name, start="", end=None):
         text = (_DOCS / name).read_text("utf-8")
-        part = text[text.index(start) : text.index(end) if end else None]
-        self._left = [
-            Block("sh", *_SESSION.fullmatch(code).groups()) if language == "console" else Block(language, code, shown)
-            for language, code, shown in (found.groups() for found in _BLOCK.finditer(part))
-        ]
+        self._left = read_blocks(text[text.index(start) : text.index(end) if end else None])
 
     def __enter__(self):
         return self
@@ -54,9 +73,8 @@ class Page:
         self._left.remove(block)
 
         for printed, real in (values or {}).items():
-            assert printed in block.code
             shown = block.shown and block.shown.replace(printed, real)
-            block = replace(block, code=block.code.replace(printed, real), shown=shown)
+            block = replace(block, code=fill_in(block.code, {printed: real}), shown=shown)
         return block
 
 
@@ -66,7 +84,8 @@ class Terminal:
     def __init__(self, patch):
         self._patch = patch
         self._started = []
-        self._names = {}
+        self.variables = {}
+        """The variables of the programs that have run."""
 
     def __enter__(self):
         return self
@@ -81,7 +100,7 @@ class Terminal:
         """Run a block, which must print what its page shows; return the output. Programs share their variables."""
         if block.language == "python":
             with redirect_stdout(io.StringIO()) as output:
-                self._names = run_program(block.code, **self._names | names)
+                self.variables = run_program(block.code, **self.variables | names)
             printed = output.getvalue()
         else:
             printed = self.type(block.code)
@@ -89,19 +108,17 @@ class Terminal:
         assert block.is_shown(printed), f"{block.code}\nprints:\n{printed}"
         return printed
 
-    def get_variable(self, name):
-        """Return a variable of the programs that have run."""
-        return self._names[name]
-
     def type(self, script):
         """Run the lines of a script, which must all succeed; return their output."""
-        if "mnemolog " not in script:
+        if not re.search(r"mnemolog(-verify)? ", script):
             return self._run_in_shell(script)  # whole, as a quotation may span lines
 
         printed = ""
         for line in join_lines(script):
             if line.endswith(" &"):
                 self.start(line.removesuffix(" &"))
+            elif assignment := _ASSIGNMENT.fullmatch(line):
+                self._patch.setenv(assignment[1], self.type(assignment[2]).strip())
             elif _PLAIN_COMMAND.fullmatch(line):
                 code, output = self.attempt(line)
                 assert code == 0, f"{line}\nprints:\n{output}"
@@ -117,9 +134,12 @@ class Terminal:
         """
         words = [os.path.expandvars(word) for word in shlex.split(line, comments=True)]
         with self._patch.context() as patch, redirect_stdout(io.StringIO()) as output:
-            while words[0] != "mnemolog":
+            while words[0] not in _PROGRAMS:
                 patch.setenv(*words.pop(0).split("=", 1))
-            code = main(words[1:])
+            if words[-2] == "<":
+                patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(Path(words[-1]).read_bytes())))
+                del words[-2:]
+            code = _PROGRAMS[words[0]](words[1:])
         return code, output.getvalue()
 
     def start(self, script):
