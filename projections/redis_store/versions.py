@@ -44,7 +44,9 @@ SECONDS = 30.0
 _RENEWALS = 3
 
 _RENEW = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2]) or 0")
-"""KEYS lease; ARGV owner, duration in ms from now -> 1 if the owner still has it. 0 ms releases it."""
+"""KEYS lease; ARGV owner, duration in ms from now -> 1 if the owner still has it."""
+_RELEASE = Script("return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('UNLINK', KEYS[1]) or 0")
+"""KEYS lease; ARGV owner. An expiry of 0 ms would not do: Kvrocks keeps such a key until the next millisecond."""
 
 
 @contextlib.asynccontextmanager
@@ -87,7 +89,7 @@ async def hold_lease(
     finally:
         if is_acquired:  # a process that only shares the lease must not release it
             with contextlib.suppress(Unavailable):
-                await wire.run(_RENEW, [key], name, 0)
+                await wire.run(_RELEASE, [key], name)
 
 
 FIRST = "1"

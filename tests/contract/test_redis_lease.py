@@ -54,10 +54,19 @@ async def test_a_lease_is_exclusive_renewed_and_released(corner: Corner) -> None
 
 
 @story
+async def test_a_released_lease_is_free_within_the_same_millisecond(corner: Corner) -> None:
+    wire, key = corner.wire(), f"{corner.app}:lease"
+    for number in range(100):
+        async with hold_lease(wire, key, f"holder {number}", "the work", SECONDS):
+            assert await wire.ask(("GET", key)) == [f"holder {number}".encode()]
+    await corner.close()
+
+
+@story
 async def test_the_lease_of_a_killed_holder_expires(corner: Corner) -> None:
     """He neither renews it nor lets it go."""
     wire, key = corner.wire(), f"{corner.app}:lease"
-    await wire.ask(("SET", key, "killed", "PX", 300))
+    await wire.ask(("SET", key, "killed", "PX", round(SECONDS * 1_000)))
     refused = 0
     while True:
         try:
