@@ -105,7 +105,7 @@ def test_kafka_failures_loses_no_acknowledged_write():
 
 def test_kvrocks_prints_a_column_for_each_server(tmp_path):
     redis_servers.shared_kvrocks()  # Skips the test where Kvrocks is not installed.
-    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo()})
-    options = ("--people", 1, "--turns", 1, "--cache", 1, "--sizes", 0.2)
+    bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60)})
+    options = ("--people", 1, "--turns", 5, "--cache", 1, "--sizes", 0.2)  # a round must last several clock ticks
     output = run_benchmark("bench.kvrocks", tmp_path / "locomo.json", *options, constants={"bench.kvrocks._ROUNDS": 1})
     assert output.count("| Redis | Kvrocks |") == 2
