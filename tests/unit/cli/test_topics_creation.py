@@ -1,0 +1,40 @@
+"""`topics create` waits for brokers that learn of new topics at different times."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+from aiokafka.errors import UnknownTopicOrPartitionError
+
+from mnemolog.cli import topics
+from mnemolog.domain.values.errors import Unavailable
+
+pytestmark = pytest.mark.unit
+DECLARED = [SimpleNamespace(name="memory.facts")]
+
+
+class LaggingCluster:
+    """One broker lists the topic. Another is asked for its settings, and does not know it for some requests."""
+
+    def __init__(self, unknown_requests):
+        self._unknown_requests = unknown_requests
+
+    async def describe_topics(self):
+        return [{"topic": "memory.facts", "error_code": 0, "partitions": [{"replicas": [1, 2, 3]}]}]
+
+    async def describe_configs(self, _):
+        self._unknown_requests -= 1
+        code = UnknownTopicOrPartitionError.errno if self._unknown_requests >= 0 else 0
+        entries = [] if code else [("cleanup.policy", "compact")]
+        return [SimpleNamespace(resources=[(code, None, 2, "memory.facts", entries)])]
+
+
+def test_a_broker_that_does_not_know_a_new_topic_yet_is_asked_again():
+    existing = asyncio.run(topics._wait_for_topics(LaggingCluster(2), DECLARED))
+    assert existing["memory.facts"].settings == {"cleanup.policy": "compact"}
+
+
+def test_a_broker_that_never_learns_of_it_ends_the_wait(monkeypatch):
+    monkeypatch.setattr(topics, "_TIMEOUT_SECONDS", 0)
+    with pytest.raises(Unavailable, match="of 1 topics, the cluster shows 0"):
+        asyncio.run(topics._wait_for_topics(LaggingCluster(1_000), DECLARED))
