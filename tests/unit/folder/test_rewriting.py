@@ -29,7 +29,6 @@ with Memory(sys.argv[1]) as memory:
 LARGE_HOLDER = """
 import sys
 from mnemolog import Memory
-from mnemolog.server import receipts
 from mnemolog.workers.log import sqlite_scrub
 sqlite_scrub._BYTES_A_SECOND = 1
 memory = Memory(sys.argv[1])
