@@ -236,3 +236,36 @@ def test_a_handbook_is_shared_by_one_import_and_updated_by_the_next(tmp_path, mo
     with Memory(folder) as memory:
         (text,) = list_shared(memory)
         assert RULE in text
+
+
+def write_rule(name, sentences):
+    return " ".join(f"Hotel stays of the {name} team are refunded under clause {n}." for n in range(sentences))
+
+
+@pytest.mark.parametrize(
+    ("own_text", "whole_count"),
+    [
+        ("How many euros a night are refunded for hotel stays? Ann asked that on day {}.", 1),
+        ("Her tortoise ate {} dandelions before it fell asleep under a wheelbarrow.", 2),
+    ],
+)
+def test_whole_rules_pass_half_of_the_budget_only_if_the_persons_lines_match_weakly(memory, own_text, whole_count):
+    rules = [write_rule(name, 23) for name in ("sales", "legal", "design")]
+    memory.add_many([{"text": text} for text in rules], user=SHARED)
+    memory.add_many([{"text": own_text.format(n)} for n in range(30)], user="ann")
+    memory.wait_indexed(user=SHARED)
+
+    items = memory.context(QUESTION, user="ann", threshold=0).items
+    assert sum(item.text in rules for item in items) == whole_count
+    assert sum(not item.shared for item in items) >= 6
+
+
+def test_a_cut_rule_keeps_its_headings_and_says_that_it_is_incomplete(memory):
+    headings = "Travel: Europe / Costs: 2026: "
+    filler = "The kitchen is cleaned on Fridays. " * 100
+    memory.add(f"{headings}{filler}{RULE} {filler}", user=SHARED, metadata={"section": "Costs: 2026"})
+
+    (text,) = list_shared(memory, threshold=0)
+    assert text.startswith(f"{headings}…")
+    assert RULE in text
+    assert text.endswith("… (incomplete: the rest did not fit)")
