@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Container, Mapping
-from functools import cache
+from functools import cache, cached_property
 from typing import NamedTuple
 
 from mnemolog.projections.words.rarity import get_listed_rarity, is_commonest, list_commonest_words
 from mnemolog.projections.words.splitting import extract_letters, find_runs, find_words, is_unspaced, normalize_text
-from mnemolog.projections.words.telling import find_telling_words
+from mnemolog.projections.words.telling import find_figures, find_neighbours, find_telling_words
 
 
 class _Odds(NamedTuple):
@@ -94,26 +94,61 @@ class LanguageFit:
         )
 
 
-def guess_weights(weights: dict[str, float], statement: str, sentence: str) -> dict[str, float]:
+class Sentence:
+    """A sentence with its telling words. Whatever else a comparison needs is computed once, since it may be long."""
+
+    def __init__(self, text: str, words: frozenset[str]) -> None:
+        self.text = text
+        self.words = words
+        self._fits: dict[str, LanguageFit] = {}
+
+    @cached_property
+    def figures(self) -> set[str]:
+        """The numbers, as `find_figures` spells them."""
+        return find_figures(self.text)
+
+    @cached_property
+    def neighbours(self) -> frozenset[tuple[str, str]]:
+        """The pairs of adjacent telling words."""
+        return find_neighbours(self.text)
+
+    @cached_property
+    def letters(self) -> str:
+        """The words with nothing between them, for finding a quote whatever its spaces and punctuation."""
+        return extract_letters(self.text)
+
+    @cached_property
+    def runs(self) -> set[str]:
+        """All runs of `_RUN_CHARACTERS` characters in scripts without spaces."""
+        return _list_runs(self.text)
+
+    @cached_property
+    def has_unlisted_script(self) -> bool:
+        """Whether the sentence is written in a script without a list."""
+        return is_in_unlisted_script(self.text)
+
+    def fit_language(self, language: str) -> LanguageFit:
+        """Return the evidence that the sentence is in a language."""
+        if language not in self._fits:
+            self._fits[language] = LanguageFit(self.text, language)
+        return self._fits[language]
+
+
+def guess_weights(weights: dict[str, float], statement: Sentence, sentence: Sentence) -> dict[str, float]:
     """Return shared words with weights by their length. Pairs of characters count only within a longer shared run.
 
     A word with digits keeps its weight, and so does a foreign word such as "HIV" in a Thai sentence.
     """
-    runs = _list_runs(statement) & _list_runs(sentence) if any(map(is_unspaced, weights)) else set()
+    runs = statement.runs & sentence.runs if any(map(is_unspaced, weights)) else set()
     pairs = {run[start : start + 2] for run in runs for start in range(len(run) - 1)}
     known_words = {word for word in weights if any(map(str.isdigit, word))}
-    if is_in_unlisted_script(sentence):
+    if sentence.has_unlisted_script:
         known_words.update(filter(has_listed_script, weights))
     return {
         word: weight if word in known_words else min(weight, _LETTER_WEIGHT * len(word))
         for word, weight in weights.items()
         if word in pairs or not is_unspaced(word)
     }
-
-
-def is_quoted(statement: str, text: str) -> bool:
-    """Tell whether a text has all of a statement's words in their order. Spaces and punctuation do not matter."""
-    return extract_letters(statement) in extract_letters(text)
 
 
 def _weigh_word(word: str, telling_word: str | None, language: str) -> float:

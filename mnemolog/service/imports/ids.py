@@ -51,7 +51,9 @@ class IdMaker:
 class OwnerIds:
     """Translates the ids of one agent's data about the person."""
 
-    def __init__(self, tenant: str, agent: str, user: str) -> None:
+    def __init__(self, tenant: str, agent: str, user: str, person_ids: dict[int, str]) -> None:
+        """`person_ids` is shared by the person's agents, and collects the ids of all of them by fingerprint."""
+        self._person_ids = person_ids
         self.slot = slot_of(tenant, agent, user)
         self._person = tenant, user
         owner_hash = hashlib.sha256(length_prefixed((tenant, agent, user))).digest()
@@ -62,7 +64,9 @@ class OwnerIds:
 
     def add_id(self, identifier: str) -> str:
         """Register the local id of a memory or message, and return it."""
-        self._ids[get_fingerprint(identifier)] = identifier
+        fingerprint = get_fingerprint(identifier)
+        self._ids[fingerprint] = identifier
+        self._person_ids.setdefault(fingerprint, identifier)
         return identifier
 
     def add_pieces(self, pieces: Iterable[str]) -> None:

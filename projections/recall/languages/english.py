@@ -62,7 +62,8 @@ ENGLISH = Language(
         "ago": r"<count> <unit> (?:ago|back)",
         "recent": r"(?:past|(?<=in the )last|(?<=over the )last|last(?= \w+ (?:day|week|month|year)s))"
         r" (?:<count> )?<unit>",
-        "weekday_of_last_week": r"(?:last week,? (?:on )?|(?=\w+ (?:of )?last week))<weekday>(?: (?:of )?last week)?",
+        "weekday_of_last_week": r"(?:last week,? (?:on )?|(?=\w{1,20} (?:of )?last week))"
+        r"<weekday>(?: (?:of )?last week)?",
         "last_weekday": r"(?:last|past) <weekday>",
         "last": r"(?:last|previous|(?:over|at|on) the(?= weekend)) <unit>",
         "this": r"this <unit>",
@@ -71,11 +72,12 @@ ENGLISH = Language(
     coming={
         "in_two_days": r"day after tomorrow",
         "tomorrow": r"tomorr?ow|tommorr?ow|tmrw?",
-        "day_of_month": r"(?:the|on|from|(?=\w+ of this month)) ?<day>(?:st|nd|rd|th)"
+        "day_of_month": r"(?:the|on|from|(?=\w{1,20} of this month)) ?<day>(?:st|nd|rd|th)"
         r"(?: of this month|(?! (?!(?:at|in|on|to|for|from|with|and|but|so|or|i|we|is|please)\b)[a-z]))",
         "in": r"in <count> <unit>",
         "from_now": r"<count> <unit> from now",
-        "weekday_of_next_week": r"(?:next week,? (?:on )?|(?=\w+ (?:of )?next week))<weekday>(?: (?:of )?next week)?",
+        "weekday_of_next_week": r"(?:next week,? (?:on )?|(?=\w{1,20} (?:of )?next week))"
+        r"<weekday>(?: (?:of )?next week)?",
         "next_weekday": r"next <weekday>",
         "weekday": r"<weekday>",
         "next_weekend": r"next weekend",

@@ -30,7 +30,7 @@ FRENCH = Language(
         r"en <year>",
     ),
     times={
-        "future": r"(?:chaque |(?=\w+ prochain))<weekday>",
+        "future": r"(?:chaque |(?=\w{1,20} prochain))<weekday>",
         "last_time": r"dernière (?:fois(?! qu)|conversation|discussion)",
         "two_days_ago": r"avant[ -]hier",
         "yesterday": r"hier(?: matin| soir)?",

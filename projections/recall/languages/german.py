@@ -53,7 +53,7 @@ GERMAN = Language(
         "tomorrow": r"(?<!guten )(?<!am )(?<!jeden )(?<!der )(?<!den )(?<!tag )(?<!woch )morgen",
         "day_of_month": r"am <day>\.",
         "in": r"in <count> <unit>",
-        "weekday_of_next_week": r"(?:nächste woche (?:am )?|(?=\w+ nächster woche))<weekday>(?: nächster woche)?",
+        "weekday_of_next_week": r"(?:nächste woche (?:am )?|(?=\w{1,20} nächster woche))<weekday>(?: nächster woche)?",
         "next_weekday": r"nächste[nmr]? <weekday>",
         "weekday": r"<weekday>(?:morgen|vormittag|mittag|nachmittag|abend)?",
         "next_weekend": r"nächste[ns] wochenende",

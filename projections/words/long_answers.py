@@ -1,0 +1,58 @@
+"""Choose the pieces of a long answer that a statement is compared with.
+
+Comparing each statement of a long source with each piece of a long answer would cost their product. An index of the
+answer's words finds the sentences that share most with a statement, and only their pieces are compared.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+
+from mnemolog.projections.words.rarity import Habits
+from mnemolog.projections.words.repeats import SENTENCES_PER_WORD, ParsedAnswer, Statement
+
+_PIECES_PER_STATEMENT = 2
+
+
+class PieceIndex:
+    """The first sentences that have each word of an answer, and the first piece that has each figure."""
+
+    def __init__(self, pieces: Sequence[ParsedAnswer]) -> None:
+        self._language = pieces[0].language
+        self._question_words = pieces[0].question.words
+        self._sentences = [(piece, sentence.words) for piece in pieces for sentence in piece.sentences]
+        self._pieces_by_figure = {figure: piece for piece in reversed(pieces) for figure in piece.own_figures}
+
+        self._places: dict[str, list[int]] = defaultdict(list)
+        for place, (_, words) in enumerate(self._sentences):
+            for word in words:
+                if len(self._places[word]) < SENTENCES_PER_WORD:
+                    self._places[word].append(place)
+
+    def choose_pieces(self, statement: Statement, habits: Habits) -> list[ParsedAnswer]:
+        """Return the pieces that most likely repeat a statement, confirm it, or have one of its wrong figures."""
+        repeating = self._rank_pieces(statement, statement.words - self._question_words, habits)
+        confirming = self._rank_pieces(statement, statement.claim & self._question_words, habits)
+        figures = sorted(statement.figures & self._pieces_by_figure.keys())
+        with_figure = [self._pieces_by_figure[figure] for figure in figures[:1]]
+        return list(dict.fromkeys([*repeating[:_PIECES_PER_STATEMENT], *confirming[:1], *with_figure]))
+
+    def _rank_pieces(self, statement: Statement, words: AbstractSet[str], habits: Habits) -> list[ParsedAnswer]:
+        """Return the pieces that have some of the words, by the weight of those in their best sentence."""
+        weights = {
+            word: max(0.0, habits.measure_rarity(word, self._language) - statement.common_rarity)
+            for word in words
+            if word in self._places
+        }
+        shared_words = frozenset(weights)
+
+        def weigh_sentence(place: int) -> tuple[bool, float]:
+            _, sentence = self._sentences[place]
+            return statement.required_words <= sentence, math.fsum(map(weights.__getitem__, shared_words & sentence))
+
+        places = sorted({place for word in shared_words for place in self._places[word]})
+        places.sort(key=weigh_sentence, reverse=True)
+        return list(dict.fromkeys(self._sentences[place][0] for place in places))
