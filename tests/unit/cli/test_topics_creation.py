@@ -1,4 +1,4 @@
-"""`topics create` waits for brokers that learn of new topics at different times."""
+"""`topics create` and a starting worker wait for brokers that learn of new topics at different times."""
 
 import asyncio
 from types import SimpleNamespace
@@ -8,6 +8,7 @@ from aiokafka.errors import UnknownTopicOrPartitionError
 
 from mnemolog.cli import topics
 from mnemolog.domain.values.errors import Unavailable
+from mnemolog.workers.log.kafka_topics import fetch_topics
 
 pytestmark = pytest.mark.unit
 DECLARED = [SimpleNamespace(name="memory.facts")]
@@ -16,10 +17,20 @@ DECLARED = [SimpleNamespace(name="memory.facts")]
 class LaggingCluster:
     """One broker lists the topic. Another is asked for its settings, and does not know it for some requests."""
 
-    def __init__(self, unknown_requests):
+    def __init__(self, unknown_requests, unlisted_requests=0):
         self._unknown_requests = unknown_requests
+        self._unlisted_requests = unlisted_requests
+
+    async def start(self):
+        pass
+
+    async def close(self):
+        pass
 
     async def describe_topics(self):
+        self._unlisted_requests -= 1
+        if self._unlisted_requests >= 0:
+            return []
         return [{"topic": "memory.facts", "error_code": 0, "partitions": [{"replicas": [1, 2, 3]}]}]
 
     async def describe_configs(self, _):
@@ -37,4 +48,18 @@ def test_a_broker_that_does_not_know_a_new_topic_yet_is_asked_again():
 def test_a_broker_that_never_learns_of_it_ends_the_wait(monkeypatch):
     monkeypatch.setattr(topics, "_TIMEOUT_SECONDS", 0)
     with pytest.raises(Unavailable, match="of 1 topics, the cluster shows 0"):
-        asyncio.run(topics._wait_for_topics(LaggingCluster(1_000), DECLARED))
+        asyncio.run(topics._wait_for_topics(LaggingCluster(0, 1_000), DECLARED))
+
+
+def test_a_worker_waits_for_a_topic_that_is_not_listed_or_known_yet():
+    lagging = LaggingCluster(unknown_requests=1, unlisted_requests=2)
+    cluster = SimpleNamespace(admin=lambda: lagging, topic=lambda name: f"memory.{name}")
+
+    assert list(asyncio.run(fetch_topics(cluster, ["facts"], wait=60))) == ["memory.facts"]
+
+
+def test_brokers_that_still_disagree_after_the_wait_are_unavailable():
+    cluster = SimpleNamespace(admin=lambda: LaggingCluster(1_000), topic=lambda name: f"memory.{name}", servers="k:1")
+
+    with pytest.raises(Unavailable, match="UnknownTopicOrPartitionError"):
+        asyncio.run(fetch_topics(cluster, ["facts"]))
