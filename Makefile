@@ -13,6 +13,7 @@ PYTHON ?= python3
 HOST ?= 127.0.0.1
 PORT ?= 8080
 DATA ?= ./mnemolog-data
+NIGHT ?= $(shell date -u +%Y%m%d)
 ARGS ?=
 
 # The tests start hundreds of processes. Without bytecode, each would compile its libraries anew.
@@ -30,7 +31,7 @@ LONG_PYTEST = $(PYTEST) --numprocesses $$(($$(nproc 2>/dev/null || getconf _NPRO
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-containers simulate kill load soak check bench docs site constraints clean
+.PHONY: help demo serve stack demo-stack test test-slow test-all test-release test-nightly test-containers simulate kill load soak check bench docs site constraints clean
 
 help: ## List the targets
 	@if [ -t 1 ]; then bold=$$(printf '\033[1m'); plain=$$(printf '\033[0m'); else bold=; plain=; fi; \
@@ -61,6 +62,10 @@ test-all: $(MODELS) ## Run both
 
 test-release: $(MODELS) ## Run both with all outside programs; fails if a test is cut, or skipped without an excuse
 	@. .ci/programs && $(LONG_PYTEST) tests --release $(ARGS)
+
+test-nightly: $(MODELS) ## Look for new faults: all tests with today's seeds and order, and those of the benchmarks (NIGHT=20270101 for another day's)
+	@echo 'To repeat this run: make test-nightly NIGHT=$(NIGHT)'
+	@. .ci/programs && $(LONG_PYTEST) tests --nightly=$(NIGHT) $(ARGS)
 
 test-containers: $(MODELS) ## Run all tests of servers, with Kafka, Redis and Qdrant in Docker; fails if one cannot be had
 	@MNEMOLOG_TEST_CONTAINERS=1 $(LONG_PYTEST) tests/contract tests/system tests/sdk $(ARGS)

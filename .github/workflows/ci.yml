@@ -32,19 +32,7 @@ jobs:
         with:
           fetch-depth: 0 # The tests of upgrades take earlier releases from the history.
           persist-credentials: false
-      - uses: actions/setup-python@v5
-        with:
-          python-version: "3.11"
-      - uses: actions/setup-java@v4 # Kafka runs on it.
-        with:
-          distribution: temurin
-          java-version: "17"
-      - uses: mamba-org/setup-micromamba@v2 # .ci/programs takes Kvrocks, llama.cpp and Node from conda-forge.
-        with:
-          init-shell: none
-      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends redis-server prometheus jq
-      - name: Allow the namespaces in which hooks are tested
-        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - uses: ./.github/actions/set-up-tests
       - run: ${{ matrix.command }}
 
   image:

@@ -1,20 +1,19 @@
 """`make simulate ARGS="--seed N"` lives one world again; `--runs N` lives so many (550 in `make test-all`).
 
-The first 50 worlds are always the same, so that `make test` gives the same result every day. The others take their
-seeds from the date, so that each day looks for new faults.
+The worlds are always the same, so that a run depends only on the commit. With `--nightly NUMBER`, all but the first 50
+take their seeds from that number, and look for new faults.
 """
 
 from __future__ import annotations
 
 import os
-from datetime import UTC, datetime
 
 import pytest
 
 RUNS = 550
 _BLOCK = 50
 """Worlds a test at the most: each has a time limit of its own."""
-_SEEDS_OF_A_DAY = 1_000_000
+_SEEDS_OF_A_NIGHT = 1_000_000
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -33,12 +32,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         return
 
     runs = _asked(metafunc.config, "runs") or RUNS
-    first_of_today = int(f"{datetime.now(UTC):%Y%m%d}") * _SEEDS_OF_A_DAY
+    first_of_the_night = (metafunc.config.getoption("--nightly") or 0) * _SEEDS_OF_A_NIGHT
     blocks = {}
     for start in range(0, runs, _BLOCK):
         stop = min(start + _BLOCK, runs)
-        offset = first_of_today if start else 0
-        # The ids have no date, because all processes of a run must collect the same ones, even at midnight.
+        offset = first_of_the_night if start else 0
         blocks[f"worlds {start}-{stop - 1}"] = range(offset + start, offset + stop)
     metafunc.parametrize("seeds", blocks.values(), ids=blocks.keys())
 

@@ -4,7 +4,8 @@ Each world lives once, and every guarantee asks it its own question. A failure n
 
     make simulate ARGS="--seed 17"          that world again, and nothing else
     make simulate                           20,000 of them
-    make simulate ARGS="--runs 100000"      as many as you like; all but the first 50 seeds change daily
+    make simulate ARGS="--runs 100000"      as many as you like
+    make simulate ARGS="--nightly 7"        other worlds
 """
 
 from __future__ import annotations

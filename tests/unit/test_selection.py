@@ -15,6 +15,7 @@ SUITE = {
     "unit/test_quick.py": "def test_quick(): pass",
     "unit/docs/test_page.py": "def test_medium(): pass",
     "system/test_late.py": "def test_late(): pass",
+    "system/benchmarks/test_timed.py": "def test_timed(): pass",
     "system/hooks/test_coding_agents.py": "def test_a(): pass\ndef test_b(): pytest.skip('no Codex')",
     "system/folder/test_kill.py": "def test_guarantee_9_a(): pass",
     "system/kafka/test_killing.py": "@pytest.mark.parametrize('x', ['sequencer'])\ndef test_guarantee_9_b(x): pass",
@@ -44,8 +45,10 @@ def run_suite(folder, files, *options):
 @pytest.mark.parametrize(
     ("options", "code", "output"),
     [
-        (["--minutes=0"], 0, ["6 passed, 3 skipped", "came first: tests/system/test_late.py", "1 no Java"]),
-        (["--essential", "--rotate=a"], 1, ["1 failed, 7 passed", "essential. Skipped: no Java", "1 no Codex"]),
+        (["--minutes=0"], 0, ["6 passed, 3 skipped", "came first: tests/system/test_late.py", "limit cut 1 tests"]),
+        (["--essential"], 1, ["1 failed, 7 passed", "essential. Skipped: no Java", "1 no Codex"]),
+        (["--nightly=7", "-v"], 0, ["8 passed, 2 skipped", "test_timed PASSED"]),
+        (["tests/system/benchmarks"], 0, ["1 passed"]),
         (["--essential", "tests/system"], 4, ["no test matches"]),
         (["-m", "not medium and not slow"], 0, ["1 passed, 1 skipped"]),
         (["-m", "medium or slow", "--minutes=0", "-v"], 0, ["test_medium PASSED", "5 passed, 2 skipped"]),
