@@ -19,6 +19,7 @@ from mnemolog.projections.words import blocks, owners
 from mnemolog.projections.words.blocks import BlockShelf
 from tests.support.redis_servers import SHARED
 from tests.support.redis_stores import Corner
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.contract, pytest.mark.timeout(120)]
 BLOCK_ROWS = 200
@@ -86,8 +87,7 @@ class Views:
             await asyncio.wait([task])
 
     async def wait_for_queue(self, expected=(), partition=0):
-        while await self.read_queue(partition) != list(expected):  # noqa: ASYNC110 -- Redis tells nobody
-            await asyncio.sleep(0.005)
+        await until_async(lambda: self.read_queue(partition), 0.005, accept=lambda queue: queue == list(expected))
 
     async def make_blocks(self):
         async with self.run_keeper():

@@ -21,7 +21,7 @@ from tests.support.files import find_files
 from tests.support.redis_servers import KvrocksServer
 from tests.support.redis_stores import Corner
 from tests.support.store_story import at
-from tests.support.waiting import until
+from tests.support.waiting import is_empty, until, until_async
 
 pytestmark = pytest.mark.contract
 TEXT, NAME = "a-text-to-forget", "a-name-to-forget"
@@ -158,9 +158,7 @@ def test_an_unexpected_error_is_logged_and_the_files_are_rewritten_later(start, 
 
     async def run_until_rewritten():
         task = asyncio.create_task(views.files.run())
-        async with asyncio.timeout(60):
-            while await views.files.find_oldest_drop():  # noqa: ASYNC110 -- the server tells nobody
-                await asyncio.sleep(0.02)
+        await until_async(views.files.find_oldest_drop, accept=is_empty)
         task.cancel()
         await asyncio.wait([task])
 

@@ -31,6 +31,7 @@ from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.doubles.store import MemoryStore
 from tests.support.given import KEY
 from tests.support.message_histories import Model
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.contract
 ANN = Scope("acme", "bot", "ann")
@@ -78,7 +79,7 @@ class Site:
         async with qdrant.open_index_work(self.watch, self.settings, self.log, None) as work:
             working = asyncio.create_task(work(condition))
             try:
-                await until(lambda: models_in(self.client, app_name(self.settings)))  # The alias comes last.
+                await until_async(lambda: models_in(self.client, app_name(self.settings)))  # The alias comes last.
                 yield
             finally:
                 working.cancel()
@@ -87,7 +88,7 @@ class Site:
     async def run_gateway(self):
         self._monkeypatch.setattr(qdrant, "load_indexed", lambda *_: self.gateway_model)
         async with qdrant.open_remote_search(self.settings) as index:
-            await until(lambda: asyncio.sleep(0, index.loading.ready))
+            await until_async(lambda: index.loading.ready)
             models = index.loading
             yield ScopedSearch(self.views, models, models, index.wait_indexed, wait=10, indexing=index.messages)
 
@@ -102,12 +103,6 @@ class Site:
         return await self.count_points() == count
 
 
-async def until(condition):
-    async with asyncio.timeout(120):
-        while not await condition():  # noqa: ASYNC110 -- Qdrant tells nobody
-            await asyncio.sleep(0.02)
-
-
 async def find_by_meaning(search, query):
     answers = []
 
@@ -115,7 +110,7 @@ async def find_by_meaning(search, query):
         answers.append(await search.find_messages(ANN, MessageQuestion(query)))
         return not answers[-1].waiting
 
-    await until(is_whole)
+    await until_async(is_whole)
     return [hit.message for hit in answers[-1].hits]
 
 
@@ -145,9 +140,9 @@ def test_the_worker_embeds_the_messages_of_who_is_searched_and_the_gateway_only_
             assert tea["content"] == "green tea"
             await site.say("still not searched", invoker="bob")
             await site.say("warm milk")
-            await until(partial(site.has_points, 3))  # without another search
+            await until_async(partial(site.has_points, 3))  # without another search
             await site.send(sample_commands.delete_message(tea["id"]))
-            await until(partial(site.has_points, 2))
+            await until_async(partial(site.has_points, 2))
             assert {hit["content"] for hit in await find_by_meaning(search, "tea")} == {"black coffee", "warm milk"}
         assert sorted(site.worker_model.texts) == ["black coffee", "green tea", "warm milk"]
         assert set(site.gateway_model.texts) == {"tea"}
@@ -170,15 +165,15 @@ def test_a_request_names_no_person_and_waits_for_a_worker(tell):
             records, _ = await site.client.scroll(site.collection, limit=1_000)
             return [record.payload for record in records if "request" in record.payload]
 
-        await until(read_requests)
+        await until_async(read_requests)
         (request,) = await read_requests()
         assert not {ANN.agent, ANN.invoker} & set(request.values())
         site.worker_model.gate.clear()
         async with site.run_worker():
             registry = site.watch.metrics.registry
-            await until(lambda: asyncio.sleep(0, registry.get_sample_value("mnemolog_messages_unembedded") == 100))
+            await until_async(lambda: registry.get_sample_value("mnemolog_messages_unembedded") == 100)
             site.worker_model.gate.set()
-            await until(partial(site.has_points, 100))
+            await until_async(partial(site.has_points, 100))
             assert not await read_requests()
 
     tell(story)
@@ -192,7 +187,7 @@ async def erase_and_wait(site, message):
     async def has_passed():
         return await index.checkpoint(0) == await site.log.end(0)
 
-    await until(has_passed)
+    await until_async(has_passed)
 
 
 async def list_messages(site):
@@ -245,7 +240,7 @@ def test_erased_points_count_as_not_gone_until_a_worker_removes_them(tell):
         await site.send(sample_commands.add_memory("likes tea"))
         assert (await check()).amount == 0, "there is no collection yet"
         async with site.run_worker():
-            await until(partial(site.has_points, 1))
+            await until_async(partial(site.has_points, 1))
         (fact,) = await site.log.facts(0, 0, 1)
         before = now()
         await site.send(sample_commands.delete_memory(fact.headers["ce_subject"]))
@@ -253,7 +248,7 @@ def test_erased_points_count_as_not_gone_until_a_worker_removes_them(tell):
             place, amount, since = await check()
             assert (place, amount, before <= since <= now()) == ("vectors", 1, True)
         async with site.run_worker():
-            await until(partial(site.has_points, 0))
+            await until_async(partial(site.has_points, 0))
         assert await check() == ("vectors", 0, None)
 
     tell(story)

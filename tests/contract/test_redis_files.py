@@ -17,6 +17,7 @@ from mnemolog.projections.redis_store.files import RedisFiles
 from mnemolog.projections.redis_store.store import RedisStore
 from tests.support.files import find_files
 from tests.support.redis_servers import RedisServer
+from tests.support.waiting import is_empty, until_async
 
 pytestmark = pytest.mark.contract
 SECRET = "a-text-that-is-to-be-forgotten"
@@ -47,15 +48,11 @@ class Held:
 
     async def rewritten(self) -> None:
         """Step until the files have been rewritten: the turn may be somebody's for a moment."""
-        async with asyncio.timeout(30):
-            while not await self.files.step():  # noqa: ASYNC110 -- Redis is waited for
-                await asyncio.sleep(0.01)
+        await until_async(self.files.step, 0.01)
 
     async def gone(self) -> None:
         """Wait until no file holds the text: Redis unlinks the old ones in the background."""
-        async with asyncio.timeout(30):
-            while self.in_files():  # noqa: ASYNC110 -- Redis is waited for
-                await asyncio.sleep(0.01)
+        await until_async(self.in_files, 0.01, accept=is_empty)
 
 
 def run(server: RedisServer, story: Callable[[Held], Awaitable[T]], pause: float = 0.001) -> T:
@@ -107,9 +104,7 @@ def test_guarantee_7_a_snapshot_from_before_the_last_start_is_written_anew(serve
     async def story(held: Held) -> None:
         await held.write(Put("a", {"text": SECRET}))
         server.ask("BGSAVE")
-        async with asyncio.timeout(30):
-            while "dump.rdb" not in held.in_files():  # noqa: ASYNC110 -- Redis is waited for
-                await asyncio.sleep(0.01)
+        await until_async(lambda: "dump.rdb" in held.in_files(), 0.01)
         server.restart()
         await held.write(Drop("a"))
         await held.rewritten()

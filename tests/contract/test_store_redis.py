@@ -31,6 +31,7 @@ from tests.support.redis_servers import SHARED, RedisServer, find_cluster_port
 from tests.support.redis_stores import Corner
 from tests.support.store_comparison import same_answers, same_store
 from tests.support.store_story import at, story, write
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.contract
 
@@ -151,10 +152,7 @@ async def test_a_server_in_cluster_mode_takes_every_call() -> None:
     try:
         for first in range(0, 16_384, 1024):
             assert server.ask("CLUSTER", "ADDSLOTS", *map(str, range(first, first + 1024))) == "+OK"
-        for _ in range(100):
-            if server.ask("SET", "up", "1") == "+OK":
-                break
-            await asyncio.sleep(0.05)
+        await until_async(lambda: server.ask("SET", "up", "1") == "+OK", 0.05)
         assert server.ask("MSET", "a", "1", "b", "2").startswith("-CROSSSLOT")
         store = Corner(server.url).store()
         await every_call(store)

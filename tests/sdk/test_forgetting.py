@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-
 import pytest
 from datarobot.errors import ClientError
 from datarobot.models.memory import LifecycleStrategy, MemorySpace, NewEvent, Session
@@ -12,20 +9,11 @@ from sap_cloud_sdk.agent_memory import AgentMemoryClient
 
 from tests.support.sdk.servers import Server
 from tests.support.sdk.wire import Http, known
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 EVENT: NewEvent = {"body": {"content": "hello"}, "emitter": {"type": "user", "id": "ann"}}
 _TIMEOUT = 300.0
-
-
-def eventually(holds: Callable[[], bool]) -> bool:
-    """Wait until something holds; only what never happens takes long."""
-    deadline = time.monotonic() + _TIMEOUT
-    while not holds():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.2)
-    return True
 
 
 def hidden(space: MemorySpace, session: Session) -> bool:
@@ -83,7 +71,7 @@ def test_a_session_is_hidden_when_its_time_has_come(space: MemorySpace) -> None:
     """By the retention worker, which nobody has to ask."""
     strategies: list[LifecycleStrategy] = [{"type": "soft_delete", "trigger": {"ttl": 1}}]
     session = Session.create(known(space.id), ["ann"], lifecycle_strategies=strategies)
-    assert eventually(lambda: hidden(space, session))
+    until(lambda: hidden(space, session), 0.2, timeout=_TIMEOUT)
 
 
 def test_a_due_extraction_waits_for_an_agent(space: MemorySpace, v2: Http) -> None:

@@ -6,7 +6,6 @@ import base64
 import http.client
 import json
 import socket
-import time
 from typing import Any
 
 import httpx
@@ -17,6 +16,7 @@ from sap_cloud_sdk.agent_memory.exceptions import AgentMemoryHttpError
 
 from tests.support.sdk.servers import Credentials, Server
 from tests.support.sdk.wire import Clients, Http, bearer, token_of
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.sdk
 ZONE = "provider"
@@ -93,9 +93,7 @@ def test_tokens_that_end_at_once_are_fetched_for_each_call(
     assert len(fetched) >= 2
     old = token_of(small_server, small_server.client(tenant))
     with Http(small_server.url, bearer(old)) as http:
-        deadline = time.monotonic() + 10
-        while http.get("/v1/memories").status_code != 401:
-            assert time.monotonic() < deadline, "a token of one second goes on opening"
+        until(lambda: http.get("/v1/memories").status_code == 401)
 
 
 def test_a_401_makes_the_sdk_fetch_a_new_token_and_repeat_once(

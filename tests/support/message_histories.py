@@ -1,6 +1,5 @@
 """One person's messages in a store in memory, with a search and a model that tests can hold up."""
 
-import asyncio
 import threading
 
 import numpy as np
@@ -18,6 +17,7 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
 from tests.support.doubles.store import MemoryStore
+from tests.support.waiting import until_async
 
 ANN = Scope("acme", "bot", "ann")
 
@@ -96,11 +96,7 @@ class History:
         return [hit.message["content"] for hit in self.ask(query, **options).hits]
 
     def until(self, condition):
-        for _ in range(6_000):
-            if condition():
-                return
-            self.run(asyncio.sleep(0.01))
-        raise AssertionError
+        self.run(until_async(condition, 0.01))
 
 
 async def _is_indexed(*_):

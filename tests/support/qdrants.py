@@ -17,7 +17,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import urllib.error
 import urllib.request
 import uuid
@@ -26,7 +25,6 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
-import pytest
 from qdrant_client import AsyncQdrantClient, models
 
 from deploy.stack.kafka import free_port
@@ -76,13 +74,13 @@ class QdrantServer:
             self._process = subprocess.Popen(
                 self._build_command(), cwd=self.folder, env=os.environ | settings, stdout=log, stderr=log
             )
-        deadline = time.monotonic() + _START_SECONDS
-        while time.monotonic() < deadline and self._process.poll() is None:
-            if self._answers():
-                note_server("Qdrant", f"{self._program}, started here")
-                return
-            time.sleep(0.05)
-        pytest.fail(f"Qdrant does not start: {(self.folder / 'log').read_text()[-2_000:]}")
+
+        def explain() -> str:
+            return f"Qdrant does not start: {(self.folder / 'log').read_text()[-2_000:]}"
+
+        until(lambda: self._process.poll() is not None or self._answers(), timeout=_START_SECONDS, explain=explain)
+        assert self._process.poll() is None, explain()
+        note_server("Qdrant", f"{self._program}, started here")
 
     def _answers(self) -> bool:
         try:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import subprocess
-import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +18,7 @@ from tests.support.brokers import Kafka
 from tests.support.certificates import Authority, Pair
 from tests.support.containers import skip_or_fail
 from tests.support.used_servers import note_server
+from tests.support.waiting import until
 
 USER, PASSWORD = "mnemolog", 'two words: "a/b@c#%d"'
 """A password with what a URL or a file of settings may stumble over."""
@@ -122,7 +122,6 @@ def _redis(folder: Path, server: Pair, authority: Authority) -> Iterator[str]:
         process = subprocess.Popen([redis_program(tls=True), settings], stdout=log, stderr=log)
     try:
         client = authority.client("probe")
-        deadline = time.monotonic() + 20
         url = f"rediss://127.0.0.1:{port}/0"
         with redis.Redis.from_url(
             url,
@@ -132,14 +131,15 @@ def _redis(folder: Path, server: Pair, authority: Authority) -> Iterator[str]:
             ssl_certfile=str(client.certificate),
             ssl_keyfile=str(client.key),
         ) as probe:
-            while True:
+
+            def is_up() -> bool:
+                assert process.poll() is None, (home / "log").read_text()[-2_000:]
                 try:
-                    probe.ping()
-                    break
+                    return probe.ping()
                 except redis.exceptions.ConnectionError:
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        raise AssertionError((home / "log").read_text()[-2_000:]) from None
-                    time.sleep(0.05)
+                    return False
+
+            until(is_up)
         yield url
     finally:
         process.terminate()

@@ -1,17 +1,47 @@
-"""Waiting for a condition, with an end."""
+"""Waiting for a condition. Tests poll only through `until`, or `until_async` on an event loop.
+
+The timeout only ends a test that would hang, so it is generous: a slow machine must not reach it.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import inspect
 import time
-from collections.abc import Callable
 
 _TIMEOUT = 90.0
 
 
-def until(there: Callable[[], object], pause: float = 0.05, *, timeout: float = _TIMEOUT):
-    """Return what is waited for, once it is true; look again after so many seconds. Raises AssertionError."""
+def until(ask, pause: float = 0.05, *, accept=bool, timeout: float = _TIMEOUT, explain=None):
+    """Call `ask` until `accept` takes its answer, and return that answer.
+
+    Raises AssertionError on timeout, with the last answer or with what `explain` returns.
+    """
     deadline = time.monotonic() + timeout
-    while not (result := there()):
-        assert time.monotonic() < deadline, "what is waited for does not come"
+    while not accept(answer := ask()):
+        _check_deadline(deadline, answer, explain)
         time.sleep(pause)
-    return result
+    return answer
+
+
+async def until_async(ask, pause: float = 0.02, *, accept=bool, timeout: float = _TIMEOUT, explain=None):  # noqa: ASYNC109 -- as in `until`
+    """Do what `until` does, without blocking the event loop. `ask` may be a coroutine function."""
+    deadline = time.monotonic() + timeout
+    while True:
+        answer = ask()
+        if inspect.isawaitable(answer):
+            answer = await answer
+        if accept(answer):
+            return answer
+
+        _check_deadline(deadline, answer, explain)
+        await asyncio.sleep(pause)
+
+
+def is_empty(answer) -> bool:
+    """Accept an answer once nothing is left of it."""
+    return not answer
+
+
+def _check_deadline(deadline: float, answer, explain) -> None:
+    assert time.monotonic() < deadline, f"timed out: {explain() if explain else f'the last answer was {answer!r}'}"

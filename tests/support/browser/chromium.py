@@ -19,6 +19,8 @@ from typing import Any, Self
 
 import pytest
 
+from tests.support.waiting import until
+
 _NAMES = ("chromium", "chromium-browser", "google-chrome")
 _QUIET = ("--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--no-default-browser-check")
 _QUIET += ("--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions")
@@ -168,17 +170,15 @@ class Tab:
 
     def until(self, script: str, seconds: float = _TIMEOUT) -> Any:
         """Wait until an expression gives something true, and return it; a page that is being left counts as not yet."""
-        deadline = time.monotonic() + seconds
         plain = f"Promise.resolve({script}).then((found) => (found instanceof Node ? true : found))"
-        while True:
+
+        def evaluate() -> Any:
             try:
-                found = self.eval(plain)
+                return self.eval(plain)
             except AssertionError:
-                found = None
-            if found:
-                return found
-            assert time.monotonic() < deadline, f"never so: {script}\n{self.text()}"
-            time.sleep(_PAUSE)
+                return None
+
+        return until(evaluate, _PAUSE, timeout=seconds, explain=lambda: f"never so: {script}\n{self.text()}")
 
     def text(self) -> str:
         """Return what can be read in the page."""
@@ -229,16 +229,14 @@ class Tab:
 
     def until_answered(self, beginning: str, count: int) -> list[int]:
         """Wait for so many answers from addresses that begin like this; return the statuses, hidden ones too."""
-        deadline = time.monotonic() + _TIMEOUT
-        while True:
+
+        def list_statuses() -> list[int]:
             events = list(self.events)
             asked = {said["requestId"]: said["request"]["url"] for name, said in events if name == _ASKED}
             told = [said for name, said in events if name == "Network.responseReceivedExtraInfo"]
-            found = [one["statusCode"] for one in told if asked.get(one["requestId"], "").startswith(beginning)]
-            if len(found) >= count:
-                return found
-            assert time.monotonic() < deadline, found
-            time.sleep(_PAUSE)
+            return [one["statusCode"] for one in told if asked.get(one["requestId"], "").startswith(beginning)]
+
+        return until(list_statuses, _PAUSE, accept=lambda found: len(found) >= count, timeout=_TIMEOUT)
 
     def troubles(self) -> list[str]:
         """Return what went wrong in the page: violations of its policy, errors of scripts."""

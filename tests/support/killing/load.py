@@ -31,7 +31,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support import sample_commands
 from tests.support.publishing import inbox_event
 from tests.support.turns import call_tool
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 TENANT = "agents"
 GATEWAY_TENANT = "local"
@@ -171,10 +171,9 @@ class Load:
         return own_id(self.acknowledged[identifier][0][0])
 
     async def _until(self, there: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + _TIMEOUT
-        while not there():
-            assert time.monotonic() < deadline, f"{what}: {len(self.acknowledged)} of {len(self.said)}"
-            await asyncio.sleep(0.02)
+        await until_async(
+            there, timeout=_TIMEOUT, explain=lambda: f"{what}: {len(self.acknowledged)} of {len(self.said)}"
+        )
 
     async def _publish(self, log: KafkaLog, command: Command, text: str) -> str:
         identifier = str(uuid.uuid4())

@@ -24,6 +24,7 @@ from tests.support.killing.load import GATEWAY_TENANT, Load
 from tests.support.killing.pausing import Chat, pause_server
 from tests.support.killing.processes import TIMEOUT, Deployment, Node
 from tests.support.killing.verdict import verdict
+from tests.support.waiting import until
 
 _BEFORE, _AFTER = 1.5, 2.0
 _LOOK = 0.05
@@ -270,11 +271,10 @@ def _decided(load: Load, partitions: Iterable[int]) -> None:
 
 
 def _until(there: Callable[[], bool], load: Load, otherwise: str, seconds: float = TIMEOUT) -> None:
-    deadline = time.monotonic() + seconds
-    while not there():
-        assert not load.failures, load.failures
-        assert time.monotonic() < deadline, f"{otherwise} after {seconds:.0f} s"
-        time.sleep(_LOOK)
+    until(
+        lambda: load.failures or there(), _LOOK, timeout=seconds, explain=lambda: f"{otherwise} after {seconds:.0f} s"
+    )
+    assert not load.failures, load.failures
 
 
 def _wait(seconds: float, load: Load) -> None:

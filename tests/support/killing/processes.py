@@ -19,6 +19,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer
 from tests.support.redis_servers import RedisServer
+from tests.support.waiting import until
 
 TIMEOUT = 90.0
 METRICS_TOKEN = "figures"
@@ -215,10 +216,12 @@ class Deployment:
     def settle(self) -> None:
         """Wait until each role works on every partition, each in one process, and both processes have their share."""
         roles = {node.role for node in self.nodes}
-        deadline = time.monotonic() + TIMEOUT
-        while not all(self._settled(role) for role in roles):
-            assert time.monotonic() < deadline, [(n.role, n.partitions()) for n in self.nodes]
-            time.sleep(_LOOK)
+        until(
+            lambda: all(self._settled(role) for role in roles),
+            _LOOK,
+            timeout=TIMEOUT,
+            explain=lambda: [(node.role, node.partitions()) for node in self.nodes],
+        )
 
     def _settled(self, role: str) -> bool:
         shares = [node.partitions() for node in self.nodes if node.role == role]

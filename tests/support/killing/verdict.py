@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections import defaultdict
 
 from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryErased
@@ -22,6 +20,7 @@ from tests.support.killing.load import PIECES, TURNS, Load
 from tests.support.killing.processes import Deployment
 from tests.support.qdrants import versions
 from tests.support.system.sequencers import everything
+from tests.support.waiting import until_async
 
 _TIMEOUT = 60.0
 
@@ -133,10 +132,12 @@ async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[
     while await projector.step():
         pass
     store.expect(partition, await log.end(partition))
-    deadline = time.monotonic() + _TIMEOUT
-    while (at := await store.checkpoint(partition)) is None or at.offset < await log.end(partition):
-        assert time.monotonic() < deadline, f"the views of partition {partition} stay at {at}"
-        await asyncio.sleep(0.05)
+
+    async def has_caught_up() -> bool:
+        checkpoint = await store.checkpoint(partition)
+        return checkpoint is not None and checkpoint.offset >= await log.end(partition)
+
+    await until_async(has_caught_up, 0.05, timeout=_TIMEOUT, explain=lambda: f"the views of partition {partition} lag")
     rows, places = memory.all_rows.get(partition, {}), memory.all_places.get(partition, {})
     keys = list(rows)
     for first in range(0, len(keys), 500):
@@ -150,8 +151,11 @@ async def _same_views(log: KafkaLog, store: RedisStore, partition: int) -> dict[
 async def _same_vectors(url: str, app: str, texts: dict[str, int]) -> None:
     """Qdrant, once it has come to the end, holds a vector of each text, and no other."""
     client, where = connect_qdrant(url), Collection(app, HashingEmbedder.model, HashingEmbedder.dimension)
-    deadline = time.monotonic() + _TIMEOUT
-    while (found := await versions(client, where)) != texts:
-        assert time.monotonic() < deadline, f"Qdrant has {len(found)} points of {len(texts)}"
-        await asyncio.sleep(0.1)
+    await until_async(
+        lambda: versions(client, where),
+        0.1,
+        accept=lambda found: found == texts,
+        timeout=_TIMEOUT,
+        explain=lambda: f"Qdrant has other points than those of the {len(texts)} texts",
+    )
     await client.close()

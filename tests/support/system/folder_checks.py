@@ -3,22 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 from mnemolog.projections.stores.sqlite import SqliteStore
 from mnemolog.server.data_folder import FolderFiles
 from tests.support.simulation import invariants
-
-
-def eventually(ask: Callable[[], Any], good: Callable[[Any], bool], seconds: float = 10) -> Any:
-    """Ask until the answer is good; return the last one."""
-    deadline = time.monotonic() + seconds
-    while not good(answer := ask()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return answer
 
 
 def check_folder(data: Path) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
@@ -53,10 +52,7 @@ class Workers:
     def pause(self) -> None:
         """Stop projecting, and wait until no batch is under way any more."""
         self._projecting.clear()
-        deadline = time.monotonic() + _TIMEOUT
-        while len(self._resting) < self._cluster.partitions:
-            assert time.monotonic() < deadline, "the projectors do not pause"
-            time.sleep(0.01)
+        until(lambda: len(self._resting) >= self._cluster.partitions, 0.01, timeout=_TIMEOUT)
 
     def resume(self) -> None:
         """Go on projecting."""

@@ -6,13 +6,13 @@ import os
 import subprocess
 import sys
 import tarfile
-import time
 from pathlib import Path
 
 import httpx
 import pytest
 
 from deploy.stack.kafka import free_port
+from tests.support.waiting import until
 
 LATER = "2099-01-01T00:00:00Z"
 ANN = {"agentID": "assistant", "invokerID": "ann"}
@@ -57,9 +57,8 @@ def serving(source, *options, **settings):
         running(source, "serve", *options, port=port, **settings) as process,
         httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=120, trust_env=False) as http,
     ):
-        while not _is_ready(http):
-            assert process.poll() is None
-            time.sleep(0.2)
+        until(lambda: process.poll() is not None or _is_ready(http), 0.2, timeout=240)
+        assert process.poll() is None
         yield http
 
 
@@ -72,9 +71,12 @@ def _is_ready(http):
 def send(http, method, path, body=None):
     """Send a request until it is no longer refused for being early."""
     headers = {"idempotency-key": os.urandom(8).hex()}
-    while (response := http.request(method, path, json=body, headers=headers)).status_code in {503, 504}:
-        time.sleep(0.2)
-    return response
+    return until(
+        lambda: http.request(method, path, json=body, headers=headers),
+        0.2,
+        accept=lambda response: response.status_code not in {503, 504},
+        timeout=240,
+    )
 
 
 def write(http, method, path, body=None):

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,6 +15,7 @@ import pytest
 from mnemolog.audit import verifier
 from mnemolog.cli.main import main
 from tests.support.system.audited_history import lived
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
@@ -43,11 +43,8 @@ def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 
 def wait(process: subprocess.Popen[bytes], held: Callable[[], bool], said: Path) -> None:
     """Wait until something holds, while the process runs."""
-    deadline = time.monotonic() + TIMEOUT
-    while not held():
-        assert process.poll() is None, said.read_text()
-        assert time.monotonic() < deadline, said.read_text()
-        time.sleep(0.05)
+    until(lambda: process.poll() is not None or held(), timeout=TIMEOUT, explain=said.read_text)
+    assert process.poll() is None, said.read_text()
 
 
 def test_the_audit_worker_signs_what_is_written(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -15,6 +14,7 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess
 from tests.support.files import find_files
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
 MANY = 2_500
@@ -93,10 +93,10 @@ def test_guarantee_7_no_route_gives_an_erased_text_after_the_answer(asked: httpx
         asking = [pool.submit(ask, *question) for question in questions(memory, before)]
         assert asked.post("/v1/admin/erasures", json={"kind": "owner", **ANN}).status_code == 202
         answered.set()
-        deadline = time.monotonic() + 120
-        while find_files(tmp_path / "data", SECRET.encode()) and time.monotonic() < deadline and not shown:
-            time.sleep(0.2)
-        stop.set()
+        try:
+            until(lambda: shown or not find_files(tmp_path / "data", SECRET.encode()), 0.2, timeout=120)
+        finally:
+            stop.set()
         for one in asking:
             one.result()
     assert not shown

@@ -6,7 +6,6 @@ import http.client
 import json
 import struct
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ import pytest
 from mnemolog.process.server_process import ServerProcess
 from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from tests.support.files import find_files
+from tests.support.waiting import is_empty, until
 
 pytestmark = pytest.mark.system
 TEXT = "the launch code of the red button is seventeen"
@@ -97,10 +97,7 @@ def test_guarantee_7_erased_bytes_are_in_no_file(ask: Asked) -> None:
     ask("POST", "/v1/admin/erasures", {"kind": "owner", **owner})
     ask("DELETE", f"{sessions}{session}/events/0/")
     ask("DELETE", f"/api/v2/memory/{space}/")
-    deadline = time.monotonic() + _TIMEOUT
-    while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
-        time.sleep(0.2)
-    assert not left
+    until(lambda: find_files(ask.data, *wanted.values()), 0.2, accept=is_empty, timeout=_TIMEOUT)
 
 
 def test_guarantee_7_a_server_that_is_never_idle_forgets_as_well(ask: Asked) -> None:
@@ -120,14 +117,11 @@ def test_guarantee_7_a_server_that_is_never_idle_forgets_as_well(ask: Asked) -> 
         writer.start()
     try:
         ask("DELETE", f"/v1/memories({memory})")
-        deadline = time.monotonic() + _TIMEOUT
-        while (left := find_files(ask.data, *wanted.values())) and time.monotonic() < deadline:
-            time.sleep(0.2)
+        until(lambda: find_files(ask.data, *wanted.values()), 0.2, accept=is_empty, timeout=_TIMEOUT)
     finally:
         stop.set()
         for writer in writers:
             writer.join()
-    assert not left
 
 
 def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
@@ -142,15 +136,10 @@ def test_guarantee_7_an_erased_owners_name_is_in_no_file(ask: Asked) -> None:
     ask("POST", "/v1/memories", {**owner, "content": TEXT})
     for _ in range(2):
         ask("POST", "/v1/memories/search", {**owner, "query": TEXT, "threshold": 0.0})
-    deadline = time.monotonic() + _TIMEOUT
-    while told() != [("search", 2, 2)]:
-        assert time.monotonic() < deadline, told()
-        time.sleep(0.2)
+    until(told, 0.2, accept=lambda records: records == [("search", 2, 2)], timeout=_TIMEOUT)
     assert find_files(ask.data, name.encode())
 
     ask("POST", "/v1/admin/erasures", {"kind": "owner", **owner})
-    while left := find_files(ask.data, name.encode()):
-        assert time.monotonic() < deadline, left
-        time.sleep(0.2)
+    until(lambda: find_files(ask.data, name.encode()), 0.2, accept=is_empty, timeout=_TIMEOUT)
     everything = ask("GET", "/audit/usage")["records"]
     assert not [record for record in everything if record["scope"].get("invoker") == name]

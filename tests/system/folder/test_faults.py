@@ -22,7 +22,8 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess
 from tests.support.system.folder_api import INVOKER, Answer, Api, api_of
-from tests.support.system.folder_checks import check_folder, eventually
+from tests.support.system.folder_checks import check_folder
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.system,
@@ -102,7 +103,7 @@ def test_guarantee_9_a_full_disk_is_reported_and_loses_nothing(tmp_path: Path) -
         assert "was not taken: the data folder cannot be written" in str(clear.body), clear
         assert set(acknowledged) <= set(api.listed())
         resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (hard, hard))
-        assert eventually(api.ready, lambda said: said.status == 200).status == 200
+        until(api.ready, accept=lambda said: said.status == 200)
         assert api.add(2_000).status == 201
         found = api.listed()
         assert set(acknowledged) | {2_000} <= set(found)
@@ -210,7 +211,7 @@ def test_a_partly_damaged_vector_folder_is_refilled(data: Path, kept: Kept, dama
             wanted = {**INVOKER, "query": "memory of some length", "top": 50, "threshold": 0}
             return api("POST", "/v1/memories/search", wanted)
 
-        answer = eventually(found, lambda said: said.status == 200 and len(said.body["value"]) >= MEMORIES)
+        answer = until(found, accept=lambda said: said.status == 200 and len(said.body["value"]) >= MEMORIES)
         assert answer.status == 200, answer
         assert len(api.listed()) == MEMORIES
         assert len(answer.body["value"]) == MEMORIES

@@ -28,7 +28,8 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess, run, run_json
 from tests.support.files import read_files
-from tests.support.system.folder_checks import check_folder, eventually
+from tests.support.system.folder_checks import check_folder
+from tests.support.waiting import is_empty, until
 
 pytestmark = pytest.mark.system
 
@@ -223,7 +224,7 @@ def memories(api: Client, invoker: str = "ann") -> dict[str, str]:
 def found(api: Client, query: str, invoker: str = "ann") -> list[str]:
     """Search; return the contents found."""
     wanted = {"agentID": "bot", "invokerID": invoker, "query": query, "threshold": 0.0, "top": 50}
-    answer = eventually(lambda: api("POST", "/v1/memories/search", wanted), lambda got: got.status != 503)
+    answer = until(lambda: api("POST", "/v1/memories/search", wanted), accept=lambda got: got.status != 503)
     assert answer.status == 200, answer
     return [item["content"] for item in answer.body["value"]]
 
@@ -282,7 +283,7 @@ class Load:
     def goes_on(self, more: int) -> None:
         """Wait until so many more writes have been acknowledged, on however slow a machine."""
         goal = self.count() + more
-        assert eventually(self.count, lambda count: count >= goal, 30) >= goal, self.failures
+        until(lambda: self.count() >= goal, explain=lambda: self.failures)
 
     def end(self) -> None:
         """Stop all writers."""
@@ -459,7 +460,7 @@ def test_what_was_erased_stays_erased_whatever_is_killed_after_the_answer(servin
     assert keeper("GET", f"/v1/memories({identifier})").status == 404
     assert set(memories(keeper).values()) == {"an innocent bystander"}
     assert found(keeper, secret) == ["an innocent bystander"]
-    assert eventually(lambda: in_files(serving.data, b"zebra"), lambda held: held == []) == []
+    until(lambda: in_files(serving.data, b"zebra"), accept=is_empty)
     shown = run("log", "show", identifier, "--data", str(serving.data))
     assert "zebra" not in shown
     assert "erased" in shown
@@ -486,7 +487,7 @@ def test_the_erasure_of_a_memory_too_large_for_one_command_goes_on_after_a_kill(
     assert keeper("GET", f"/v1/memories({identifier})").status == 404
     assert memories(keeper) == {}
     assert found(keeper, "giraffe") == []
-    assert eventually(lambda: in_files(serving.data, b"giraffe"), lambda held: held == []) == []
+    until(lambda: in_files(serving.data, b"giraffe"), accept=is_empty)
     assert stopped(serving) == 0
     check_folder(serving.data)
 

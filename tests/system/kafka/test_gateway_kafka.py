@@ -166,10 +166,7 @@ def test_a_search_that_comes_before_the_model_waits_for_it(
         gateway(tmp_path / "new", deployment.cluster, deployment.redis.url, **more) as new,
         httpx.Client(base_url=new.url, headers=caller.one.headers, trust_env=False, timeout=90) as on,
     ):
-        deadline = time.monotonic() + 30
-        while "search" not in on.get("/health/ready").json().get("reasons", ["search"]):
-            assert time.monotonic() < deadline, "the gateway does not find its servers"
-            time.sleep(0.02)
+        until(lambda: "search" in on.get("/health/ready").json().get("reasons", ["search"]), 0.02)
         found = on.post("/v1/memories/search", json=query)
     assert [row["id"] for row in found.json()["value"]] == [kept], found.text
 
@@ -276,11 +273,8 @@ def _list_when_refilled(client: httpx.Client) -> list[str]:
 
 def _sooner_or_later(caller: Caller, on: httpx.Client, text: str) -> httpx.Response:
     key = f"{text} {on.base_url}"
-    deadline = time.monotonic() + 60
-    while (answer := caller.add(text, key=key, on=on)).status_code != 201:
-        assert time.monotonic() < deadline, answer.text
-        assert answer.status_code in {503, 504}, answer.text
-        time.sleep(0.2)
+    answer = until(lambda: caller.add(text, key=key, on=on), 0.2, accept=lambda got: got.status_code not in {503, 504})
+    assert answer.status_code == 201, answer.text
     return answer
 
 

@@ -17,13 +17,9 @@ from mnemolog.workers.log.kafka import KafkaLog
 from mnemolog.workers.sequencer.standby import Standby
 from tests.support import sample_commands
 from tests.support.system.sequencers import envelope, everything
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 -- a condition tells nobody
-        await asyncio.sleep(0.05)
 
 
 def states(role):
@@ -57,26 +53,26 @@ def test_writes_go_on_however_long_the_next_owner_needs_to_catch_up(kafka, tmp_p
             tasks.create_task(old.run())
             await write_everywhere(log)
             tasks.create_task(new.run())
-            await until(lambda: states(new) == ["catches up"])
+            await until_async(lambda: states(new) == ["catches up"])
             await write_everywhere(log)
             moved = new.conditions()[0].partition
             may_replay[moved].set()
-            await until(lambda: states(old) == states(new) == ["works"])
+            await until_async(lambda: states(old) == states(new) == ["works"])
 
             rebalances = caplog.text.count("works on partitions")
             time.sleep(cluster.session + 2)  # noqa: ASYNC251 -- a turn that takes longer than the group's session
             await write_everywhere(log)
             assert caplog.text.count("works on partitions") == rebalances
 
-            await until(lambda: old.standbys[moved])
+            await until_async(lambda: old.standbys[moved])
             assert not any(new.standbys.values())
             stopping = tasks.create_task(old.stop())
-            await until(lambda: states(new) == ["catches up", "works"])
+            await until_async(lambda: states(new) == ["catches up", "works"])
             await write_everywhere(log)
             assert not stopping.done()
             may_replay[1 - moved].set()
             await stopping
-            await until(lambda: states(new) == ["works", "works"])
+            await until_async(lambda: states(new) == ["works", "works"])
             await write_everywhere(log)
             await new.stop()
         await log.close()
@@ -106,16 +102,16 @@ def test_the_standby_of_a_sequencer_that_fails_has_nothing_to_replay(kafka, tmp_
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(failing.run())
             tasks.create_task(heir.run())
-            await until(lambda: states(failing) == states(heir) == ["works"] and any(heir.standbys.values()))
+            await until_async(lambda: states(failing) == states(heir) == ["works"] and any(heir.standbys.values()))
             await write_everywhere(log)
             followed = failing.conditions()[0].partition
             ready = f'mnemolog_standby_ready{{partition="{followed}"}} '.encode()
             assert ready + b"1.0" in await page(watch.metrics, [heir])
             end, replayed = await log.end(followed), ("mnemolog_replay_offset", {"partition": str(followed)})
-            await until(lambda: watch.metrics.registry.get_sample_value(*replayed) >= end)
+            await until_async(lambda: watch.metrics.registry.get_sample_value(*replayed) >= end)
             caplog.clear()
             running.cancel()
-            await until(lambda: states(heir) == ["works", "works"])
+            await until_async(lambda: states(heir) == ["works", "works"])
             await write_everywhere(log)
             assert f"partition {followed}: replayed 0 facts" in caplog.text
             assert ready + b"0.0" in await page(watch.metrics, [heir])

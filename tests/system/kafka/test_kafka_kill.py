@@ -23,6 +23,7 @@ from tests.support import brokers, sample_commands
 from tests.support.brokers import Kafka
 from tests.support.doubles.store import MemoryStore
 from tests.support.system.sequencers import Sequencers, envelope, story
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.system
 
@@ -82,8 +83,7 @@ async def test_guarantee_9_a_broker_killed_under_load_loses_and_doubles_nothing(
             broker.kill()
             before = len(acknowledged)
             await asyncio.to_thread(broker.start)
-            while len(acknowledged) < before + 50:  # noqa: ASYNC110 -- no event says that others' work goes on
-                await asyncio.sleep(0.05)
+            await until_async(lambda goal=before + 50: len(acknowledged) >= goal, 0.05, timeout=240)
         stop.set()
         await asyncio.gather(*tasks, *work)
         for sequencing in running.each:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -40,7 +39,7 @@ from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.doubles.store import MemoryStore
 from tests.support.system.sequencers import RULES, Sequencers, envelope, everything, story
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 pytestmark = pytest.mark.system
 
@@ -401,11 +400,14 @@ async def test_guarantee_7_what_was_erased_leaves_the_files_and_changes_no_decis
         await running.tell(sample_commands.update_memory(gone, content=f"{secret} and more"))
         await running.tell(sample_commands.delete_memory(gone))
         whole, live = await running.facts(), await projected(running.log)
-        deadline = time.monotonic() + 60
-        while await asyncio.to_thread(held):
-            assert time.monotonic() < deadline, "the cleaner has not run"
-            await asyncio.sleep(0.5)
-            await running.each[0].write_control_record()
+
+        async def is_cleaned() -> bool:
+            if not await asyncio.to_thread(held):
+                return True
+            await running.each[0].write_control_record()  # The cleaner skips the segment that is being written.
+            return False
+
+        await until_async(is_cleaned, 0.5)
         facts = await running.facts()
         before, after = ([fact.key for fact in read if fact.key != CONTROL_KEY] for read in (whole, facts))
         assert len(after) < len(before)

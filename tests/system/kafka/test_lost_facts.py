@@ -12,7 +12,7 @@ from mnemolog.domain.values.ids import slot_of
 from mnemolog.domain.values.topics import FACTS, TOPICS, USAGE
 from mnemolog.projections.redis_store.plan import PartitionKeys
 from tests.support.system.stack import Stack
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 ANN, BOB = (next(user for user in "abcdefgh" if slot_of("local", "assistant", user) % 2 == n) for n in range(2))
@@ -31,8 +31,9 @@ async def delete_first_fact(cluster):
     try:
         await admin.alter_configs([describe_settings(cluster, FACTS, {"cleanup.policy": "compact,delete"})])
         resource = ConfigResource(ConfigResourceType.TOPIC, topic, {"cleanup.policy": None})
-        while "compact,delete" not in str(await admin.describe_configs([resource])):  # noqa: ASYNC110 -- Kafka tells nobody
-            await asyncio.sleep(0.1)
+        await until_async(
+            lambda: admin.describe_configs([resource]), 0.1, accept=lambda configs: "compact,delete" in str(configs)
+        )
         await admin.delete_records({TopicPartition(topic, 0): RecordsToDelete(1)})
     finally:
         await admin.close()

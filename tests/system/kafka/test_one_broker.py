@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -18,6 +17,7 @@ from mnemolog.workers.log.kafka_cluster import Cluster
 from mnemolog.workers.log.kafka_transaction import Writer
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -58,10 +58,7 @@ def test_a_missing_group_coordinator_names_the_replication_setting(
     async def story() -> str:
         share = Assignment(alone, COMMANDS, "sequencer", work)
         before, running = share.waiting, asyncio.create_task(share.run())
-        deadline = time.monotonic() + 120
-        while share.waiting == before:
-            assert time.monotonic() < deadline, "nothing is said"
-            await asyncio.sleep(0.1)
+        await until_async(lambda: share.waiting != before, 0.1, timeout=120)
         assert not share.joined
         await share.stop()
         await running

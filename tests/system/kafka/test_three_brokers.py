@@ -25,6 +25,7 @@ from tests.support import sample_commands
 from tests.support.brokers import Kafka
 from tests.support.containers import skip_or_fail
 from tests.support.system.sequencers import Sequencers, envelope, story
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -59,11 +60,13 @@ async def described(cluster: Cluster) -> list[dict[str, Any]]:
 
 async def in_sync(cluster: Cluster) -> None:
     """Wait until every broker has a copy of everything."""
-    while True:
+
+    async def are_in_sync() -> bool:
         with suppress(KafkaError, TimeoutError):
-            if all(len(one["isr"]) == len(one["replicas"]) == 3 for one in await described(cluster)):
-                return
-        await asyncio.sleep(0.2)
+            return all(len(one["isr"]) == len(one["replicas"]) == 3 for one in await described(cluster))
+        return False
+
+    await until_async(are_in_sync, 0.2, timeout=240)
 
 
 async def leader(cluster: Cluster, topic: str) -> int:
@@ -86,8 +89,9 @@ class Load:
     async def goes_on(self) -> None:
         """Wait until each partition has taken some more."""
         wanted = [number + 10 for number in self.each]
-        while any(has < wants for has, wants in zip(self.each, wanted, strict=True)):  # noqa: ASYNC110 -- no event says it
-            await asyncio.sleep(0.05)
+        await until_async(
+            lambda: all(has >= wants for has, wants in zip(self.each, wanted, strict=True)), 0.05, timeout=240
+        )
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ import pytest
 
 from mnemolog.process.server_process import ServerProcess
 from tests.support.system.folder_api import INVOKER, Api, api_of
-from tests.support.system.folder_checks import eventually
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 
@@ -111,7 +111,7 @@ def test_memory_is_bounded_under_200_connections(server: ServerProcess, api: Api
             highest = max(highest, resident(server))
         assert api.add(99).status == 201
     assert highest - before < 160 * MIB, f"{(highest - before) / MIB:.0f} MiB for {CONNECTIONS} connections"
-    assert eventually(lambda: api.ready().status, lambda status: status == 200) == 200
+    until(lambda: api.ready().status == 200)
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="memory is read from /proc")

@@ -15,6 +15,7 @@ from mnemolog.settings.settings import Settings
 from tests.support import qdrants
 from tests.support.pipeline import Pipeline
 from tests.support.sample_commands import add_memory, add_messages
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.system
 SCOPE = Scope("acme", "bot", "ann")
@@ -30,8 +31,7 @@ def test_searches_go_by_words_without_asking_qdrant_until_it_answers_again(reque
     async def run():
         async with open_remote_search(settings) as remote, asyncio.timeout(240):
             index = remote.loading
-            while not index.ready:  # noqa: ASYNC110 -- a thread loads it
-                await asyncio.sleep(0.05)
+            await until_async(lambda: index.ready, 0.05)
             workers_index = open_vectors(settings, index)
             await Indexer(pipeline.log, pipeline.store, workers_index, index).step()
             await workers_index.close()
@@ -39,9 +39,9 @@ def test_searches_go_by_words_without_asking_qdrant_until_it_answers_again(reque
                 pipeline.store, index, index, remote.wait_indexed, wait=settings.search_wait, indexing=remote.messages
             )
 
-            async def wait_for_meaning():
-                while (await search.find(SCOPE, SearchQuestion("peanuts"))).waiting:  # noqa: ASYNC110 -- as a client
-                    await asyncio.sleep(0.05)
+            def wait_for_meaning():
+                question = SearchQuestion("peanuts")
+                return until_async(lambda: search.find(SCOPE, question), 0.05, accept=lambda found: not found.waiting)
 
             await wait_for_meaning()
             os.kill(qdrant.pid, signal.SIGSTOP)

@@ -30,6 +30,7 @@ from tests.support import qdrants
 from tests.support.doubles.store import MemoryStore
 from tests.support.histories import Told
 from tests.support.system.sequencers import story
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.system
 N = 4
@@ -94,9 +95,7 @@ class Plant:
 
     async def troubled(self) -> None:
         """Wait until a worker says that it cannot go on."""
-        async with asyncio.timeout(TIMEOUT):
-            while not any(condition.trouble for condition in self.conditions):  # noqa: ASYNC110 -- a plain value
-                await asyncio.sleep(0.01)
+        await until_async(lambda: any(condition.trouble for condition in self.conditions), 0.01, timeout=TIMEOUT)
 
     async def __aenter__(self) -> Self:
         return self

@@ -30,6 +30,7 @@ from tests.support.brokers import Kafka
 from tests.support.qdrants import QdrantServer, start_own
 from tests.support.redis_servers import RedisServer
 from tests.support.system.gateways import Workers, gateway, surround
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(1_200)]
 TIMEOUT = 120.0
@@ -81,15 +82,13 @@ class Deployment:
 
     def spread(self, *workers: VectorsWorker) -> None:
         """Wait until these workers have all the partitions between them, and work on each."""
-        deadline = time.monotonic() + TIMEOUT
-        while True:
-            shares = [worker.shares() for worker in workers]
+
+        def are_spread(shares) -> bool:
             said = [partition for share in shares for partition in share or ()]
             works = all(share and set(share.values()) == {"works"} for share in shares)
-            if works and sorted(said) == [str(p) for p in range(self.cluster.partitions)]:
-                return
-            assert time.monotonic() < deadline, shares
-            time.sleep(0.1)
+            return works and sorted(said) == [str(p) for p in range(self.cluster.partitions)]
+
+        until(lambda: [worker.shares() for worker in workers], 0.1, accept=are_spread, timeout=TIMEOUT)
 
     def add(self, agent: str, content: str, *, on: int = 0) -> str:
         """Add a memory; return its id."""
@@ -104,11 +103,10 @@ class Deployment:
 
     def found(self, agent: str, text: str) -> set[str]:
         """Search until it is not refused; return the ids found."""
-        deadline = time.monotonic() + TIMEOUT
-        while (answer := self.search(agent, text)).status_code != 200:
-            assert answer.status_code == 503, answer.text
-            assert time.monotonic() < deadline, answer.text
-            time.sleep(0.1)
+        answer = until(
+            lambda: self.search(agent, text), 0.1, accept=lambda got: got.status_code != 503, timeout=TIMEOUT
+        )
+        assert answer.status_code == 200, answer.text
         return {row["id"] for row in answer.json()["value"]}
 
 
@@ -219,14 +217,13 @@ def test_a_dropped_collection_is_refused_until_it_is_filled_again(deployment: De
         await client.close()
 
     asyncio.run(drop())
-    deadline = time.monotonic() + TIMEOUT
-    while True:
-        answer = deployment.search("dropped", "what is kept", threshold=0.0)
-        if answer.status_code == 200:
-            break
-        assert answer.status_code == 503, answer.text
-        assert time.monotonic() < deadline, answer.text
-        time.sleep(0.02)
+    answer = until(
+        lambda: deployment.search("dropped", "what is kept", threshold=0.0),
+        0.02,
+        accept=lambda got: got.status_code != 503,
+        timeout=TIMEOUT,
+    )
+    assert answer.status_code == 200, answer.text
     assert {row["id"] for row in answer.json()["value"]} == ids
 
 

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import io
 import json
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -69,9 +68,7 @@ def test_views_in_redis_are_rebuilt_beside_the_live_ones(
     status = told("projections", "status")
     assert status["live"] == "1"
     assert [one["partition"] for one in status["partitions"]] == [0, 1, 2, 3]
-    deadline = time.monotonic() + TIMEOUT
-    while any(one["behind"] for one in told("projections", "status")["partitions"]):
-        assert time.monotonic() < deadline
+    until(lambda: not any(one["behind"] for one in told("projections", "status")["partitions"]), timeout=TIMEOUT)
     code, printed = run("projections", "rebuild")
     assert code == 0, printed
     assert "version 2 is live" in printed

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +12,7 @@ from deploy.stack.kafka import free_port
 from mnemolog.domain.values.errors import Unavailable
 from tests.support.redis_servers import RedisServer
 from tests.support.system.redis_deployment import Deployment, counted, story
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
 _TIMEOUT = 60.0
@@ -38,10 +38,7 @@ class Pair:
 
     def copied(self) -> None:
         """Wait until the replica has what the master has."""
-        deadline = time.monotonic() + _TIMEOUT
-        while self.master.ask("DBSIZE") != self.replica.ask("DBSIZE"):
-            assert time.monotonic() < deadline, "the replica does not follow"
-            time.sleep(0.02)
+        until(lambda: self.master.ask("DBSIZE") == self.replica.ask("DBSIZE"), 0.02, timeout=_TIMEOUT)
 
 
 @pytest.fixture

@@ -20,6 +20,7 @@ from mnemolog.projections.embedding.torch_model import HashingEmbedder
 from mnemolog.projections.qdrant_index.client import Collection, connect, ensure
 from mnemolog.projections.qdrant_index.index import QdrantVectors
 from mnemolog.settings.settings import Settings
+from tests.support.waiting import until_async
 from tests.support.web import served
 
 pytestmark = pytest.mark.unit
@@ -54,8 +55,7 @@ def test_a_collection_is_created_at_the_urls_port_with_its_shards_and_replicas(u
 def test_a_gateway_names_a_qdrant_that_is_down_and_stays_ready():
     async def run(port):
         async with open_remote_search(Settings(model="hashing", qdrant=f"http://127.0.0.1:{port}")) as index:
-            while "Qdrant does not answer" not in index.explain_lag():  # noqa: ASYNC110 -- a condition tells nobody
-                await asyncio.sleep(0.02)
+            await until_async(lambda: "Qdrant does not answer" in index.explain_lag())
             assert not index.check_health()
 
     with socket.socket() as closed:
@@ -88,9 +88,8 @@ def test_a_worker_waits_for_an_embeddings_endpoint_and_names_its_reason():
         condition = PartitionHealth(0)
         async with open_index_work(Instrumentation(), settings, None, None) as work:
             working = asyncio.create_task(work(condition))
-            while "try pulling it first" not in condition.waiting:
-                assert not working.done()
-                await asyncio.sleep(0.02)
+            await until_async(lambda: working.done() or "try pulling it first" in condition.waiting)
+            assert not working.done()
             working.cancel()
 
     with served(lambda request: (request.said(), request.reply(b'{"error": "try pulling it first"}', 404))) as url:

@@ -7,7 +7,7 @@ import itertools
 import os
 import sqlite3
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from functools import partial
@@ -36,9 +36,10 @@ from mnemolog.workers.sequencer import loop, snapshot_file, snapshot_sqlite
 from mnemolog.workers.sequencer.snapshot_file import open_snapshot
 from mnemolog.workers.sequencer.snapshot_sqlite import SqliteSnapshot
 from mnemolog.workers.sequencer.state import State
-from tests.support import sample_commands, waiting
+from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.given import NOON
+from tests.support.waiting import is_empty, until, until_async
 
 pytestmark = pytest.mark.unit
 
@@ -118,12 +119,6 @@ async def sequenced(
             await working
 
 
-async def until(true: Callable[[], bool]) -> None:
-    """Wait for a condition."""
-    while not true():  # noqa: ASYNC110 -- a condition tells nobody
-        await asyncio.sleep(0.01)
-
-
 def reached(condition: PartitionHealth, end: int) -> bool:
     """Tell whether all commands below an offset are decided."""
     return condition.at == end
@@ -151,7 +146,7 @@ def test_a_sequencer_whose_disk_is_full_goes_on_and_saves_later(
         async with sequenced(tmp_path) as (log, condition):
             for end in (200, 400, 600):
                 await log.append(0, commands(range(end - 200, end)))
-                await until(partial(reached, condition, end))
+                await until_async(partial(reached, condition, end))
             assert "partition 0 will be saved later" in caplog.text
             assert "disk is full" in caplog.text
             files[0].execute("PRAGMA max_page_count=100000")
@@ -175,12 +170,11 @@ def test_guarantee_7_what_an_earlier_sequencer_has_hidden_is_erased(
         monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 1_000.0)
         async with sequenced(tmp_path) as (log, condition):
             await log.append(0, [*commands(range(300)), *commands([300], sample_commands.erase_owner())])
-            await until(partial(reached, condition, 301))
+            await until_async(partial(reached, condition, 301))
             assert await left(log)
         monkeypatch.setattr(sequencing, "_ERASE_SECONDS", 0.001)
         async with sequenced(tmp_path, log):
-            while await left(log):  # noqa: ASYNC110 -- a condition tells nobody
-                await asyncio.sleep(0.01)
+            await until_async(lambda: left(log), 0.01, accept=is_empty)
 
     asyncio.run(story())
 
@@ -194,9 +188,9 @@ def test_a_snapshot_that_cannot_be_opened_is_waited_for(tmp_path: Path, monkeypa
     async def story() -> None:
         async with sequenced(tmp_path) as (log, condition):
             await log.append(0, commands(range(3)))
-            await until(lambda: f"{in_the_way} cannot be written" in condition.trouble)
+            await until_async(lambda: f"{in_the_way} cannot be written" in condition.trouble)
             in_the_way.unlink()
-            await until(partial(reached, condition, 3))
+            await until_async(partial(reached, condition, 3))
 
     asyncio.run(story())
 
@@ -217,7 +211,7 @@ def test_the_check_of_a_snapshot_leaves_the_loop_free_and_ends_when_it_is_cancel
 
     def check_for_ever(_file, _rules, is_cancelled):
         checking.set()
-        waiting.until(is_cancelled, timeout=20)
+        until(is_cancelled)
         ended.set()
         return ""
 
@@ -225,7 +219,7 @@ def test_the_check_of_a_snapshot_leaves_the_loop_free_and_ends_when_it_is_cancel
 
     async def story():
         opening = asyncio.create_task(snapshot_file.SnapshotFolder(tmp_path, "").open(0, Settings().rules()))
-        await until(checking.is_set)
+        await until_async(checking.is_set)
         opening.cancel()
         await asyncio.wait([opening])
         assert opening.cancelled()
@@ -276,12 +270,12 @@ def test_guarantee_7_an_erasure_reaches_the_bytes_of_the_owners_and_the_standbys
         reserve = assign(reserve={0})
         async with sequenced(folders[0]) as (log, condition), sequenced(folders[1], log.again(), reserve):
             await log.append(0, commands([0], sample_commands.add_message()))
-            await until(lambda: condition.at == 1 and reserve.standbys == {0: True})
-            await until(lambda: all(map(read_marks, folders)))
+            await until_async(lambda: condition.at == 1 and reserve.standbys == {0: True})
+            await until_async(lambda: all(map(read_marks, folders)))
             marks = {folder: read_marks(folder)[0] for folder in folders}
             assert all(mark in read_files(folder) for folder, mark in marks.items())
             await log.append(0, commands([1], sample_commands.erase_owner()))
-            await until(lambda: not any(mark in read_files(folder) for folder, mark in marks.items()))
+            await until_async(lambda: not any(mark in read_files(folder) for folder, mark in marks.items()))
 
     asyncio.run(story())
 
@@ -295,16 +289,16 @@ def test_a_reserve_without_disk_space_deletes_its_snapshot_and_returns_when_ther
     async def story():
         reserve = assign(reserve={0})
         async with sequenced(tmp_path) as (log, condition), sequenced(folder.parent, log.again(), reserve):
-            await until(lambda: reserve.standbys == {0: True})
+            await until_async(lambda: reserve.standbys == {0: True})
             (folder / "7.db").touch()
             disk.free = 1 << 20
-            await until(lambda: not any(folder.iterdir()))
+            await until_async(lambda: not any(folder.iterdir()))
             assert reserve.standbys == {0: False}
             await log.append(0, commands(range(3)))
-            await until(partial(reached, condition, 3))
+            await until_async(partial(reached, condition, 3))
             assert not any(folder.iterdir())
             disk.free = 10 << 30
-            await until(lambda: reserve.standbys == {0: True})
+            await until_async(lambda: reserve.standbys == {0: True})
         with closing(open_snapshot(folder / "0.db")) as database:
             assert State(SqliteSnapshot(database, Settings().rules())).position.offset == 3
 
@@ -319,11 +313,11 @@ def test_a_standby_whose_partition_is_revoked_fences_nobody(tmp_path):
             sequencing._open_work(Instrumentation(), snapshots, Settings(), log.again(), reserve) as work,
         ):
             following = asyncio.ensure_future(work(PartitionHealth(0)))
-            await until(lambda: reserve.standbys == {0: True})
+            await until_async(lambda: reserve.standbys == {0: True})
             reserve.take_over(Share(), Member())
             await following
             await log.append(0, commands(range(3)))
-            await until(partial(reached, condition, 3))
+            await until_async(partial(reached, condition, 3))
 
     asyncio.run(story())
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -19,6 +18,7 @@ from mnemolog.domain.values.records import Position
 from mnemolog.producers import Away, Invalid, Late, NotAllowed, NotPublished, Publisher, Receipt, TooLarge, over_http
 from mnemolog.producers.server_connection import Credentials, ServerConnection
 from tests.support.forking import publish_across_fork
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 Answer = tuple[int, Any]
@@ -109,8 +109,7 @@ def refuse(status: int, text: str = "no") -> Callable[[list[Any]], Answer]:
 
 def under_way(agent: Publisher) -> None:
     """Wait until the publisher's thread has sent a request."""
-    while not agent._transport._connect_once()._busy:  # type: ignore[attr-defined]
-        time.sleep(0.001)
+    until(lambda: agent._transport._connect_once()._busy, 0.001)
 
 
 def hang_up(events: list[Any]) -> None:

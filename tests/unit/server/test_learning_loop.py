@@ -20,6 +20,7 @@ from mnemolog.domain.values.outcomes import Outcome
 from mnemolog.extraction import backoff
 from tests.support import models, sample_commands
 from tests.support.learning_story import FACTS, Story
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.unit
 LONG = " ".join(f"word{n}" for n in range(2_000))
@@ -183,8 +184,7 @@ def test_two_workers_keep_the_findings_of_one(story: Story) -> None:
 
         def one_each(handler: BaseHTTPRequestHandler) -> None:
             mine = answers[len(story.model.asked) % 2]
-            while len(story.model.asked) < 2:
-                time.sleep(0.01)
+            until(lambda: len(story.model.asked) >= 2, 0.01)
             models.said(handler, json.dumps({"memories": [{"text": text, "events": of} for text, of in mine]}))
 
         story.model.says = one_each

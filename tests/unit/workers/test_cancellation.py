@@ -12,6 +12,7 @@ from aiokafka.errors import KafkaError, ProducerFenced
 from mnemolog.workers.log import kafka_cluster
 from mnemolog.workers.log.kafka_cluster import Cluster, close_quietly
 from mnemolog.workers.log.kafka_transaction import Writer
+from tests.support.waiting import is_empty, until_async
 
 
 def test_a_cancellation_that_comes_as_the_closing_ends_reaches_the_caller() -> None:
@@ -83,8 +84,7 @@ def test_a_producer_that_cannot_send_what_it_has_keeps_no_task_and_no_connection
         await close_quietly(producer.stop)
         async with asyncio.timeout(10):
             await closed.wait()
-            while asyncio.all_tasks() - before:  # noqa: ASYNC110 -- the last ones end
-                await asyncio.sleep(0.01)
+            await until_async(lambda: asyncio.all_tasks() - before, 0.01, accept=is_empty)
         assert isinstance(sent.exception(), KafkaError)
 
     asyncio.run(story())
@@ -100,8 +100,7 @@ def test_a_transaction_that_is_cancelled_as_its_producer_is_fenced_ends_cancelle
         writer = Writer(Cluster("nowhere:1"), 0)
         writer._producer = producer
         committing = asyncio.create_task(writer.commit({}))
-        while transaction.needs_transaction_commit() is None:  # noqa: ASYNC110 -- aiokafka tells nobody
-            await asyncio.sleep(0)
+        await until_async(lambda: transaction.needs_transaction_commit() is not None, 0)
         transaction.fatal_error(ProducerFenced())
         committing.cancel()
         with pytest.raises(asyncio.CancelledError):

@@ -22,6 +22,7 @@ from tests.support import sample_commands
 from tests.support.doubles.log import MemoryLog
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.unit
 
@@ -70,9 +71,7 @@ def test_guarantee_7_what_is_being_erased_goes_on_although_commands_never_end() 
             role.sequence(log, lambda: SequencerLoop(log, lambda: snapshot, Rules()), PartitionHealth(0), settled)
         )
         try:
-            async with asyncio.timeout(20):
-                while not await closed():  # noqa: ASYNC110 -- a log tells nobody
-                    await asyncio.sleep(0.01)
+            await until_async(closed, 0.01)
         finally:
             working.cancel()
             with suppress(asyncio.CancelledError):

@@ -9,6 +9,7 @@ import pytest
 from mnemolog.workers.hosting.assignment import Assignment
 from mnemolog.workers.hosting.balancing import Member, Share
 from mnemolog.workers.log.kafka_cluster import Cluster
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.unit
 
@@ -68,9 +69,7 @@ def test_guarantee_1_a_partition_that_comes_back_is_begun_once_the_work_before_h
         await asyncio.sleep(0)
         assign(assignment, [])
         assign(assignment, share)
-        async with asyncio.timeout(10):
-            while saved != ["begun", "saved", "begun"]:  # noqa: ASYNC110 -- tasks that take their turn
-                await asyncio.sleep(0)
+        await until_async(lambda: saved == ["begun", "saved", "begun"], 0)
         assign(assignment, [])
         await assignment.ended()
         assert saved == ["begun", "saved", "begun", "saved"]
