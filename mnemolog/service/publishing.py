@@ -12,6 +12,7 @@ from typing import Any
 
 from mnemolog.domain import cloud_event
 from mnemolog.domain.aggregates import memory, message, session_commands, space
+from mnemolog.domain.aggregates.late_replies import needs_published_header
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values.errors import Malformed, Unavailable, WriteRefused
@@ -72,7 +73,8 @@ class Publishing(UseCases):
         await self._authorize(ctx, command)
         identifier = command_id(ctx.tenant, ctx.principal.actor, event.id)
         traced = replace(ctx, traceparent=event.traceparent or ctx.traceparent)
-        return self.ports.bus.make_envelope(traced, identifier, command)
+        envelope = self.ports.bus.make_envelope(traced, identifier, command)
+        return envelope._replace(published=needs_published_header(command))
 
     async def _authorize(self, ctx: Context, command: Command) -> None:
         """Raise ServiceError unless the caller may send this kind of command, and may change its target."""

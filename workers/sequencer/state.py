@@ -17,6 +17,8 @@ from mnemolog.domain.aggregates.state import Acceptance, Delta, EventToken, Owne
 from mnemolog.domain.values.ids import keyed_sha256, length_prefixed
 from mnemolog.domain.values.records import Position
 
+LACKS_UNDOS = b"lacks undos"
+"""A key of a migrated snapshot, until it has the undo of each withdrawn message."""
 _HOT_STREAMS = 20_000
 _CACHED_MARKS = 4_096
 _EMPTY_SLOT = Slot(0, 0)

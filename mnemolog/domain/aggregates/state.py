@@ -269,7 +269,7 @@ class StateReader(Protocol):
         ...
 
     def key(self, mark: bytes) -> str | None:
-        """Return the value for a mark: the id for a deduplication key, a group's stream, or a message's status."""
+        """Return the value for a mark: a deduplication key's id, a group's stream, a message's status or undo."""
         ...
 
     def group_of(self, message: str) -> str | None:
@@ -328,6 +328,7 @@ class DecisionContext(NamedTuple):
     at: int
     rules: Rules
     clock: int | None = None
+    published: bool = False
 
     @property
     def now(self) -> int:

@@ -118,6 +118,11 @@ def slot_in(identifier: str) -> int:
     return int(identifier[15:18], 16)
 
 
+def is_in_slot(text: str, slot: int) -> bool:
+    """Return whether a text is an id in canonical form, and has this slot."""
+    return _CANONICAL.fullmatch(text) is not None and slot_in(text) == slot
+
+
 def time_in(identifier: str) -> int:
     """Return the timestamp of a canonical id, in µs, rounded down to the millisecond."""
     return int(identifier[:_TIME_CHARACTERS].replace("-", ""), 16) * 1_000

@@ -19,7 +19,7 @@ COMMAND_LIMIT = 4 << 20
 WORK_LIMIT = 1_000
 ERASE_LIMIT = 500
 EVERY_TENANT = "*"
-_LATER_FIELDS = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning"})
+_LATER_FIELDS = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning", "late_replies"})
 
 
 @dataclass(frozen=True)
@@ -34,6 +34,8 @@ class Rules:
     - `learning`: flag new messages for the worker that learns from idle conversations.
     - `relearning`: mark messages unread when their memories are removed with another message, and order learned
       memories by the timestamps of their messages. Older logs were decided without this rule.
+    - `late_replies`: withdraw a published reply whose question is withdrawn, or that was given something erased. Logs
+      up to 0.5.0 were decided without this rule.
     """
 
     never_allowed: bool = False
@@ -47,6 +49,7 @@ class Rules:
     unique_ids: bool = True
     learning: bool = False
     relearning: bool = True
+    late_replies: bool = True
 
     @cached_property
     def hash(self) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mnemolog.domain.codec import command_headers, command_value
+from mnemolog.domain.aggregates.late_replies import needs_published_header
+from mnemolog.domain.codec import PUBLISHED, command_headers, command_value
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.ids import command_id
 from mnemolog.domain.values.records import CommandRecord
@@ -62,6 +63,9 @@ class FolderPublishing:
         secret = self._entropy.take(32)
         value = encode_within_limit(prepared, lambda: command_value(secret, prepared.target, prepared.parts))
         headers = command_headers(identifier, prepared.command.TYPE, self._tenant, self._actor, prepared.trace)
+        if needs_published_header(prepared.command):
+            headers |= PUBLISHED
+
         queued = _QueuedCommand(self, CommandRecord(str(slot), {**headers, **self._signs(headers, value)}, value))
         receipt = Receipt(identifier, queued)
         self._batch.append((queued, receipt))

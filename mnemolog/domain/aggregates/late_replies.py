@@ -1,0 +1,111 @@
+"""Withdraw the replies of a published turn that come too late (ADR 0056).
+
+1. A late reply is added and withdrawn in one decision. So no prompt ever has it, but the record of a tool call stays.
+2. A reply joins its question's undo, so that a reversal brings both back. A tool's result survives an edit.
+3. A reply that was given something erased is withdrawn, with the later replies of its event. Each gets an undo of its
+   own, so that no reversal brings the erased text back.
+4. The state has no texts, and knows only the command's slot. So ids are judged, and only those of this slot.
+5. A gateway's own commands are not judged, because the gateway compares the texts afterwards (`late_echoes.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import cast
+
+from mnemolog.domain.aggregates import memory, message
+from mnemolog.domain.aggregates.message import AddMessage, AddMessages, MessageAdded, MessageWithdrawn, NewMessage
+from mnemolog.domain.aggregates.state import Decision, DecisionContext, Draft, MemoryState, StateReader
+from mnemolog.domain.aggregates.undo import is_abandonment
+from mnemolog.domain.erasure import ranges
+from mnemolog.domain.values.ids import is_in_slot, proposal_id
+from mnemolog.domain.values.outcomes import Rejected
+from mnemolog.domain.values.schema import Command
+from mnemolog.domain.values.streams import stream
+
+_REPLY_ROLES = frozenset({"ASSISTANT", "TOOL"})
+
+
+def needs_published_header(command: Command) -> bool:
+    """Tell whether a published command may be late, and does not show by a `reply_to` that it was published."""
+    if not isinstance(command, AddMessage | AddMessages) or _has_reply_to(command):
+        return False
+    return any(part.question or part.given for part in command.parts)
+
+
+def add_and_withdraw_late(reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages) -> Decision:
+    """Add messages. If they were published, also withdraw the late replies among them."""
+    drafts = message.add(reader, context, command)
+    is_published = context.published or _has_reply_to(command)
+    if isinstance(drafts, Rejected) or not (is_published and context.rules.late_replies):
+        return drafts
+    return [*drafts, *_draft_withdrawals(reader, context, command, drafts)]
+
+
+def _has_reply_to(command: AddMessage | AddMessages) -> bool:
+    return any(part.reply_to is not None for part in command.parts)
+
+
+def _draft_withdrawals(
+    reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages, drafts: Sequence[Draft]
+) -> Iterator[Draft]:
+    erased_ids = _find_erased(reader, context, command)
+    had_erased = False
+
+    for part, draft in zip(command.parts, drafts, strict=True):
+        if part.role not in _REPLY_ROLES:
+            had_erased = False
+            continue
+
+        if erased_ids and not erased_ids.isdisjoint(_list_sources(part)):
+            had_erased = True
+
+        if had_erased:
+            undo: str | None = proposal_id("echo", message.message_of(draft.subject))
+        else:
+            undo = _find_inherited_undo(reader, part, draft)
+        if undo:
+            yield Draft(draft.stream, draft.subject, MessageWithdrawn(undo=undo))
+
+
+def _find_inherited_undo(reader: StateReader, part: NewMessage, draft: Draft) -> str | None:
+    """Return the undo that keeps a reply's question withdrawn, unless the reply survives it."""
+    question = cast("MessageAdded", draft.payload).question
+    if question is None or part.reply_to == 0:  # A question in the same command is new.
+        return None
+
+    undo = reader.key(message.undo_mark(reader, message.entry(question)))
+    if undo is None or reader.group_of(question) != draft.stream:
+        return None
+    return None if part.role == "TOOL" and is_abandonment(undo) else undo
+
+
+def _list_sources(part: NewMessage) -> list[str]:
+    """Return the ids of what a message was given, and of its question if the sender has named it by its id."""
+    given_ids = [source.id for source in part.given or ()]
+    return [*given_ids, part.question] if part.question else given_ids
+
+
+def _find_erased(reader: StateReader, context: DecisionContext, command: AddMessage | AddMessages) -> set[str]:
+    """Return the ids among a command's sources that are of its slot, but name no visible memory or message."""
+    source_ids = {identifier for part in command.parts for identifier in _list_sources(part)}
+    own_ids = [identifier for identifier in source_ids if is_in_slot(identifier, context.slot)]
+    if not own_ids:
+        return set()
+
+    # Only an unfinished erasure of the owner hides single records, and looking at each costs ten times as much.
+    owner = memory.owner_mark(reader, context.tenant, command.target.agent, command.target.invoker)
+    is_stored = _is_visible if ranges.is_erased(reader, owner, -1) else _exists
+    return {identifier for identifier in own_ids if not is_stored(reader, context, identifier)}
+
+
+def _exists(reader: StateReader, context: DecisionContext, identifier: str) -> bool:
+    stream_state = reader.stream(stream(context.tenant, "memory", identifier))
+    if stream_state is None:
+        return reader.group_of(identifier) is not None
+    return isinstance(stream_state.body, MemoryState) and not stream_state.body.deleted
+
+
+def _is_visible(reader: StateReader, context: DecisionContext, identifier: str) -> bool:
+    name = stream(context.tenant, "memory", identifier)
+    return bool(memory.live(reader, name) or message.find_visible_message(reader, context, identifier))

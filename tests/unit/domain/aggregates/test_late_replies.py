@@ -1,0 +1,148 @@
+"""The sequencer withdraws a published reply whose question is withdrawn, or that was given something erased."""
+
+import pytest
+
+from mnemolog.domain.aggregates.late_replies import needs_published_header
+from mnemolog.domain.aggregates.message import MessageAdded, MessageWithdrawn, make_probe, message_of
+from mnemolog.domain.aggregates.undo import SetWithdrawn, Undo, UndoTarget, mark_abandonment
+from mnemolog.domain.cloud_event import read_data
+from mnemolog.domain.decider import accept
+from mnemolog.domain.values.ids import make_id, proposal_id
+from mnemolog.domain.values.outcomes import Reason
+from mnemolog.domain.values.rules import Rules
+from tests.support.given import given
+from tests.support.sample_commands import add_memory, delete_memory, delete_message, erase_owner
+from tests.support.turns import call_tool
+
+pytestmark = pytest.mark.unit
+QUESTION, ANSWER = {"role": "user", "text": "Where is it?"}, {"role": "assistant", "text": "In Oslo."}
+STEPS = [call_tool("c1"), {"role": "tool", "tool_call_id": "c1", "content": "ZX81"}]
+UNDO = proposal_id("an undo")
+
+
+def make_turn(*messages, sources=None, **fields):
+    data = {"user": "ann", "agent": "bot", "conversation": "chat", "messages": list(messages), **fields}
+    if sources is not None:
+        data["given"] = [{"id": source, "version": 1} for source in sources]
+    return read_data("conversations.add.v1", data)
+
+
+def make_raw_answer(**fields):
+    """Return an answer as a gateway sends it, without `reply_to`."""
+    target = {"agent": "bot", "invoker": "ann", "group": "chat"}
+    part = {"role": "ASSISTANT", "content": "In Oslo.", **fields}
+    return read_data("message.add-message.v1", {"target": target, "parts": [part]})
+
+
+def ask(story, **options):
+    return message_of(story.when(make_turn(QUESTION), **options).facts[0].subject)
+
+
+def remember(story):
+    return story.when(add_memory()).facts[0].subject
+
+
+def withdraw(story, question, undo=UNDO, *, withdrawn=True):
+    target = UndoTarget(agent="bot", invoker="ann", undo=undo)
+    assert story.when(Undo(target=target, parts=(SetWithdrawn(message=question, withdrawn=withdrawn),))).facts
+
+
+def list_withdrawn(story):
+    """Return the undo of each message that the last command has withdrawn, by the message's place in the command."""
+    places = {fact.subject: nth for nth, fact in enumerate(story.facts) if isinstance(fact.payload, MessageAdded)}
+    withdrawals = [fact for fact in story.facts if isinstance(fact.payload, MessageWithdrawn)]
+    return {places[fact.subject]: fact.payload.undo for fact in withdrawals}
+
+
+@pytest.mark.parametrize(("undo", "places"), [(UNDO, [0, 1, 2]), (mark_abandonment(UNDO), [0, 2])])
+def test_replies_join_their_questions_undo_but_a_result_survives_an_edit(undo, places):
+    story = given()
+    question = ask(story)
+    withdraw(story, question, undo)
+    assert list_withdrawn(story.when(make_turn(*STEPS, ANSWER, question=question))) == dict.fromkeys(places, undo)
+
+    withdraw(story, question, withdrawn=False)
+    story.when(make_turn(ANSWER, question=question)).then(MessageAdded)
+
+
+def test_the_outcome_has_each_message_once_also_for_a_retry_and_after_an_erasure():
+    story = given()
+    question = ask(story)
+    withdraw(story, question)
+    late = make_turn(ANSWER, question=question)
+    first = accept(late, story.when(late, key="a").facts)
+    assert (len(first.facts), first.withdrawn) == (1, (first.facts[0].subject,))
+
+    again = story.when(late, key="a").result
+    assert (again.facts, again.withdrawn, again.repeated) == (first.facts, first.withdrawn, True)
+    story.when(delete_message(message_of(first.withdrawn[0])))
+    assert story.when(late, key="a").result == again
+
+
+@pytest.mark.parametrize(("store", "delete"), [(ask, delete_message), (remember, delete_memory)])
+def test_a_reply_that_was_given_something_erased_is_withdrawn_with_the_later_ones(store, delete):
+    story = given()
+    sources = [store(story), ask(story), remember(story)]
+    assert not list_withdrawn(story.when(make_turn(QUESTION, *STEPS, ANSWER, sources=sources)))
+
+    story.when(delete(sources[0]))
+    undos = list_withdrawn(story.when(make_turn(QUESTION, *STEPS, ANSWER, sources=sources)))
+    assert ([*undos], len({*undos.values()})) == ([1, 2, 3], 3)
+
+
+def test_a_reversal_does_not_cover_a_reply_that_was_also_given_something_erased():
+    story = given()
+    erased, question = remember(story), ask(story)
+    story.when(delete_memory(erased))
+    withdraw(story, question)
+    assert list_withdrawn(story.when(make_turn(ANSWER, question=question, sources=[erased])))[0] != UNDO
+
+
+@pytest.mark.parametrize("store", [ask, remember])
+def test_an_unfinished_erasure_of_the_owner_counts_but_the_turn_is_stored(store):
+    story = given()
+    hidden = store(story)
+    story.when(erase_owner())
+    assert [*list_withdrawn(story.when(make_turn(QUESTION, ANSWER, sources=[hidden])))] == [1]
+    assert not list_withdrawn(story.when(make_turn(QUESTION, ANSWER, sources=[store(story)])))
+
+
+def test_without_reply_to_only_the_header_makes_a_command_count_as_published():
+    """A gateway's own commands, also those of earlier releases, are stored as they always were."""
+    story = given()
+    erased, question = ask(story), ask(story)
+    story.when(delete_message(erased))
+    withdraw(story, question)
+
+    late = [make_raw_answer(question=question), make_raw_answer(question=erased), make_turn(ANSWER, sources=[erased])]
+    for command in late:
+        assert needs_published_header(command)
+        story.when(command).then(MessageAdded)
+        story.when(command, published=True).then(MessageAdded, MessageWithdrawn)
+
+
+def test_ids_of_another_slot_or_of_another_system_are_not_judged():
+    story = given()
+    ask(story)
+    sources = [make_id(1, story.facts[0].slot ^ 1, b"", 0), proposal_id("foreign")]
+    story.when(make_turn(ANSWER, sources=sources), published=True).then(MessageAdded)
+    story.when(make_raw_answer(question="7"), published=True).then(MessageAdded)
+
+
+def test_the_rules_of_0_5_0_keep_their_hash_and_their_decisions():
+    story = given(rules=Rules(late_replies=False))
+    assert story.rules.hash == "56c93a4d92c8977aa75457485e0478a26af06e4da13532dece975b421f0b6b8e"
+    question = ask(story)
+    withdraw(story, question)
+    story.when(make_turn(ANSWER, question=question)).then(MessageAdded)
+
+
+def test_only_a_probe_learns_the_first_message_of_a_command():
+    story = given()
+    other, question = ask(story), ask(story, key="q")
+    probe = make_probe(story.facts[0].slot)
+
+    assert story.when(probe, key="q").refused(Reason.KEY_REUSED).result.existing == question
+    assert story.when(delete_message(other), key="q").refused(Reason.KEY_REUSED).result.existing is None
+    story.when(probe, key="unused").refused(Reason.NOT_FOUND)
+    assert ask(story, key="unused")
