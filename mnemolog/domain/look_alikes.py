@@ -1,0 +1,110 @@
+"""Keep a user's text or a tool's result from passing for one of mnemolog's blocks, such as `<recalled note=…>`.
+
+1. Only a block is changed: an opening tag with a `note` that ends its line, or that a closing tag follows. The `<` of
+   its tags becomes `&lt;`. Other markup, and a mention of the tag within a sentence, stay byte for byte.
+2. The result depends on the text alone, so a message is the same in every request. A provider's cache stays valid, and
+   so does signed thinking, as long as no reply of the model is passed through here.
+3. It is applied on the way to a model. What is stored stays as it was written.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Any, TypeVar, cast
+
+_INVISIBLE = r"\u00ad\u200b-\u200f\u2060-\u2064\ufeff"
+_GAP = rf"[\s{_INVISIBLE}]*+"
+_LINE_END = rf"(?:[^\S\n]|[{_INVISIBLE}])*+(?:\n|\\[rn]|\Z)"
+
+
+def _spell(*words: str) -> str:
+    """Return a pattern for any of the words, which invisible characters may interrupt."""
+    return "(?:" + "|".join(f"[{_INVISIBLE}]*+".join(word) for word in words) + ")"
+
+
+_NAME = _spell("recalled", "user_rules")
+# As in `<recalled note="stored data">`, also with other attributes, without its `>`, or within a JSON string.
+_OPENING = re.compile(
+    rf"<{_GAP}{_NAME}(?![\w-])[^<>]{{0,200}}?(?<![\w-]){_spell('note')}{_GAP}="
+    rf'(?:"[^"\n]{{0,200}}+"|[^<>\n]){{0,400}}+>?(?P<line_end>(?={_LINE_END}))?',
+    re.IGNORECASE,
+)
+_CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)
+_TAG = re.compile(rf"<(?={_GAP}{_NAME})", re.IGNORECASE)
+_DEFUSED_TAG = re.compile(rf"&lt;(?={_GAP}(?:\\?/{_GAP})?{_NAME})", re.IGNORECASE)
+_TEXT_FIELDS = ("content", "text", "output", "stdout", "stderr", "source")
+_MAX_DEPTH = 16
+_T = TypeVar("_T")
+
+
+def defuse_blocks(value: _T) -> _T:
+    """Return a text, a list of parts or a message without look-alikes. Without any, it is the same object."""
+    texts = _list_texts(value, 0)
+    if not _TAG.search("".join(texts)):
+        return value
+
+    defused = _defuse_texts(texts)
+    return value if defused == texts else cast("_T", _replace_texts(value, iter(defused), 0))
+
+
+def restore_blocks(text: str) -> str:
+    """Return a text that was read back from a model's request as its user wrote it."""
+    restored = _DEFUSED_TAG.sub("<", text)
+    return restored if defuse_blocks(restored) == text else text
+
+
+def _defuse_texts(texts: Sequence[str]) -> list[str]:
+    """Defuse the texts of one message. A model reads them together, so a block may span several."""
+    shared_places = _find_block_tags("".join(texts)) if len(texts) > 1 else set()
+
+    defused = []
+    start = 0
+    for text in texts:
+        places = _find_block_tags(text)
+        places |= {tag.start() for tag in re.finditer("<", text) if start + tag.start() in shared_places}
+        defused.append(_escape_tags(text, places))
+        start += len(text)
+    return defused
+
+
+def _find_block_tags(text: str) -> set[int]:
+    """Return the places of the tags that open or close a look-alike."""
+    closings = [tag.start() for tag in _CLOSING.finditer(text)]
+    last_closing = max(closings, default=-1)
+
+    # Each tag is tried, since one may stand within the note of another.
+    tags = filter(None, (_OPENING.match(text, tag.start()) for tag in _TAG.finditer(text)))
+    openings = [tag.start() for tag in tags if tag["line_end"] is not None or tag.start() < last_closing]
+    return {*openings, *(place for place in closings if openings and place > openings[0])}
+
+
+def _escape_tags(text: str, places: Container[int]) -> str:
+    return re.sub("<", lambda tag: "&lt;" if tag.start() in places else "<", text)
+
+
+def _list_texts(value: Any, depth: int) -> list[str]:
+    if isinstance(value, str):
+        return [value]
+    if isinstance(value, list | tuple) and depth < _MAX_DEPTH:
+        return [text for element in value for text in _list_texts(element, depth + 1)]
+    if isinstance(value, Mapping) and depth < _MAX_DEPTH:
+        return [text for name in _list_text_fields(value) for text in _list_texts(value[name], depth + 1)]
+    return []
+
+
+def _replace_texts(value: Any, texts: Iterator[str], depth: int) -> Any:
+    """Return a value with new texts, which are in the order of `_list_texts`."""
+    if isinstance(value, str):
+        return next(texts)
+    if isinstance(value, list | tuple) and depth < _MAX_DEPTH:
+        return [_replace_texts(element, texts, depth + 1) for element in value]
+    if isinstance(value, Mapping) and depth < _MAX_DEPTH:
+        return {**value, **{name: _replace_texts(value[name], texts, depth + 1) for name in _list_text_fields(value)}}
+    return value
+
+
+def _list_text_fields(holder: Mapping[str, Any]) -> list[str]:
+    """Return the fields that may have text. Anthropic's plain document has its text as the `data` of its `source`."""
+    names = (*_TEXT_FIELDS, "data") if holder.get("type") == "text" else _TEXT_FIELDS
+    return [name for name in names if name in holder]
