@@ -42,7 +42,7 @@ def prepare_query(
         topic,
         encoding,
         weighted=weigh_query(encoding, table.texts) if encoding else None,
-        words=table.texts.scores(question.text),
+        words=table.texts.scores(topic.subject or question.text),
         wanted=table.select(question),
         in_period=mark_periods(table.time, topic.periods),
     )

@@ -1,4 +1,4 @@
-"""What a query is about, apart from its words: the periods that it names, the plans for a day, or the whole person.
+"""What a query is about, apart from its words: the periods it names, the plans for a day, an answer, or the person.
 
 A question about the talk itself, such as "What did we discuss yesterday?", selects its period. With another subject,
 the period is only a hint, since people tell of things later.
@@ -17,6 +17,7 @@ from mnemolog.domain.ports.search import DayName, MessageQuestion, Period
 from mnemolog.domain.values.times import DAY, from_datetime
 from mnemolog.projections.recall.dates import TimeMentions, find_times
 from mnemolog.projections.recall.day_names import name_day
+from mnemolog.projections.recall.earlier_answers import find_answer_subject
 from mnemolog.projections.recall.languages import Language
 from mnemolog.projections.recall.message_table import NONE, Mask, MessageTable
 from mnemolog.projections.recall.overview import asks_for_overview
@@ -44,6 +45,10 @@ class Topic(NamedTuple):
     """The days whose plans the query asks for."""
     is_overview: bool = False
     """Whether the query looks back and names neither a subject nor a time."""
+    wants_answer: bool = False
+    """Whether the query asks for an earlier answer."""
+    subject: str = ""
+    """The words to search for in place of the query's, if there are any."""
 
 
 class _Wording(NamedTuple):
@@ -58,17 +63,42 @@ class _Wording(NamedTuple):
 def read_topic(question: MessageQuestion, table: MessageTable) -> Topic:
     """Return a question's topic.
 
-    A caller's threshold asks for similar texts only, so it disables plans and overviews.
+    A caller's threshold asks for similar texts only, so it disables plans, overviews and the pattern for answers.
     """
     text = keep_ends(question.text, _READ_CHARACTERS)
     topic = _read_periods(text, question, table)
+    if question.whole == "always":
+        return topic._replace(wants_answer=True)
+
     # Later in a sparing conversation, "What did we decide?" means that conversation, which its model still has.
     may_be_overview = question.for_prompt and question.threshold is None and not topic.periods
     if may_be_overview and asks_for_overview(text, about_talk=question.sparing != "later"):
         return Topic(is_overview=True)
+    if question.whole == "if_asked" and question.threshold is None and not question.sparing:
+        topic = _add_wanted_answer(topic, question, table)
     if question.now is None or question.threshold:
         return topic
     return topic._replace(plan_days=find_asked_days(text, question.now.date()))
+
+
+def _add_wanted_answer(topic: Topic, question: MessageQuestion, table: MessageTable) -> Topic:
+    """Add that a question asks for an earlier answer. Without a subject or a time, it means the last sitting."""
+    subject = find_answer_subject(question.text) if table.by_assistant.any() else None
+    if subject is None:
+        return topic
+
+    if subject:
+        words = table.texts.scores(subject) * table.by_assistant
+        is_in_history = words.any() and table.find_recent(question)[words.argmax()]
+        return topic if is_in_history else topic._replace(wants_answer=True, subject=subject)
+    if topic.selects:
+        return topic._replace(wants_answer=True)
+
+    in_ongoing = table.conversation == table.conversations.get(question.ongoing or "", NONE)
+    if (table.by_assistant & in_ongoing).any():  # "What was the third option?" means this chat.
+        return topic
+    periods = _find_last_time(table, question, from_datetime(question.now or _EPOCH))
+    return Topic(periods, selects=True, wants_answer=True) if periods else topic
 
 
 def _read_periods(text: str, question: MessageQuestion, table: MessageTable) -> Topic:

@@ -2,6 +2,14 @@
 
 from mnemolog.projections.recall.languages.language import Language
 
+_YOU_SAID = (
+    r"(?<!have )(?<!are )(?<!were )(?<!if )\byou (?:ve |had |have |just |once |\w{1,20}ly )?(?:said|told|gave|given"
+    r"|wrote|written|made|sent|drew|came up|put together|(?:recommend|suggest|mention|propos|advis|list|nam|explain"
+    r"|describ|show|provid|offer|outlin|draft|creat|generat|prepar|shar|pick|calculat|design|compos|translat)ed)\b"
+)
+"""As in "the hotel you suggested", but not in "have you suggested" or "if you made"."""
+_ASKING = r"(?:remind|repeat|resend|paste|give|show|send|tell|list|name|bring|pull|find|forgot|lost|need)"
+
 ENGLISH = Language(
     greetings="""hi hello hey heya hiya howdy yo greetings morning evening good_morning good_afternoon good_evening
         good_day good_night goodnight night bye goodbye see_you see_ya see_you_tomorrow see_you_next_time cya later
@@ -111,4 +119,25 @@ ENGLISH = Language(
     r"|\b(?:what|where|when|if|anything|things(?: that)?) (?:i|we)\b"
     r"|\b(?:what|anything)\b.*\b(?:happening|going on|coming up|due|lined up|in store)\b|\blooks? like(?: for me)?$"
     r"|^(?:and|(?:and )?(?:what|how) about|(?:is there )?anything|what i?s on)(?: (?:on|for))*$",
+    about_answer=(
+        # "Which hotel did you pick?", "Didn't you say…?", "your earlier answer"
+        r"\b(?:what|which|who|where|when|why|how)\b.*\bdid you\b"
+        r"|\bdid(?:n t)? you (?:say|tell|recommend|suggest|mention)\b|\btell me again\b"
+        r"|\byour (?:earlier|previous|last) (?:answer|reply|suggestion|recommendation)\b"
+        # "What was the book you mentioned?", "You gave me a recipe. Show it again."
+        rf"|(?:\b(?:what|which|who|where) (?:\w+ ){{0,3}}(?:was|were|is|s)|\b{_ASKING}|\bremember|\brecall)\b"
+        rf".*{_YOU_SAID}"
+        rf"|{_YOU_SAID}(?s:.*)\b(?:remind me|again|once more|(?:what|which|who) (?:\w+ )?(?:was|were|did))\b"
+        # "What were your tips?", "Give me that query again", "What was the third option?"
+        r"|\b(?:(?:what|which|who) (?:\w+ )?(?:was|were|did)|remind me|repeat|resend)\b.*\byour\b"
+        r"|\b(?:give|show|send|paste|tell|see|have|need) (?:me |us )?(?:that|those|the|your)\b.*\b(?:again|once more)\b"
+        r"|\b(?:was|were) the (?:first|second|third|fourth|fifth|last|other|\d{1,3}\w\w) (?:\w+ )?"
+        r"(?:option|suggestion|recommendation|tip|idea|step|point|alternative)s?\b"
+        # "In our last chat about Porto, what was the hotel?"
+        r"|\b(?:previous|last|earlier) (?:chat|conversation)\b(?s:.*)\b(?:remind me|confirm|what was|what did)\b"
+    ),
+    asking_again="""recommend recommended recommendation recommendations suggest suggested suggestion suggestions advice
+        advise advised propose proposed gave given provided listed named explained showed made sent send paste repeat
+        resend once more previous previously last time first second third fourth fifth option options wondering
+        whole entire full complete""",
 )

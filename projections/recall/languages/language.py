@@ -57,5 +57,9 @@ class Language:
     """A pattern for questions such as "What have we talked about?"."""
     about_plans: str
     """A pattern for questions such as "What do I have to do?", from which the day has been removed."""
+    about_answer: str = ""
+    """A pattern for "What did you recommend?". Each sentence is a line, which ends with " ?" if it is a question."""
+    asking_again: str = ""
+    """Further words that name no subject in such a question."""
     requests: str = ""
     """A pattern for questions and requests, in a language that marks them by words rather than by a question mark."""
