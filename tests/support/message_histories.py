@@ -1,5 +1,6 @@
 """One person's messages in a store in memory, with a search and a model that tests can hold up."""
 
+import asyncio
 import threading
 
 import numpy as np
@@ -17,7 +18,7 @@ from mnemolog.projections.search import ScopedSearch
 from mnemolog.projections.vectors.in_memory import InMemoryVectors
 from mnemolog.projections.views import keys
 from tests.support.doubles.store import MemoryStore
-from tests.support.waiting import until_async
+from tests.support.waiting import until
 
 ANN = Scope("acme", "bot", "ann")
 
@@ -96,7 +97,10 @@ class History:
         return [hit.message["content"] for hit in self.ask(query, **options).hits]
 
     def until(self, condition):
-        self.run(until_async(condition, 0.01))
+        def run_and_ask():  # The loop runs only between the asks, because a condition may use it.
+            return condition() or self.run(asyncio.sleep(0.01))
+
+        until(run_and_ask, 0)
 
 
 async def _is_indexed(*_):
