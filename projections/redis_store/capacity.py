@@ -4,7 +4,7 @@
 2. A measurement is cached for a tenth of a second, and concurrent callers share the request.
 3. If the server does not answer, the last measurement stands. If it refuses INFO, its usage is unknown.
 4. Kvrocks erases by a compaction, which writes a second copy of its files. So its limit is half of the disk that it can
-   use, and the last measurement stands while that copy is being written.
+   use, and the last measurement stands while that copy is being written. Without one, the usage is unknown.
 5. A large batch may not fit long before the limit. Only its projector sees that, so it leaves a mark in the store, and
    the store then counts as wholly used.
 """
@@ -148,10 +148,10 @@ class StoreCapacity:
         usages = []
         for node in self._wire.nodes(self._keys):
             async with self._wire.link(node) as link:
-                if link.is_kvrocks:
-                    usages.append(await self._read_disk_usage(link))
-                else:
+                if not link.is_kvrocks:
                     usages.append(_parse_memory_usage(await link.read_info("memory")))
+                elif usage := await self._read_disk_usage(link):
+                    usages.append(usage)
 
         known = [usage for usage in usages if usage.limit > 0]
         if len(known) < len(usages) and not self._has_warned_of_limit:
@@ -159,10 +159,10 @@ class StoreCapacity:
             self._has_warned_of_limit = True
         return max(known, key=lambda usage: usage.ratio, default=None)
 
-    async def _read_disk_usage(self, link: Link) -> Usage:
+    async def _read_disk_usage(self, link: Link) -> Usage | None:
         info = await link.read_info("keyspace", "rocksdb")
-        if info.get("is_compacting") == "yes" and self._usage is not None and self._usage.resource == "disk":
-            return self._usage
+        if info.get("is_compacting") == "yes":  # `used_db_size` then includes the finished files of the copy.
+            return self._usage if self._usage and self._usage.resource == "disk" else None
         return parse_disk_usage(info)
 
 

@@ -155,6 +155,19 @@ def test_the_copy_that_a_compaction_writes_does_not_count():
     assert parse_disk_usage({"used_db_size": "400"}).limit == 0
 
 
+def test_a_process_that_starts_during_a_compaction_does_not_know_the_usage(start, monkeypatch, caplog):
+    """Kvrocks counts the finished files of its copy as data, so the store would seem twice as full."""
+    read_info = Link.read_info
+
+    async def read_compacting(link, *sections):
+        return {**await read_info(link, *sections), "is_compacting": "yes"}
+
+    server = start(kind=KvrocksServer)
+    monkeypatch.setattr(Link, "read_info", read_compacting)
+    assert ask(server.url, StoreCapacity.measure) is None
+    assert not caplog.messages
+
+
 def test_kvrocks_is_limited_by_half_of_the_disk_that_it_can_use(start):
     server = start(kind=KvrocksServer)
     with Redis.from_url(server.url, protocol=2) as client:

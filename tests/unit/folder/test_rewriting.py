@@ -1,10 +1,12 @@
 """A rewrite of the database happens when it hurts least, and fails nobody's write."""
 
 import asyncio
+import sqlite3
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing
 
 import httpx
 import pytest
@@ -69,6 +71,17 @@ def test_guarantee_7_a_large_folder_is_rewritten_at_its_closing_and_not_at_a_gue
 
     assert len(rewrites) == 1
     assert search_files(folder, [SECRET.encode()]) == {}
+
+
+def test_a_search_does_not_wait_for_the_write_lock_to_store_its_cache(folder):
+    """A rewrite holds that lock throughout. The search of so many new messages makes a block for the cache."""
+    with Memory(folder) as memory, ThreadPoolExecutor(1) as pool:
+        notes = [{"role": "user", "text": f"Note {number} is about tea."} for number in range(150)]
+        memory.conversation("notes", user="bob").add_many(notes)
+        memory.context("tea", user="nobody")
+        with closing(sqlite3.connect(folder / "mnemolog.db", isolation_level=None, timeout=30)) as rewrite:
+            rewrite.execute("BEGIN IMMEDIATE")
+            assert pool.submit(memory.context, "tea", user="bob").result(timeout=25).items
 
 
 def test_the_last_program_closes_a_large_folder_without_a_warning(folder, rewrites, monkeypatch, caplog):
