@@ -42,7 +42,7 @@ class _Cost(NamedTuple):
     cpu: float
 
 
-def _read_cpu_seconds(pid: int) -> float:
+def read_cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process's threads (Linux; 0 elsewhere). Its `stat` counts only in steps of 10 ms."""
     nanoseconds = 0
     for path in Path(f"/proc/{pid}/task").glob("*/schedstat"):
@@ -135,8 +135,8 @@ class _Caller:
         (await self._client.post(self._server_url + path, json={"user": user, **fields})).raise_for_status()
 
     def _start_clocks(self) -> Callable[[], _Cost]:
-        start_cpu, start_time = _read_cpu_seconds(self._pid), time.perf_counter()
-        return lambda: _Cost((time.perf_counter() - start_time) * 1e3, (_read_cpu_seconds(self._pid) - start_cpu) * 1e3)
+        start_cpu, start_time = read_cpu_seconds(self._pid), time.perf_counter()
+        return lambda: _Cost((time.perf_counter() - start_time) * 1e3, (read_cpu_seconds(self._pid) - start_cpu) * 1e3)
 
     async def _time_first_event(self, url: str, user: str) -> _Cost:
         self._may_end.clear()  # Otherwise the CPU time could include the storing of the answer.
@@ -192,9 +192,9 @@ async def _stream_at_once(caller: _Caller, pid: int, count: int) -> list[list[st
     users = [f"crowd-{number}" for number in range(count)]
     for user in users:
         await caller.prepare(user)
-    start_cpu, start_time = _read_cpu_seconds(pid), time.perf_counter()
+    start_cpu, start_time = read_cpu_seconds(pid), time.perf_counter()
     await asyncio.gather(*map(caller.ask, users))
-    seconds = _Cost(time.perf_counter() - start_time, _read_cpu_seconds(pid) - start_cpu)
+    seconds = _Cost(time.perf_counter() - start_time, read_cpu_seconds(pid) - start_cpu)
     stored = [await caller.count_stored(user) for user in users].count(2)
     return [
         [f"{count} streams at once, seconds until all have ended (server's CPU)", _format_cost(seconds)],

@@ -88,6 +88,11 @@ def test_rewrites_prints_a_line_for_each_phase():
     assert output.count(" 0 failed") == 3
 
 
+def test_stalls_prints_the_waits_of_each_case():
+    output = run_benchmark("bench.stalls", "--scale", 0.005, constants={"bench.stalls._GOAL_SECONDS": 600})
+    assert output.count("a read waited") == 9
+
+
 def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
     bench_data.write_files(tmp_path, {"locomo.json": bench_data.make_locomo(turns=60, questions=30)})
     sizes = ("--callers", 1, 2, "--messages", 4, "--turns", 2)
