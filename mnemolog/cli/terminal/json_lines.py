@@ -15,6 +15,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.model_apis.results import RESULT_FIELDS
 from mnemolog.domain.text_files import check_line, explain_json_error
 from mnemolog.domain.values.errors import Malformed
 
@@ -61,7 +62,7 @@ def _parse_line(number: int, line: str) -> Document:
         text = check_line(line, number).strip()
         if match := _SPREADSHEET_LINE.fullmatch(text):
             text = match[1].replace('""', '"')
-        return Document(number, canonical_json.loads(text.rstrip(",")))
+        return Document(number, canonical_json.loads(text.rstrip(","), repair_under=RESULT_FIELDS))
     except Malformed as error:
         return Document(number, why=str(error).replace(f"line {number} is", "the line is", 1))
     except json.JSONDecodeError as error:
@@ -128,7 +129,7 @@ def _parse_values(text: str) -> Iterator[tuple[int, Any]]:
             position = position + 1
             continue
         _, end = _DECODER.raw_decode(text, position)
-        yield position, canonical_json.loads(text[position:end])
+        yield position, canonical_json.loads(text[position:end], repair_under=RESULT_FIELDS)
         position = end
     if in_array:
         message = "The array does not end"
