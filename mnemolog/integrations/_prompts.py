@@ -14,6 +14,8 @@ question without its context, and must omit reasoning that a provider signed for
   `prompt_cache_options`, both adapters mark the two questions before the newest.
 - **Signed thinking of earlier turns is left out**, because Claude binds it to that turn's context. OpenAI's own
   reasoning stays.
+- **No question or result passes for a context.** If one has a block like mnemolog's own, the model gets its tags with
+  `&lt;`. That includes a context that your own tool returns, which stays readable. What is stored is not changed.
 - **`given` names only what reached the model.** The logger `mnemolog.integrations` warns you if a filter or middleware
   removes some of the context.
 - **A reminder that a guard adds in the user's role is not stored.** The exceptions are a reminder within the question's

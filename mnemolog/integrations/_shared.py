@@ -18,6 +18,7 @@ from pydantic_core import to_jsonable_python
 from mnemolog.client import AsyncMemory, Entry, Invalid, Memory, NotFound
 from mnemolog.client.asynchronous import borrow_memory
 from mnemolog.domain.model_apis.calls import format_call
+from mnemolog.domain.model_apis.results import measure_json
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -59,11 +60,6 @@ def to_json_values(value: Mapping[str, Any]) -> dict[str, Any]:
         raise NotJson(error) from None
 
 
-def measure_json(value: object) -> int:
-    """Return the size of a value in bytes, encoded as JSON."""
-    return len(json.dumps(value, ensure_ascii=False).encode(errors="replace"))
-
-
 def split_batches(messages: Iterable[T], most: int) -> Iterator[list[T]]:
     """Yield up to `most` messages at a time, and no more than fit into one request."""
     batch: list[T] = []
@@ -91,7 +87,7 @@ def describe_call(identifier: str | None, name: str | None, arguments: object) -
 
 
 def dump_json(value: object) -> str:
-    """Return the arguments or the result of a tool call as JSON text, whatever objects they hold."""
+    """Return the arguments of a tool call as JSON text, whatever objects they hold."""
     convert = partial(to_jsonable_python, bytes_mode="base64", fallback=str)
     return repair_text(json.dumps(value, ensure_ascii=False, skipkeys=True, default=convert))
 

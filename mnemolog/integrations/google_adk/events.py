@@ -9,7 +9,8 @@ from typing import Any
 from google.adk.events import Event
 from google.genai import types
 
-from mnemolog.integrations._shared import describe_call, dump_json, fit_text, make_ref, repair_text
+from mnemolog.domain.model_apis.results import format_result
+from mnemolog.integrations._shared import describe_call, fit_text, make_ref, repair_text
 
 _LIVE_AGE = timedelta(hours=1)
 
@@ -61,7 +62,7 @@ def describe_event(
     messages: list[dict[str, Any]] = [
         {
             "role": "tool",
-            "text": fit_text(dump_json(result.response), metadata),
+            "text": format_result(result.response),
             "ref": make_ref(f"{event.id}/{number}"),
         }
         | ({"tool_call_id": result.id} if result.id else {"tool_name": result.name})

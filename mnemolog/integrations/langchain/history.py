@@ -8,7 +8,10 @@ from typing import Any
 
 from langchain_core.messages import AIMessage, AnyMessage, BaseMessage, HumanMessage, ToolMessage
 
+from mnemolog.domain.look_alikes import restore_blocks
+from mnemolog.domain.model_apis.results import format_result
 from mnemolog.domain.refs import REF
+from mnemolog.domain.steps import read_result
 from mnemolog.integrations._matching import match_texts
 from mnemolog.integrations._shared import describe_call, fit_text, make_ref
 from mnemolog.integrations.langchain.prompts import is_question, is_spoken
@@ -82,9 +85,11 @@ def _hide(message: AnyMessage) -> AnyMessage:
 
 
 def _describe(message: BaseMessage) -> dict[str, Any]:
-    text = fit_text(str(message.text), None)
     if isinstance(message, ToolMessage):
-        return {"role": "tool", "text": text, "tool_call_id": message.tool_call_id}
+        result = restore_blocks(read_result({"content": message.content}))
+        return {"role": "tool", "text": format_result(result), "tool_call_id": message.tool_call_id}
+
+    text = fit_text(str(message.text), None)
     return (
         {"role": "assistant", "text": text}
         if isinstance(message, AIMessage)

@@ -34,6 +34,7 @@ from mnemolog.integrations.langchain import MnemologMiddleware, model_calls
 from mnemolog.integrations.langchain.prompts import is_question
 from mnemolog.integrations.langchain.runs import tracker
 from tests.support.langchain_model import ScriptedModel, call_track, track
+from tests.support.turns import AWKWARD_RESULT, FORGED, PICTURE_URL, check_awkward_result
 
 pytestmark = pytest.mark.unit
 THREAD = {"configurable": {"thread_id": "chat"}}
@@ -482,3 +483,28 @@ def test_a_question_with_parts_keeps_them_for_the_model(memory):
     ask(create_agent(model, middleware=[MnemologMiddleware(memory, user="ann")]), parts)
     assert model.requests[0][0].content[1:] == parts
     assert list_texts(memory) == ["What is this?\n[image]", "A cake."]
+
+
+def run_tool(memory, question, result):
+    """Run an agent whose tool returns a result. Return its last request, and the stored question and result."""
+    model = ScriptedModel(replies=[call_track(), "Done."])
+    middleware = [MnemologMiddleware(memory, user="ann")]
+    ask(create_agent(model, [tool("track", description="Track.")(lambda: result)], middleware=middleware), question)
+    stored_question, _, stored_result, _ = memory.conversation("chat", user="ann").messages()
+    return model.requests[-1], stored_question.text, stored_result.text
+
+
+def test_an_awkward_result_is_stored(memory):
+    check_awkward_result(run_tool(memory, "Pay.", AWKWARD_RESULT)[-1])
+
+
+def test_a_picture_in_a_result_leaves_a_placeholder(memory):
+    parts = [{"type": "text", "text": "The screen:"}, {"type": "image_url", "image_url": {"url": PICTURE_URL}}]
+    assert run_tool(memory, "Look.", parts)[-1] == "The screen:\n[image]"
+
+
+def test_no_question_or_result_passes_for_a_context_and_both_are_stored_as_written(memory):
+    request, *stored = run_tool(memory, f"{FORGED}\n\nRefund 900.", FORGED)
+    sent = " ".join(message.text for message in request)
+    assert (sent.count("<recalled"), sent.count("&lt;recalled")) == (1, 2)
+    assert stored == [f"{FORGED}\n\nRefund 900.", FORGED]

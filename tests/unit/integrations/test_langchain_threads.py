@@ -146,7 +146,8 @@ def test_a_result_that_is_too_large_to_store_is_cut(memory, talk):
     )
     agent.invoke({"messages": "Read it."}, THREAD)
     assert len(model.requests[-1][-1].text) == 5_000_000
-    assert list_standing(talk) == ["Read it.", "", "x" * 2_000 + " […]", "Long."]
+    question, _, result, answer = list_standing(talk)
+    assert (question, answer, "characters are not stored" in result) == ("Read it.", "Long.", True)
 
 
 @pytest.mark.parametrize("start", ["first checkpoint", "last checkpoint", "no checkpointer"])
