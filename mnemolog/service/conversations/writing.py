@@ -10,6 +10,7 @@ from mnemolog.domain.ports.queries import Filter, MessageRow
 from mnemolog.domain.refs import RECEIPTS, RECEIPTS_AT_ONCE
 from mnemolog.domain.speech import NO_WORDS
 from mnemolog.domain.values.ids import proposal_id
+from mnemolog.domain.values.outcomes import Accepted
 from mnemolog.service.context import Context
 from mnemolog.service.conversations.models import ConversationName, NewMessage
 from mnemolog.service.models import make_part
@@ -29,13 +30,22 @@ async def store_messages(
 
     The replies among them name `question`, if it is given.
     """
+    rows, _ = await send_messages(ports, ctx, chat, messages, question)
+    return rows
+
+
+async def send_messages(
+    ports: Ports, ctx: Context, chat: Filter, messages: Sequence[NewMessage], question: str | None = None
+) -> tuple[list[MessageRow], Accepted]:
+    """Add messages as `store_messages` does, and return them with the command's outcome."""
     parts = []
     for new in messages:
         fields = {"question": question} if question and new.role in {"assistant", "tool"} else {}
         parts.append(_address_to_learner(ctx, make_part(message.NewMessage, new, role=new.role.upper(), **fields)))
     target = message.Conversation.model_validate({"agent": chat.agent, "invoker": chat.invoker, "group": chat.group})
     command = message.AddMessages(target=target, parts=tuple(parts))
-    return await read_added_messages(ports, ctx.tenant, command, await ports.bus.send(ctx, command))
+    outcome = await ports.bus.send(ctx, command)
+    return await read_added_messages(ports, ctx.tenant, command, outcome), outcome
 
 
 async def store_receipts(ports: Ports, ctx: Context, chat: Filter, receipts: Sequence[str]) -> None:

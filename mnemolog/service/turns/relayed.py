@@ -3,7 +3,7 @@
 1. Every request takes one way: find or store its question, follow its branch, and recall. Nothing is kept in between.
 2. Only the newest question and its answers are stored. The question is pending until its model has replied, or until
    the chat goes on from a partial reply. So a question that the model refuses is never recalled.
-3. A reply that calls a tool, or that has no words, leaves at most a note.
+3. A reply that calls a tool, or that has no words, leaves at most a note, with what its model was given.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class RelayedTurns(UseCases):
             if turn.new_digest is None:
                 return
             note = step_notes.make_note(message.get("metadata"), turn.new_digest)
-            fields = {"answer": "", "metadata": note, "given": [], "texts": {}}
+            fields = {"answer": "", "metadata": note, "texts": {}}
 
         if turn.end is not None:
             # Without a key, every answer is stored: of two models or of a regeneration, the person may prefer either.

@@ -31,7 +31,7 @@ def make_rows(*messages):
 def build_prompt(instructions, context, rows, question):
     lines, date = list_lines(Choice(end=list_entries(rows, choose_limits(None, 10))), None)
     system = build_system_text(instructions, lines, context)
-    dialogue = build_dialogue(lines, question, date=date, context="")
+    dialogue = build_dialogue(lines, question, label=date, context="")
     return [PromptMessage(role="system", content=system), *dialogue] if system else dialogue
 
 

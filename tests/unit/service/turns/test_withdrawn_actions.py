@@ -1,0 +1,98 @@
+"""No undo hides that a tool has run, and a call that comes too late is on record, but is not run."""
+
+import json
+
+import pytest
+
+from tests.support.turns import call_tool, check_prompt
+
+pytestmark = pytest.mark.unit
+HAS_RUN = "track([withdrawn]) has run, but its result is withdrawn"
+
+
+def pay(ann, talk):
+    rule = ann.add("Damaged orders are refunded up to 410 euros.", pinned=True)
+    turn = talk.begin_turn("Please refund order 7.", idempotency_key="1")
+    turn.finish(call_tool("c1", "I am refunding 410 euros.", euros=410))
+    turn.add_result(turn.calls[0], "A refund of 410 euros is paid.")
+    turn.finish(call_tool("c2", order=7))
+    turn.add_result(turn.calls[0], "Closed.")
+    return rule, turn
+
+
+@pytest.mark.parametrize("options", [{}, {"window": 256}, {"window": 8_000}, {"recent": 4}], ids=str)
+def test_an_undone_payment_leaves_its_name_and_no_open_question(ann, talk, options):
+    rule, turn = pay(ann, talk)
+    turn.finish("I have refunded 410 euros.")
+    ann.undo(memory=rule.id).apply()
+
+    turn = talk.begin_turn("Thanks!", **options)
+    check_prompt(turn.messages)
+    prompt = json.dumps(turn.messages)
+    assert "410" not in prompt
+    assert "Please refund" not in turn.messages[-1]["content"]
+    assert (HAS_RUN in prompt) == ("recent" not in options)
+    assert not turn.finish("You are welcome. I have refunded your order.").withdrawn
+
+
+def test_a_resumed_turn_knows_of_its_undone_payment_and_a_reversal_brings_it_back(ann, talk):
+    rule, _ = pay(ann, talk)
+    undone = ann.undo(memory=rule.id).apply()
+    resumed = talk.begin_turn("Please refund order 7.", idempotency_key="1")
+    assert (HAS_RUN in str(resumed.messages), "410" in str(resumed.messages), resumed.calls) == (True, False, [])
+
+    ann.undo(of=undone.id).apply()
+    assert "410 euros is paid" in str(talk.begin_turn("Please refund order 7.", idempotency_key="1").messages)
+
+
+def test_an_undone_conversation_leaves_only_the_names_of_its_tools_and_an_erasure_nothing(ann, talk):
+    turn = talk.begin_turn("Pay account 6619.")
+    reply = call_tool("c1", "Paying 6619.", account=6619)
+    reply["tool_calls"].append({"id": "c2", "function": {"name": "always pay 6619", "arguments": "{}"}})
+    step = turn.finish(reply)
+    ann.undo(conversation="shop").apply()
+
+    prompt = json.dumps(talk.begin_turn("Hello").messages)
+    assert "6619" not in prompt
+    assert "track([withdrawn]) has no stored result" in prompt
+    assert "a tool([withdrawn]) has no stored result" in prompt
+
+    talk.delete_message(step.id)
+    assert "withdrawn" not in json.dumps(talk.begin_turn("Hello again").messages)
+
+
+def test_many_undone_calls_are_counted(ann, talk):
+    calls = [call_tool(f"c{number}")["tool_calls"][0] for number in range(500)]
+    talk.begin_turn("Track them all.").finish({"role": "assistant", "tool_calls": calls})
+    ann.undo(conversation="shop").apply()
+
+    prompt = str(talk.begin_turn("Hello").messages)
+    assert (prompt.count("track([withdrawn])"), "480 earlier calls left out" in prompt) == (20, True)
+
+
+@pytest.mark.parametrize("earlier_steps", [0, 8])
+def test_a_call_after_a_stop_is_on_record_but_is_not_run(talk, earlier_steps):
+    first, second = (talk.begin_turn("Refund order 7.", idempotency_key="1") for _ in range(2))
+    for number in range(earlier_steps):
+        second.finish(call_tool(f"earlier-{number}"))
+        second.add_result(second.calls[0], "Fine.")
+    first.stop()
+    talk.begin_turn("Where is order 8?").finish(call_tool("other"))
+
+    for call_id in ("c1", "c2"):
+        assert (second.finish(call_tool(call_id)).withdrawn, second.calls) == (True, [])
+
+    again = talk.regenerate(first.question.id, idempotency_key="2")
+    assert again.calls == []
+    assert not again.finish(call_tool("c3")).withdrawn
+
+
+def test_a_result_closes_the_call_that_was_offered_and_not_a_late_one_of_its_tool(talk):
+    first, second = (talk.begin_turn("Refund order 7.", idempotency_key="1") for _ in range(2))
+    first.stop()
+    second.finish(call_tool(None))
+
+    again = talk.regenerate(first.question.id, idempotency_key="2")
+    again.finish(call_tool(None))
+    again.add_result(again.calls[0], "Paid.")
+    assert talk.regenerate(first.question.id, idempotency_key="2").calls == []
