@@ -27,10 +27,10 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     indexed = 0
     with ExitStack() as stack:
         memory = stack.enter_context(open_existing(settings, options))
-        show = _start_bar(stack)
+        show = start_bar(stack)
         users = [person.user for person in memory.people()] if options.user is None else [options.user]
         for number, user in enumerate(users, 1):
-            indexed += memory.wait_indexed(user=user, agent=options.agent, on_progress=partial(_show_texts, show))
+            indexed += memory.wait_indexed(user=user, agent=options.agent, on_progress=partial(show_texts, show))
             if len(users) > 1:
                 show("people", number, len(users))
     if options.json:
@@ -40,12 +40,14 @@ def run(settings: Settings, options: argparse.Namespace) -> int:
     return 0
 
 
-def _show_texts(show: OnProgress, done: int, total: int) -> None:
+def show_texts(show: OnProgress, done: int, total: int) -> None:
+    """Show how many texts of a person are embedded, unless all are."""
     if done < total:
         show("embedding texts", done, total)
 
 
-def _start_bar(stack: ExitStack) -> OnProgress:
+def start_bar(stack: ExitStack) -> OnProgress:
+    """Return the function that updates a progress bar, which lasts as long as `stack`."""
     if find_spec("rich") is None:  # A client of a server needs no extra.
         return ignore_progress
     from mnemolog.process.progress_bar import ProgressBar

@@ -105,6 +105,7 @@ def test_a_publisher_installs_few_libraries(metadata: email.message.Message) -> 
         "crc32c",
         "httpx2",
         "kafka-python",
+        "markdown-it-py",
         "pydantic",
         "typing-extensions",
     }

@@ -77,7 +77,7 @@ def describe_file(path: Path, *, named: bool = False) -> ExportFile:
 
 
 def _list_folder(folder: Path, archives: ExitStack) -> list[ExportFile]:
-    paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path.relative_to(folder))]
+    paths = [path for path in sorted(folder.rglob("*")) if path.is_file() and not is_hidden(path.relative_to(folder))]
     is_wanted = _select_portal_chats(paths)
     paths = list(filter(is_wanted, paths))
     archived_files = [file for path in paths if path.suffix.lower() == ".zip" for file in _list_archive(path, archives)]
@@ -105,7 +105,7 @@ def _list_archive(path: Path, archives: ExitStack) -> list[ExportFile]:
     unpacked_bytes = sum(file.size for file in files)  # zipfile never reads more than a member declares
     for member in archive.infolist():
         name = _parse_member_name(member)
-        if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not _is_hidden(name):
+        if name.name.startswith(_PORTAL_CHATS) and name.suffix == ".zip" and not is_hidden(name):
             # An archive hardly compresses a second time, so the size of its pictures does not count here either.
             unpacked_bytes += max(member.file_size - member.compress_size, 0)
             if unpacked_bytes <= MAX_UNPACKED:
@@ -169,7 +169,7 @@ def _describe_members(archive: zipfile.ZipFile, label: str, members: list[zipfil
     files = []
     for member in members:
         name = _parse_member_name(member)
-        if not _is_hidden(name):
+        if not is_hidden(name):
             files.append(
                 ExportFile(f"{label}/{name}", _strip_gz(name), member.file_size, partial(archive.open, member))
             )
@@ -212,5 +212,6 @@ def _strip_gz(path: PurePath) -> PurePath:
     return path.with_suffix("") if path.suffix.lower() == ".gz" else path
 
 
-def _is_hidden(path: PurePath) -> bool:
+def is_hidden(path: PurePath) -> bool:
+    """Tell whether a path within a folder or an archive is left out as hidden."""
     return any(part.startswith((".", "__MACOSX")) for part in path.parts)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -77,11 +78,33 @@ class Chat:
     project: Project | None = None
 
 
+@dataclass(slots=True, eq=False)
+class Page:
+    """A file of notes. Its `lines` are kept, because only the import knows whether they are a shared handbook.
+
+    `origin` is a digest of its path. `folders` are digests of the folders whose import would read it, innermost first.
+    `imported_folder` is the one of them that is being imported, if any.
+    """
+
+    source: str
+    origin: str
+    folders: tuple[str, ...] = ()
+    imported_folder: str = ""
+    lines: list[str] = field(default_factory=list)
+
+    def keep(self, lines: Iterable[str]) -> Iterator[str]:
+        """Yield the lines, and keep them."""
+        for line in lines:
+            self.lines.append(line)
+            yield line
+
+
 @dataclass(frozen=True, slots=True)
 class ExportedMemory:
     """A memory. `key` identifies it in a later import. `user` and `agent` are empty if the export has none.
 
-    `former_key` is the key under which an earlier release has stored it.
+    `former_key` is the key under which an earlier release has stored it. `page` is the file of a note, unless that
+    belongs to a coding agent.
     """
 
     key: str
@@ -95,13 +118,15 @@ class ExportedMemory:
     former_key: str = ""
     owner_hints: frozenset[OwnerHint] = field(default=frozenset(), compare=False, repr=False)
     project: Project | None = None
+    page: Page | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
     """Things that are no visible text, such as pictures and tool calls; a file that is no export; an unknown role.
 
-    `origin` and `project` are set for a notes file without notes. `opens_turn` marks a prompt that nobody typed.
+    `origin`, `project` and `page` are set for a notes file without notes. `opens_turn` marks a prompt that nobody
+    typed.
     """
 
     count: int = 1
@@ -111,6 +136,7 @@ class Skipped:
     origin: str = ""
     project: Project | None = None
     opens_turn: bool = field(default=False, compare=False, repr=False)
+    page: Page | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

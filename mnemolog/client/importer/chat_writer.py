@@ -1,0 +1,298 @@
+"""Store the messages that the conversations of an export lack.
+
+1. If a stored conversation has gone another way, it is left alone, and the export's is stored beside it as `name/2`,
+   without what an undo has withdrawn from the other.
+2. A coding agent's transcript goes to its project. What hooks have stored is completed where they have put it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from itertools import pairwise
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.importer.items import (
+    Chat,
+    ExportedMessage,
+    Project,
+)
+from mnemolog.client.importer.target import AGENT, Row, Target
+from mnemolog.client.models import Message
+from mnemolog.domain.coding_agents import PROJECT_PREFIX, parse_rule_order, prepare_text
+from mnemolog.domain.masking import MASK, mask_secrets
+from mnemolog.domain.speech import ABOUT_RULES
+from mnemolog.domain.transcript import ACCEPTS, PENDING
+from mnemolog.domain.values.schema import NAME_LIMIT
+
+
+class ChatWriter:
+    """Imports one chat at a time."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._report = target.report
+        self._names: dict[tuple[str, str], _ConversationNames] = {}
+        self._projects: dict[str, dict[str, str]] = {}
+        self._transcripts_in_general = 0
+        self._unpinned_rules = 0
+
+    def list_notices(self) -> list[str]:
+        """Return what the person should know about the transcripts."""
+        notices = []
+        if self._transcripts_in_general:
+            notices.append(
+                f"an earlier import has put {self._transcripts_in_general:,} of these transcripts into the general"
+                " memory, which every project reads: delete them there and import again, to move them to their projects"
+            )
+        if self._unpinned_rules:
+            notices.append(
+                f'{self._unpinned_rules:,} of the prompts begin with "remember:", but an import pins no rule, and such'
+                " turns are not recalled: type those again that still hold"
+            )
+        return notices
+
+    def add_chat(self, chat: Chat, agent: str) -> None:
+        """Store the messages that a chat's conversation lacks. A chat's project takes precedence over `agent`."""
+        self._report.conversations += 1
+        self._report.messages += len(chat.messages)
+
+        place = f"conversation {chat.name[:100]!r}"
+        try:
+            if project := self._find_project(chat, agent):
+                self._report.add_project(project)
+                name, new_indexes = self._choose_in_project(chat, project.agent, agent)
+                agent = project.agent
+            else:
+                name, new_indexes = self._choose_conversation(chat, agent)
+        except Invalid as error:
+            self._report.add_problem(f"{place}: {error}")
+            return
+
+        rows = list(_build_rows(chat))
+        self._unpinned_rules += sum(chat.transcript and _sets_rule(chat.messages[index]) for index in new_indexes)
+        if new_indexes and chat.title:
+            rows[new_indexes[0]]["title"] = chat.title[:NAME_LIMIT]
+        if new_indexes and project and (mark := self._find_unanswered_mark(chat, name, agent)):
+            rows[new_indexes[0]]["metadata"] = {**rows[new_indexes[0]].get("metadata", {}), ACCEPTS: mark}
+
+        self._target.add_owner(chat.user, agent)
+        stored_rows = self._target.send(
+            [(f"{place}, message {index + 1}", rows[index]) for index in new_indexes],
+            lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
+        )
+        self._report.new_messages += len(stored_rows)
+
+    def _find_unanswered_mark(self, chat: Chat, name: str, agent: str) -> object:
+        """Return the pending mark of the hooks' last message, if the transcript shows that it was not blocked."""
+        stored = (
+            self._target.memory.conversation(name, user=chat.user, agent=agent).messages(1)
+            if self._target.memory
+            else []
+        )
+        if not stored or PENDING not in stored[0].metadata:
+            return None
+        prompts = {_normalize_text(message.text) for message in chat.messages if message.role == "user"}
+        return stored[0].metadata[PENDING] if _normalize_text(stored[0].text) in prompts else None
+
+    def _find_project(self, chat: Chat, agent: str) -> Project | None:
+        """Return a transcript's project: where hooks have stored it, or else where they would."""
+        if not chat.transcript or self._target.memory is None:
+            return chat.project
+
+        if chat.user not in self._projects:
+            stored = self._target.memory.conversations(user=chat.user)
+            self._projects[chat.user] = {
+                conversation.name: conversation.agent
+                for conversation in stored
+                if conversation.agent.startswith(PROJECT_PREFIX)
+            }
+
+        stored_in = self._projects[chat.user].get(chat.name)
+        if stored_in is None or (chat.project and stored_in == chat.project.agent):
+            return chat.project
+        # If only an import put the transcript into a project, the agent that the person names now takes precedence.
+        if agent != AGENT and not _is_hooked(self._read_messages(chat, stored_in), chat):
+            return None
+        return Project(stored_in)
+
+    def _read_messages(self, chat: Chat, agent: str) -> Sequence[Message]:
+        return (
+            self._target.memory.conversation(chat.name, user=chat.user, agent=agent).messages()
+            if self._target.memory
+            else []
+        )
+
+    def _choose_in_project(self, chat: Chat, project: str, agent: str) -> tuple[str, Sequence[int]]:
+        """Like `_choose_conversation`, for a project. An earlier import may have stored the chat under `agent`."""
+        stored = self._read_messages(chat, project)
+        imported = self._read_messages(chat, agent)
+        if not imported and not _is_hooked(stored, chat):
+            return self._choose_conversation(chat, project)
+        self._transcripts_in_general += bool(imported) and agent == AGENT and chat.project is not None
+        return chat.name, self._find_unhooked(chat, stored, imported)
+
+    def _find_unhooked(self, chat: Chat, hooked: Sequence[Message], imported: Sequence[Message]) -> Sequence[int]:
+        """Return the indexes of the messages that neither the hooks nor an earlier import have stored."""
+        # Compare normalized texts only: a hook knows neither the transcript's timestamps nor its layout of a message's
+        # parts.
+        hooked = _mask_as_now(hooked, chat)
+        imported = _mask_as_now(imported, chat)
+        messages = [ExportedMessage(message.role, _normalize_text(message.text), None) for message in chat.messages]
+
+        missing_indexes = [
+            _find_new(
+                [replace(message, text=_normalize_text(message.text)) for message in stored],
+                Chat("", messages, "excerpt"),
+            )
+            for stored in (hooked, imported)
+        ]
+
+        # A hook also misses the assistant's remarks between tool calls. Skip them, as they would now follow the answer.
+        remarks = {
+            index for index, pair in enumerate(pairwise(messages)) if pair[0].role == pair[1].role == "assistant"
+        }
+        # Hooks store no turn that lists or drops rules, so none is missing.
+        rule_turns = {index for index, message in enumerate(chat.messages) if ABOUT_RULES in (message.metadata or ())}
+        rule_turns -= {index for index in rule_turns if _sets_rule(chat.messages[index])}
+        return sorted(set(missing_indexes[0] or ()).intersection(missing_indexes[1] or ()) - remarks - rule_turns)
+
+    def _choose_conversation(self, chat: Chat, agent: str) -> tuple[str, Sequence[int]]:
+        """Return the conversation that a chat continues or begins, and the indexes of the messages that it lacks.
+
+        Messages that were withdrawn in a conversation passed over on the way do not count as lacking.
+        """
+        if self._target.memory is None:
+            return chat.name, range(len(chat.messages))
+
+        names = _ConversationNames(chat.name)
+        if chat.kind == "guess":  # two of these in one import are two conversations, however alike
+            names = self._names.setdefault((chat.user, chat.name), names)
+
+        withdrawn: set[tuple[str, str]] = set()
+        for name in names:
+            stored = self._target.memory.conversation(name, user=chat.user, agent=agent).messages()
+            if (new_indexes := _find_new(stored, chat)) is not None:
+                names.free.remove(name)
+                return name, [
+                    index
+                    for index in new_indexes
+                    if (chat.messages[index].role, chat.messages[index].text) not in withdrawn
+                ]
+            withdrawn |= {(message.role, message.text) for message in stored if message.withdrawn}
+        raise AssertionError
+
+
+class _ConversationNames:
+    """`name`, `name/2`, `name/3` and so on, without those that were removed from `free`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._count = 1
+        self.free = [name[:NAME_LIMIT]]
+
+    def __iter__(self) -> Iterator[str]:
+        yield from self.free
+        while True:
+            self._count += 1
+            suffix = f"/{self._count}"
+            self.free.append(self._name[: NAME_LIMIT - len(suffix)] + suffix)
+            yield self.free[-1]
+
+
+def _is_hooked(stored: Sequence[Message], chat: Chat) -> bool:
+    """Return whether a hook wrote any of these messages, which shows in a timestamp that the transcript lacks."""
+    times = {datetime.fromisoformat(message.created) for message in chat.messages if message.created}
+    return any(message.created not in times for message in stored)
+
+
+def _sets_rule(message: ExportedMessage) -> bool:
+    order = parse_rule_order(message.text) if message.role == "user" else None
+    return order is not None and order.verb == "remember"
+
+
+def _build_rows(chat: Chat) -> Iterator[Row]:
+    """Yield the messages as rows. A message without a timestamp inherits the previous one, or the conversation's."""
+    time = chat.created or next((message.created for message in chat.messages if message.created), None)
+    for message in chat.messages:
+        time = message.created or time
+        row = {"role": message.role, "text": message.text, "name": message.name, "metadata": message.metadata}
+        yield {name: value for name, value in (row | {"created": time}).items() if value}
+
+
+def _normalize_text(text: str) -> str:
+    return "".join(prepare_text(text).split())
+
+
+def _mask_as_now(stored: Sequence[Message], chat: Chat) -> list[Message]:
+    """Return stored messages with secrets masked as in the transcript now. Earlier releases masked more or less."""
+    texts = dict.fromkeys((message.role, message.text) for message in chat.messages)
+
+    def find_text(message: Message) -> str:
+        text = mask_secrets(message.text)
+        if MASK not in text or (message.role, text) in texts:
+            return text
+        pieces = text.split(MASK)
+        return next((other for role, other in texts if role == message.role and _has_pieces(other, pieces)), text)
+
+    return [replace(message, text=find_text(message)) for message in stored]
+
+
+def _has_pieces(text: str, pieces: Sequence[str]) -> bool:
+    """Tell whether a text consists of these pieces, with anything between them."""
+    if not any(pieces) or not text.startswith(pieces[0]) or not text.endswith(pieces[-1]):
+        return False
+    position = 0
+    for piece in pieces:
+        if (position := text.find(piece, position)) < 0:
+            return False
+        position += len(piece)
+    return True
+
+
+def _find_new(stored: Sequence[Message], chat: Chat) -> list[int] | None:
+    """Return the indexes of the messages that are not stored yet, or None if the stored chat has diverged."""
+    if chat.transcript:
+        stored = _mask_as_now(stored, chat)
+        chat = replace(chat, messages=[replace(message, raw=mask_secrets(message.raw)) for message in chat.messages])
+
+    numbers = _match_messages(stored, chat.messages)
+    stored_numbers = {message.number for message in stored}
+    new_indexes: list[int] = []
+    unmatched_indexes: list[int] = []
+    for index, number in enumerate(numbers):
+        if number is None:
+            unmatched_indexes.append(index)
+            continue
+        # Before a gap, the unmatched messages are not new: they were stored, and somebody erased them.
+        if number == 0 or number - 1 in stored_numbers:
+            new_indexes += unmatched_indexes
+        unmatched_indexes = []
+    new_indexes += unmatched_indexes
+
+    unmatched = stored_numbers.difference(numbers)
+    diverged = {"id": max(stored_numbers, default=None) in unmatched, "excerpt": False, "guess": bool(unmatched)}
+    return None if new_indexes and diverged[chat.kind] else new_indexes
+
+
+def _match_messages(stored: Sequence[Message], messages: Sequence[ExportedMessage]) -> list[int | None]:
+    """Return each message's stored number, or None. Each stored message matches at most once."""
+    index: defaultdict[tuple[str, str, datetime | None], deque[int]] = defaultdict(deque)
+    for stored_message in stored:
+        index[stored_message.role, stored_message.text, stored_message.created].append(stored_message.number)
+        index[stored_message.role, stored_message.text, None].append(stored_message.number)
+    matched_numbers: set[int] = set()
+
+    def take(message: ExportedMessage) -> int | None:
+        time = datetime.fromisoformat(message.created) if message.created else None
+        for text in (message.text, message.raw):
+            candidates = index.get((message.role, text, time))
+            while candidates:
+                if (number := candidates.popleft()) not in matched_numbers:
+                    matched_numbers.add(number)
+                    return number
+        return None
+
+    return [take(message) for message in messages]

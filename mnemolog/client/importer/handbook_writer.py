@@ -1,0 +1,275 @@
+"""Make the shared memories equal to the pages of a handbook.
+
+1. A note is known by its text. Only a changed text is a correction, which stays; a pin or a tag is not.
+2. A note is retired if its page no longer has it, or has left an imported folder. A damaged page retires nothing.
+3. A pin follows its rule. The new wording is stored with the pin before the old one is retired, so a crash loses none.
+4. The report names each pin that moves or ends, and each note that stays although the pages lack it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from mnemolog.client.importer.fields import hash_text
+from mnemolog.client.importer.items import ORIGIN, ExportedMemory, Page, Skipped
+from mnemolog.client.importer.pins import find_successor, parse_rule
+from mnemolog.client.importer.readers import markdown
+from mnemolog.client.importer.report import MAX_LISTED, quote
+from mnemolog.client.importer.target import RETIRED_BY_IMPORT, Row, Target
+from mnemolog.client.models import Entry
+from mnemolog.domain.sharing import SHARED
+
+FOLDERS = "folders"
+"""Metadata of a shared note: its page's `folders`, joined by spaces. Notes of release 0.5.0 lack it."""
+PINNED_FOR = "pinned_for"
+"""Metadata of a shared note: the ids of the memories whose pins it has taken over."""
+_KEY_PREFIX = "notes/"
+_PIN_TOKENS = 250
+"""A quarter of the default budget."""
+_LINE_TOKENS, _TOKEN_BYTES = 14, 3.5
+
+
+@dataclass(slots=True)
+class _Note:
+    """A unit, and the `origins` of the pages that have it. `former_key` is its key without the page's title."""
+
+    text: str
+    metadata: Row
+    former_key: str
+    origins: set[str] = field(default_factory=set)
+
+
+class HandbookWriter:
+    """Collects the pages of an import. `finish` compares them with the shared memories of one agent."""
+
+    def __init__(self, target: Target, agent: str) -> None:
+        self._target = target
+        self._report = target.report
+        self._agent = agent
+        self._pages: defaultdict[Page, list[ExportedMemory]] = defaultdict(list)
+        self._notes: dict[str, _Note] = {}
+
+    def add_note(self, page: Page, note: ExportedMemory | Skipped) -> None:
+        """Collect a page, with one of its paragraphs or items, or with the sign that it has none."""
+        self._pages[page] += [note] if isinstance(note, ExportedMemory) else []
+
+    def take_altered_notes(self, damaged_origins: Collection[str]) -> list[ExportedMemory]:
+        """Remove the pages whose notes a program has changed or filtered, and return those notes.
+
+        Reading such a page again would share what the program has left out.
+        """
+        altered_notes = []
+        for page, notes in list(self._pages.items()):
+            read_notes = [
+                replace(note, user=SHARED, metadata=note.metadata | {ORIGIN: page.origin})
+                for note in markdown.read_notes(page.lines, page.source)
+            ]
+            if notes != read_notes and page.origin not in damaged_origins:
+                altered_notes += self._pages.pop(page)
+        return altered_notes
+
+    def finish(self, damaged_origins: Collection[str]) -> None:
+        """Store the new units, and retire the notes that are gone."""
+        # A damaged page is left out whole, because its last rule may lack a part.
+        pages = [page for page in self._pages if page.origin not in damaged_origins]
+        if not pages:
+            return
+        self._read_notes(pages)
+        if self._notes:
+            self._target.add_owner(SHARED, self._agent)
+
+        stored = [self._recover_origin(entry) for entry in self._target.list_memories(user=SHARED, agent=self._agent)]
+        imported = [entry for entry in stored if ORIGIN in entry.metadata and _is_note(entry)]
+        rows = self._plan_new_rows(stored)
+        stale = self._find_stale(imported, pages, damaged_origins)
+        successors = self._pass_pins(stale, rows, stored)
+
+        added_rows = self._target.add_memories([(f"memory {quote(row['text'])}", row) for row in rows.values()])
+        rejected_keys = rows.keys() - {row["key"] for row in added_rows}
+        self._follow_moved_notes(imported)
+        self._retire([entry for entry in stale if successors.get(entry.id) not in rejected_keys], successors)
+
+        stale_ids = {entry.id for entry in stale}
+        pinned_texts = [entry.text for entry in stored if entry.pinned and entry.id not in stale_ids]
+        self._check_pins_fit([*pinned_texts, *(row["text"] for row in added_rows if row.get("pinned"))])
+
+    def _read_notes(self, pages: Iterable[Page]) -> None:
+        from mnemolog.client.importer.readers.handbook import read_units  # No other import pays for the parser.
+
+        for page in pages:
+            page_metadata = {"source": page.source, ORIGIN: page.origin, FOLDERS: " ".join(page.folders)}
+            for unit in read_units(page.lines):
+                metadata = page_metadata | ({"section": unit.labels[-1]} if unit.labels else {})
+                note = _Note(unit.text, metadata, _make_key(unit._replace(title="").text))
+                self._notes.setdefault(_make_key(note.text), note).origins.add(page.origin)
+                self._report.memories += 1
+
+    def _recover_origin(self, entry: Entry) -> Entry:
+        """Return a note with its file, which only its history knows if somebody has replaced its metadata by a tag."""
+        if ORIGIN in entry.metadata or not _is_note(entry) or self._target.memory is None:
+            return entry
+        fields = {f"metadata.{name}": name for name in ("source", ORIGIN, FOLDERS)}
+        changes = (change for version in self._target.memory.history(entry.id) for change in version.changes)
+        lost = {fields[one["field"]]: one["after"] for one in changes if one["field"] in fields and "after" in one}
+        return replace(entry, metadata={**lost, **entry.metadata})
+
+    def _plan_new_rows(self, stored: Sequence[Entry]) -> dict[str, Row]:
+        """Return the units that are not stored, by key. Those that somebody has corrected or retired stay so."""
+        retired = self._target.list_memories(user=SHARED, agent=self._agent, retired=True)
+        changed = {entry.key: entry for entry in retired if RETIRED_BY_IMPORT not in entry.metadata}
+        changed |= {entry.key: entry for entry in stored if self._is_corrected(entry)}
+        unchanged_keys = {entry.key for entry in stored if not self._is_corrected(entry)}
+        old_keys = {key for key, entry in changed.items() if FOLDERS not in entry.metadata}
+
+        owner = {"user": SHARED, "agent": self._agent}
+        rows: dict[str, Row] = {}
+        for key, note in self._notes.items():
+            entry = changed.get(note.former_key if note.former_key in old_keys else key)
+            if key in unchanged_keys:
+                continue
+            if entry is None:
+                rows[key] = {"text": note.text, "key": key, "metadata": note.metadata} | owner
+            elif entry.retired:
+                self._report.add_kept(f"{quote(entry.text)} was retired here, and stays so: remove it from its file")
+            else:
+                self._report.add_kept(f"{quote(entry.text)} was corrected here, and stays so: correct its file too")
+
+        old_keys -= {*self._notes, *(note.former_key for note in self._notes.values())}
+        changed_origins = {origin for key in rows for origin in self._notes[key].origins}
+        item_keys = {
+            note.key for page, notes in self._pages.items() if page.origin in changed_origins for note in notes
+        }
+        self._report.notices += [
+            f"{quote(changed[key].text)} was retired or corrected here, but the wording of its file is back as part"
+            " of a whole rule: change the file"
+            for key in sorted(item_keys & old_keys)
+        ]
+        return rows
+
+    def _is_corrected(self, entry: Entry) -> bool:
+        """Tell whether somebody has given a note a text that the pages do not have in its place."""
+        key = _make_key(entry.text)
+        return key != entry.key and (key not in self._notes or entry.key in self._notes)
+
+    def _find_stale(self, imported: Sequence[Entry], pages: Sequence[Page], damaged: Collection[str]) -> list[Entry]:
+        """Return the notes to retire, and report those that stay although the pages lack them."""
+        origins = {page.origin for page in pages}
+        origins_with_notes = {origin for note in self._notes.values() for origin in note.origins}
+        folders = {page.imported_folder for page in pages if page.origin in origins_with_notes} - {""}
+        # A file that seems to be gone may have been renamed to the damaged one.
+        is_all_read = len(pages) == len(self._pages) and not any(damaged)
+        former_keys = {note.former_key for note in self._notes.values()}
+
+        stale, elsewhere = [], []
+        for entry in imported:
+            origin = entry.metadata[ORIGIN]
+            if entry.key in self._notes or origin in damaged:
+                continue
+            has_left = is_all_read and not folders.isdisjoint(_list_folders(entry))
+            if origin not in origins and not has_left:
+                elsewhere.append(entry)
+            elif not self._is_corrected(entry):
+                stale.append(entry)
+            elif FOLDERS in entry.metadata or entry.key not in former_keys:
+                self._report.add_kept(
+                    f"{quote(entry.text)} was corrected here, and stays, though no file has it: check it"
+                )
+
+        self._name_doubtful(elsewhere, imported, pages)
+        return stale
+
+    def _name_doubtful(self, elsewhere: Sequence[Entry], imported: Sequence[Entry], pages: Sequence[Page]) -> None:
+        """Name the notes that may be outdated: those of another checkout, or of a file deleted under release 0.5.0."""
+        sources = {page.source for page in pages}
+        imported_folders = {page.imported_folder for page in pages} - {""}
+        left_folders = {folder for entry in imported if self._has_moved(entry) for folder in _list_folders(entry)[:1]}
+        folders = imported_folders | left_folders
+
+        counts = Counter[str]()
+        for entry in elsewhere:
+            source = str(entry.metadata.get("source"))
+            is_near = FOLDERS not in entry.metadata or not folders.isdisjoint(_list_folders(entry))
+            if source in sources or (imported_folders and is_near):
+                counts[source] += 1
+                if entry.pinned:
+                    self._report.notices.append(f"the pinned {quote(entry.text)} stays, as it came from another path")
+        if counts:
+            names = ", ".join(f"{source} ({count:,})" for source, count in counts.most_common(MAX_LISTED))
+            self._report.notices.append(
+                f"shared memories from other paths stay; retire them if they are outdated. Their `source`: {names}"
+            )
+
+    def _pass_pins(self, stale: Sequence[Entry], rows: dict[str, Row], stored: Sequence[Entry]) -> dict[str, str]:
+        """Pin the rows that reword pinned notes, and return their keys by the ids of those notes."""
+        # An interrupted import may have stored some of them.
+        successors = {
+            old_id: str(entry.key)
+            for entry in stored
+            if entry.key in self._notes
+            for old_id in str(entry.metadata.get(PINNED_FOR, "")).split()
+        }
+        pinned = [entry for entry in stale if entry.pinned and entry.id not in successors]
+        if not pinned:
+            return successors
+
+        old_rules = {entry.id: parse_rule(str(entry.key), entry.metadata[ORIGIN], entry.text) for entry in stale}
+        new_rules = [parse_rule(key, row["metadata"][ORIGIN], row["text"]) for key, row in rows.items()]
+        for entry in pinned:
+            if successor := find_successor(old_rules[entry.id], list(old_rules.values()), new_rules):
+                successors[entry.id] = successor.key
+                row = rows[successor.key]
+                old_ids = f"{row['metadata'].get(PINNED_FOR, '')} {entry.id}".strip()
+                row |= {"pinned": True, "metadata": row["metadata"] | {PINNED_FOR: old_ids}}
+        return successors
+
+    def _has_moved(self, entry: Entry) -> bool:
+        note = self._notes.get(str(entry.key))
+        return note is not None and entry.metadata[ORIGIN] not in note.origins
+
+    def _follow_moved_notes(self, imported: Iterable[Entry]) -> None:
+        """Reassign notes to the files and folders that now have them, so that a change there can retire them."""
+        for entry in imported:
+            note = self._notes.get(str(entry.key))
+            if note and (self._has_moved(entry) or FOLDERS not in entry.metadata):
+                self._target.replace_metadata(entry, {**entry.metadata, **note.metadata})
+
+    def _retire(self, stale: Sequence[Entry], successors: dict[str, str]) -> None:
+        notices = self._report.notices
+        if old_count := sum(FOLDERS not in entry.metadata for entry in stale):
+            notices.append(
+                f"this import replaces {old_count:,} shared memories of an earlier release with whole rules. Answers"
+                " that were given them count as outdated; MNEMOLOG_KEEP_GIVEN=true keeps the old texts as evidence"
+            )
+
+        for entry in stale:
+            if not self._target.retire(entry):
+                self._report.add_kept(f"{quote(entry.text)} was changed during the import, and stays: import again")
+            elif entry.pinned and entry.id in successors:
+                successor = self._notes[successors[entry.id]]
+                notices.append(f"the pinned {quote(entry.text)} is retired; its pin moves to {quote(successor.text)}")
+            elif entry.pinned:
+                notices.append(f"the pinned {quote(entry.text)} is retired; its pin ends, as no new rule is like it")
+
+    def _check_pins_fit(self, texts: Sequence[str]) -> None:
+        """Warn if pins need more than their share of the default budget. A context leaves out those that do not fit."""
+        tokens = round(sum(_LINE_TOKENS + len(text.encode()) / _TOKEN_BYTES for text in texts))
+        if tokens > _PIN_TOKENS:
+            self._report.notices.append(
+                f"the pinned shared memories have about {tokens:,} tokens, and a context leaves out what does not fit"
+                f" into a quarter of its budget: pass a budget of {4 * tokens:,}, or unpin or shorten some, such as"
+                f" {quote(max(texts, key=len))}"
+            )
+
+
+def _make_key(text: str) -> str:
+    return _KEY_PREFIX + hash_text(text)
+
+
+def _is_note(entry: Entry) -> bool:
+    return (entry.key or "").startswith(_KEY_PREFIX)
+
+
+def _list_folders(entry: Entry) -> list[str]:
+    return str(entry.metadata.get(FOLDERS, "")).split()

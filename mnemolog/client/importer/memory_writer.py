@@ -1,0 +1,152 @@
+"""Store the memories of an export.
+
+1. A memory is known by its key. It follows the export until somebody corrects or retires it here.
+2. A note that its file no longer has is retired, and so is a memory that has expired in the export.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from mnemolog.client.errors import Invalid
+from mnemolog.client.importer.items import (
+    ORIGIN,
+    ExportedMemory,
+)
+from mnemolog.client.importer.report import quote
+from mnemolog.client.importer.target import AGENT, BATCH_ITEMS, IMPORTED_VERSION, RETIRED_BY_IMPORT, Row, Target
+from mnemolog.client.models import Entry
+from mnemolog.domain.sharing import SHARED
+
+
+class MemoryWriter:
+    """Imports memories in batches. `flush` stores the last batch."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._report = target.report
+        self._pending: dict[tuple[str, str, str], tuple[str, Row]] = {}
+        self._retired: dict[tuple[str, str], set[str | None]] = {}
+        self._notes: defaultdict[tuple[str, str, str], set[str]] = defaultdict(set)
+        self._moved: dict[str, tuple[Entry, ExportedMemory]] = {}
+        self._origins: set[tuple[str, str, str]] = set()
+        self._superseded: list[Entry] = []
+
+    def add_origin(self, user: str, agent: str, origin: str) -> None:
+        """Note that a file of notes was read, so that those which it lacks are retired."""
+        self._origins.add((user, agent, origin))
+
+    def add_memory(self, item: ExportedMemory) -> None:
+        """Count a memory, and queue it for the next batch if it needs a write. Report an invalid memory."""
+        identity = item.user, item.agent, item.key
+        place = f"memory {item.key[:100]!r}"
+        # A key that comes twice must be planned against what its first occurrence has stored.
+        if identity in self._pending or len(self._pending) == BATCH_ITEMS:
+            self.flush()
+
+        if item.former_key:
+            self._notes[identity].add(item.metadata[ORIGIN])
+            self.add_origin(item.user, item.agent, item.metadata[ORIGIN])
+
+        has_expired = item.expires is not None and datetime.fromisoformat(item.expires) <= datetime.now(UTC)
+        self._report.memories += 1
+        self._report.expired += has_expired
+
+        try:
+            row = self._plan_memory(item, has_expired=has_expired)
+        except Invalid as error:
+            self._report.add_problem(f"{place}: {error}")
+            return
+        if not has_expired:
+            self._target.add_owner(item.user, item.agent)
+        if row is not None:
+            self._pending[identity] = place, row
+
+    def _plan_memory(self, item: ExportedMemory, *, has_expired: bool) -> Row | None:
+        """Return the row to write, or None if no write is needed.
+
+        Retires a stored memory that has expired. Raises Invalid.
+        """
+        keys = [key for key in dict.fromkeys((item.key, item.former_key)) if key]
+        stored = next(filter(None, (self._find_memory(item, key) for key in keys)), None)
+
+        if stored is not None and not has_expired and _is_same(stored, item):
+            if item.former_key and stored.metadata.get(ORIGIN) != item.metadata[ORIGIN] and not _is_corrected(stored):
+                self._moved[stored.id] = stored, item
+            return None
+        if stored is not None and stored.user == SHARED and _is_corrected(stored):
+            self._keep_shared(stored)
+            return None
+        if _is_corrected(stored) if stored else self._is_retired(item, keys):
+            self._report.kept += not has_expired
+            return None
+        if has_expired:
+            if stored is not None:
+                self._target.retire(stored)
+            return None
+
+        row = {name: getattr(item, name) for name in ("text", "user", "agent", "key", "metadata", "created", "expires")}
+        if stored is not None and stored.key == item.key:
+            row |= {"expected": stored.version, "metadata": item.metadata | {IMPORTED_VERSION: stored.version + 1}}
+        elif stored is not None:
+            self._superseded.append(stored)
+        return row
+
+    def _find_memory(self, item: ExportedMemory, key: str) -> Entry | None:
+        if self._target.memory is None:
+            return None
+        return next(iter(self._target.memory.list(user=item.user, agent=item.agent, key=key, limit=1)), None)
+
+    def _is_retired(self, item: ExportedMemory, keys: Sequence[str]) -> bool:
+        """Tell whether somebody has retired the memory here."""
+        owners = [(item.user, agent) for agent in ([item.agent, AGENT] if item.project else [item.agent])]
+        for user, agent in owners:
+            if (user, agent) not in self._retired:
+                entries = self._target.list_memories(user=user, agent=agent, retired=True)
+                self._retired[user, agent] = {entry.key for entry in entries if RETIRED_BY_IMPORT not in entry.metadata}
+        return any(not self._retired[owner].isdisjoint(keys) for owner in owners)
+
+    def retire_stale_notes(self, unreadable: set[str]) -> None:
+        """Retire the notes that their files no longer have, unless somebody has corrected them here."""
+        self._follow_moved_notes()
+        stale = {entry.id: entry for entry in self._superseded}
+        for user, agent, origin in self._origins:
+            if origin in unreadable:  # A note that seems to be gone may stand after the damage.
+                continue
+            for entry in self._target.list_memories(user=user, agent=agent, where={ORIGIN: origin}):
+                if (user, agent, entry.key) in self._notes:
+                    continue
+                if not _is_corrected(entry):
+                    stale[entry.id] = entry
+                elif user == SHARED:
+                    self._keep_shared(entry)
+        for entry in stale.values():
+            self._target.retire(entry)
+
+    def _keep_shared(self, entry: Entry) -> None:
+        self._report.add_kept(f"{quote(entry.text)} was changed or pinned here, and stays though the export differs")
+
+    def _follow_moved_notes(self) -> None:
+        """Reassign each moved note to the file that now has it, so that a change of that file can retire it."""
+        for entry, note in self._moved.values():
+            if entry.metadata.get(ORIGIN) not in self._notes[note.user, note.agent, note.key]:
+                self._target.replace_metadata(entry, note.metadata)
+
+    def flush(self) -> None:
+        """Store the queued memories."""
+        self._target.add_memories(list(self._pending.values()))
+        self._pending.clear()
+
+
+def _is_corrected(stored: Entry) -> bool:
+    return bool(stored.metadata.get(IMPORTED_VERSION, 1) != stored.version)
+
+
+def _is_same(stored: Entry, item: ExportedMemory) -> bool:
+    """Tell whether a memory is as the export has it. A note may stand in several files, so only its text counts."""
+    metadata = {name: value for name, value in stored.metadata.items() if name != IMPORTED_VERSION}
+    is_known_note = bool(item.former_key) and ORIGIN in metadata
+    expires = datetime.fromisoformat(item.expires) if item.expires else None
+    return stored.text == item.text and (is_known_note or (metadata, stored.expires) == (item.metadata, expires))

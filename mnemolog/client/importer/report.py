@@ -1,0 +1,88 @@
+"""What an import has found, added and left out."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from mnemolog.client.importer.items import (
+    Project,
+    Skipped,
+)
+
+MAX_LISTED = 100
+_QUOTED_CHARACTERS = 200
+
+
+@dataclass(slots=True)
+class ImportReport:
+    """What an export has, and how much of it is new.
+
+    `skipped` had no visible text. `kept` memories differ from the export because they were changed here. `undated`
+    items got the time of the import. `expired` memories and `private` conversations are left out, as the export asks.
+    `retired` memories are no longer in it. `failed` counts the `problems`; lists end after `MAX_LISTED` entries, but
+    `notices` name every shared memory that was kept or had a pin.
+    Spaces, sessions and events are those of DataRobot's API, in a person's export of mnemolog.
+    `projects` are the agents that the transcripts and notes of coding agents go to. `owners` are the users whose
+    items the export has, each with their agents.
+    """
+
+    conversations: int = 0
+    messages: int = 0
+    new_messages: int = 0
+    memories: int = 0
+    new_memories: int = 0
+    skipped: int = 0
+    kept: int = 0
+    undated: int = 0
+    failed: int = 0
+    problems: list[str] = field(default_factory=list)
+    ignored_files: list[str] = field(default_factory=list)
+    unknown_roles: list[str] = field(default_factory=list)
+    expired: int = 0
+    private: int = 0
+    retired: int = 0
+    notices: list[str] = field(default_factory=list)
+    sessions: int = 0
+    events: int = 0
+    new_events: int = 0
+    new_spaces: int = 0
+    projects: list[str] = field(default_factory=list)
+    owners: dict[str, list[str]] = field(default_factory=dict, compare=False, repr=False)
+
+    def add_skipped(self, item: Skipped) -> None:
+        """Count something that is no message or memory."""
+        if item.cause == "private":
+            self.private += item.count
+        else:
+            self.skipped += item.count
+        unknown_role = "" if item.cause == "no text" else item.role
+        for name, names in ((item.file, self.ignored_files), (unknown_role, self.unknown_roles)):
+            if name and name not in names and len(names) < MAX_LISTED:
+                names.append(name)
+
+    def add_problem(self, detail: str) -> None:
+        """Count something that was not imported."""
+        self.failed += 1
+        if self.failed <= MAX_LISTED:
+            self.problems.append(detail)
+
+    def add_kept(self, notice: str) -> None:
+        """Count and name a shared memory that stays although the export differs."""
+        self.kept += 1
+        self.notices.append(notice)
+
+    def add_project(self, project: Project) -> None:
+        """Name a project that gets transcripts or notes."""
+        if project.agent in self.projects or len(self.projects) == MAX_LISTED:
+            return
+        self.projects.append(project.agent)
+        if project.is_guessed:
+            self.notices.append(
+                f"the folder of some transcripts or notes is not on this machine, so they go to {project.agent},"
+                " which no hook reads: import them again with the --agent of their project"
+            )
+
+
+def quote(text: str) -> str:
+    """Return the beginning of a memory's text, for a notice."""
+    return repr(text if len(text) <= _QUOTED_CHARACTERS else f"{text[:_QUOTED_CHARACTERS]}…")

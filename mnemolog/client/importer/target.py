@@ -1,0 +1,143 @@
+"""The memory that an import writes to, in batches. A dry run only reads it, and counts what it would write."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, cast
+
+from mnemolog.client.errors import Conflict, Invalid, NotFound
+from mnemolog.client.importer.report import ImportReport
+from mnemolog.client.models import Entry
+from mnemolog.client.options import NewMemory
+from mnemolog.client.synchronous import Memory
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.sharing import SHARED, SHARING_IS_OFF
+from mnemolog.domain.values.rules import FACT_VALUE_LIMIT
+
+AGENT = "assistant"
+IMPORTED_VERSION = "imported_version"
+"""Metadata of a memory that an import has changed. Any later version is somebody's correction."""
+RETIRED_BY_IMPORT = "retired_by_import"
+"""Metadata of a memory that an import has retired. Unlike a memory that a user retired, it may be imported again."""
+BATCH_ITEMS = 100
+_BATCH_BYTES = 1 << 19
+_PAGE_MEMORIES = 1_000
+Row = dict[str, Any]
+
+
+class Target:
+    """A memory that is opened at its first use, and the `report` of what is written to it."""
+
+    def __init__(self, memory: Memory | Callable[[], Memory] | None, *, writes: bool) -> None:
+        self._source = memory
+        self.writes = writes
+        self.report = ImportReport()
+
+    @property
+    def memory(self) -> Memory | None:
+        """The open memory, or None if everything counts as new."""
+        if callable(self._source):
+            self._source = self._source()
+        return self._source
+
+    def add_owner(self, user: str, agent: str) -> None:
+        """Note whose items arrive. At the first shared one, report it if sharing is off."""
+        if user == SHARED and user not in self.report.owners and not self._is_sharing():
+            self.report.notices.insert(0, SHARING_IS_OFF)
+        agents = self.report.owners.setdefault(user, [])
+        if agent not in agents:
+            agents.append(agent)
+
+    def _is_sharing(self) -> bool:
+        """Ask the server or the folder, whose setting may differ from this program's. Only a search tells it."""
+        return self.memory is None or self.memory.search("sharing", user=SHARED, mode="words", limit=1).sharing
+
+    def list_memories(self, **conditions: Any) -> Iterator[Entry]:
+        """Yield the stored memories that `Memory.list` selects with these conditions."""
+        after = None
+        while self.memory is not None:
+            page = self.memory.list(limit=_PAGE_MEMORIES, after=after, **conditions)
+            yield from page
+            if not (after := page.next):
+                return
+
+    def replace_metadata(self, entry: Entry, metadata: Row) -> None:
+        """Change a memory's metadata so that it does not count as a correction. A concurrent change wins."""
+        if self.writes and self.memory is not None:
+            with suppress(Conflict, NotFound):
+                metadata = metadata | {IMPORTED_VERSION: entry.version + 1}
+                self.memory.update(entry.id, metadata=metadata, expected=entry.version)
+
+    def retire(self, entry: Entry) -> bool:
+        """Retire a memory so that it may be imported again. Return False if somebody has just changed it."""
+        marks = {IMPORTED_VERSION: entry.version + 1, RETIRED_BY_IMPORT: True}
+        try:
+            if self.writes and self.memory is not None:
+                marked_entry = self.memory.update(
+                    entry.id, metadata={**entry.metadata, **marks}, expected=entry.version
+                )
+                self.memory.retire(entry.id, expected=marked_entry.version)
+        except (Conflict, NotFound):
+            return False
+        self.report.retired += 1
+        return True
+
+    def add_memories(self, rows: Sequence[tuple[str, Row]]) -> list[Row]:
+        """Store memories as `send` does, and count them."""
+        stored_rows = self.send(rows, _add_missing)
+        self.report.new_memories += len(stored_rows)
+        return stored_rows
+
+    def send(self, rows: Sequence[tuple[str, Row]], store: Callable[[Memory, list[Row]], object]) -> list[Row]:
+        """Store rows in batches, and return those that were stored. A rejected batch is retried row by row.
+
+        Each row comes with its place in the export, by which a problem names it.
+        """
+        stored_rows: list[Row] = []
+        for batch in self._split_batches(rows):
+            try:
+                if self.writes and self.memory is not None:
+                    store(self.memory, [row for _, row in batch])
+            except (Invalid, Conflict) as error:
+                if len(batch) == 1:
+                    self.report.add_problem(f"{batch[0][0]}: {error}")
+                else:
+                    stored_rows += [row for placed_row in batch for row in self.send([placed_row], store)]
+            else:
+                stored_rows += [row for _, row in batch]
+                self.report.undated += sum(not row.get("created") for _, row in batch)
+        return stored_rows
+
+    def _split_batches(self, rows: Sequence[tuple[str, Row]]) -> Iterator[list[tuple[str, Row]]]:
+        """Yield batches that fit into one request, without the rows that cannot be stored."""
+        batch: list[tuple[str, Row]] = []
+        batch_bytes = 0
+        for place, row in rows:
+            try:
+                size = len(canonical_json.dumps(row))
+            except (ValueError, RecursionError):
+                self.report.add_problem(f"{place}: its metadata is not valid JSON")
+                continue
+            if size > FACT_VALUE_LIMIT:
+                self.report.add_problem(f"{place}: it has {size:,} bytes; the limit is 1 MiB")
+                continue
+
+            if batch and (len(batch) == BATCH_ITEMS or batch_bytes + size > _BATCH_BYTES):
+                yield batch
+                batch = []
+                batch_bytes = 0
+            batch.append((place, row))
+            batch_bytes += size
+
+        if batch:
+            yield batch
+
+
+def _add_missing(memory: Memory, batch: list[Row]) -> None:
+    if len(batch) == 1:  # a retry: the row may have been stored with a batch in which another row was rejected
+        (row,) = batch
+        stored = memory.list(user=row["user"], agent=row["agent"], key=row["key"], limit=1)
+        if [(entry.text, entry.metadata) for entry in stored] == [(row["text"], row["metadata"])]:
+            return
+    memory.add_many(cast("list[NewMemory]", batch))
