@@ -1,29 +1,56 @@
 """Unicode normalisation that avoids quadratic running time.
 
 `unicodedata.normalize` orders the combining marks on a letter by insertion sort, while holding the GIL. Long runs of
-marks are therefore sorted beforehand, which does not change the result.
+marks are therefore sorted beforehand, which does not change the result. A very long text is composed in slices, between
+which other threads run.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Literal
 
 # Combining marks are never word characters. Two half-width Japanese signs are, and decompose into marks.
 _POSSIBLE_MARKS = re.compile(r"[\W\uff9e\uff9f]{64,}")
+_Form = Literal["NFC", "NFD", "NFKC", "NFKD"]
+_DECOMPOSED: dict[_Form, _Form] = {"NFC": "NFD", "NFD": "NFD", "NFKC": "NFKD", "NFKD": "NFKD"}
+_SLICE_CHARACTERS = 50_000
+SPACE = re.compile(" ")
+"""No word goes on over a space, and a space is never composed with the character before it."""
 
 
-def normalize_unicode(form: Literal["NFC", "NFD", "NFKC", "NFKD"], text: str) -> str:
+def normalize_unicode(form: _Form, text: str) -> str:
     """Normalise like `unicodedata.normalize`, but never in quadratic time. Use this for all untrusted text."""
     if text.isascii():
         return text
-    decomposed: Literal["NFD", "NFKD"] = "NFKD" if "K" in form else "NFD"
-    return unicodedata.normalize(form, _POSSIBLE_MARKS.sub(lambda run: _sort_marks(decomposed, run[0]), text))
+    if len(text) > _SLICE_CHARACTERS:
+        # One character can become 18, with spaces among them. So the slices are cut from the decomposed text.
+        starts = range(0, len(text), _SLICE_CHARACTERS)
+        text = "".join(_normalize_slice(_DECOMPOSED[form], text[start : start + _SLICE_CHARACTERS]) for start in starts)
+        return "".join(_normalize_slice(form, part) for part in iterate_slices(text, SPACE))
+    return _normalize_slice(form, text)
 
 
-def _sort_marks(form: Literal["NFD", "NFKD"], run: str) -> str:
+def iterate_slices(text: str, border: re.Pattern[str]) -> Iterator[str]:
+    """Yield a long text in slices that end where `border` matches, and a short text whole.
+
+    `re`, `unicodedata` and `str` hold the GIL for a whole call, so work in a thread must call them for each slice.
+    """
+    start = 0
+    while len(text) - start > _SLICE_CHARACTERS and (end := border.search(text, start + _SLICE_CHARACTERS)):
+        yield text[start : end.start()]
+        start = end.start()
+    yield text[start:]
+
+
+def _normalize_slice(form: _Form, text: str) -> str:
+    return unicodedata.normalize(form, _POSSIBLE_MARKS.sub(lambda run: _sort_marks(_DECOMPOSED[form], run[0]), text))
+
+
+def _sort_marks(form: _Form, run: str) -> str:
     characters = "".join(unicodedata.normalize(form, character) for character in run)
     groups = groupby(characters, key=lambda character: unicodedata.combining(character) > 0)
     return "".join("".join(sorted(group, key=unicodedata.combining)) for _, group in groups)

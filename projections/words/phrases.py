@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from mnemolog.domain.normal_forms import normalize_unicode
+from mnemolog.domain.normal_forms import iterate_slices, normalize_unicode
 from mnemolog.projections.words.splitting import HAN, UNSPACED, extract_letters, find_words, normalize_text
 
 _QUOTATION_MARK = re.compile("['`\u00ab\u00b4\u00bb\u02bc\u2018-\u201f\u2032\u2033\u2039\u203a\u300c-\u300f]")
@@ -25,6 +25,8 @@ _OPTIONAL_SPACE = re.compile(f" (?={_UNSPACED})|(?<={_UNSPACED}) ")
 _JSON_ESCAPE = re.compile(r'(?<!\\)\\++(u[0-9a-fA-F]{4}|[nrt"])')
 """JSON in a string of JSON has more than one backslash."""
 _OPTIONAL_BORDER = re.compile(f" (?=[0-9{UNSPACED}])|(?<=[0-9{UNSPACED}]) ")
+_WITHIN_WORD = re.compile(r"(?<=\w)\w")
+"""No layout lies between two letters, so a long text can be cut there."""
 _LEAST_JOINED_CHARACTERS = 4
 """Without its punctuation, a shorter phrase is in too many texts: "3.5" would be in "1357"."""
 
@@ -81,12 +83,17 @@ def _list_readings(text: str) -> set[str]:
 
     A hyphen at the end of a line may belong to its word or only break it.
     """
-    unquoted = _QUOTED_LINE.sub("", text)
-    readings = map(_fold_layout, {text, _BROKEN_WORD.sub("-", unquoted), _BROKEN_WORD.sub("", unquoted)})
+    parts = [_QUOTED_LINE.sub("", part) for part in iterate_slices(text, _WITHIN_WORD)]
+    mended = {"".join(_BROKEN_WORD.sub(hyphen, part) for part in parts) for hyphen in ("-", "")}
+    readings = map(_fold_layout, {text, *mended})
     return {reading for reading in readings if reading.strip()}  # A blank phrase would be in nearly every text.
 
 
 def _fold_layout(text: str) -> str:
+    return "".join(map(_fold_slice, iterate_slices(text, _WITHIN_WORD)))
+
+
+def _fold_slice(text: str) -> str:
     plain = _QUOTATION_MARK.sub('"', _HYPHEN.sub("-", _INVISIBLE.sub("", text)))
     return _OPTIONAL_SPACE.sub("", _SPACES.sub(" ", plain))
 

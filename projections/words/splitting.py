@@ -13,7 +13,7 @@ import re
 import unicodedata
 from functools import cache
 
-from mnemolog.domain.normal_forms import normalize_unicode
+from mnemolog.domain.normal_forms import SPACE, iterate_slices, normalize_unicode
 
 HAN = "\u3400-\u4dbf\u4e00-\u9fff"
 """The Chinese characters, for a class in a regular expression."""
@@ -49,10 +49,13 @@ _OTHER_DIGIT = re.compile(r"(?![0-9])\d")
 def normalize_text(text: str) -> str:
     """Return a text without differences that are ignored in comparisons."""
     if not text.isascii():
-        decomposed = normalize_unicode("NFKD", text).casefold()
-        text = normalize_unicode("NFKC", _OPTIONAL.sub("", decomposed)).translate(_VARIANTS)
-        text = _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), text)
+        text = "".join(map(_fold_decomposed, iterate_slices(normalize_unicode("NFKD", text), SPACE)))
     return text.lower().replace("\0", " ")
+
+
+def _fold_decomposed(text: str) -> str:
+    plain = normalize_unicode("NFKC", _OPTIONAL.sub("", text.casefold())).translate(_VARIANTS)
+    return _OTHER_DIGIT.sub(lambda digit: str(int(digit[0])), plain)
 
 
 def is_word_character(character: str) -> bool:
@@ -67,7 +70,12 @@ def is_unspaced(word: str) -> bool:
 
 def find_runs(folded_text: str) -> list[tuple[str, str]]:
     """Return a pair for each run of an unspaced script, `(run, "")`, and for each other word, `("", word)`."""
-    return (_ASCII_RUN if folded_text.isascii() else _compile_run_pattern()).findall(folded_text)
+    if folded_text.isascii():
+        return _ASCII_RUN.findall(folded_text)
+    runs = []
+    for part in iterate_slices(folded_text, SPACE):
+        runs += _compile_run_pattern().findall(part)
+    return runs
 
 
 def find_words(folded_text: str) -> list[str]:

@@ -31,3 +31,12 @@ def test_the_result_is_that_of_unicodedata(form):
 
 def test_every_mark_of_unicode_is_sorted_beforehand():
     assert normal_forms._POSSIBLE_MARKS.fullmatch("".join(MARKS))
+
+
+@pytest.mark.parametrize("form", ["NFC", "NFD", "NFKC", "NFKD"])
+def test_a_long_text_is_normalized_in_slices_with_the_same_result(form, monkeypatch):
+    monkeypatch.setattr(normal_forms, "_SLICE_CHARACTERS", 3)
+    chance = random.Random(form)
+    for _ in range(300):
+        text = "".join(chance.choices("ae  \u0301\u0323\u00e9\ufdfa\u1100\u1161\u11a8\uff76\uff9e\u00a8", k=20))
+        assert normalize_unicode(form, text) == unicodedata.normalize(form, text)

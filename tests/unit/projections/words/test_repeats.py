@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from mnemolog.domain import normal_forms
 from mnemolog.projections.words.phrases import Phrase
 from mnemolog.projections.words.rarity import Habits, detect_language
 from mnemolog.projections.words.repeats import ParsedAnswer, list_statements
@@ -169,7 +170,9 @@ assert rarity._load_rarities.cache_info().currsize == 1 and not {"jieba", "MeCab
         ("the rapist", "therapist", False),
     ],
 )
-def test_a_phrase_ignores_layout_but_not_the_borders_of_words(phrase, text, is_in):
+@pytest.mark.parametrize("slice_characters", [1, 50_000])
+def test_a_phrase_ignores_layout_but_not_the_borders_of_words(phrase, text, is_in, slice_characters, monkeypatch):
+    monkeypatch.setattr(normal_forms, "_SLICE_CHARACTERS", slice_characters)
     assert Phrase(phrase).is_in(text) is is_in
 
 
