@@ -1,42 +1,82 @@
 """No text costs more than prose of its length: the work on a long run of anything grows with its length, not faster.
 
-No count of calls sees the work inside `re` and `unicodedata`. So this compares the processor time for a text with that
-for an eighth of it, a ratio that does not depend on the machine's speed: 8 if the work is linear, and up to 64 if it is
-quadratic. A step fails only if it is above the bound in every attempt, which a busy machine does not bring about.
+No count of calls sees the work inside `re` and `unicodedata`, so these tests compare CPU times for two lengths.
+Patterns and functions are found in the source, and get texts that are drawn from their own loops and literals.
+`--nightly NUMBER` tries six times as many texts, with that seed.
+
+A finding names the subject and its text. Mend the code, or if a limit makes it harmless, name that limit in `ACCEPTED`.
 """
 
 import gc
 import json
-import random
 import re
+import signal
 import sys
 import time
-import unicodedata
 import uuid
 from collections import defaultdict
-from datetime import UTC
 from functools import partial
 
 import pytest
 
 from mnemolog import Memory
-from mnemolog.cli.terminal import json_lines, tables
 from mnemolog.client.importer import import_items, read_exports
-from mnemolog.domain.coding_agents import extract_typed, prepare_text
-from mnemolog.domain.ports.storage import embedded_part
-from mnemolog.domain.speech import strip_machinery
-from mnemolog.extraction.citing import Citer
-from mnemolog.extraction.dating import choose_date
-from mnemolog.extraction.guards import Guard
-from mnemolog.extraction.pieces import TranscriptLine, split_line
-from mnemolog.projections.recall.passages import find_passage
-from mnemolog.projections.recall.token_count import estimate_tokens
-from mnemolog.projections.recall.wording import split_words
-from mnemolog.projections.words.stop_words import is_stop_word
+from tests.support.text_costs.discovery import list_functions, list_patterns
+from tests.support.text_costs.drivers import list_drivers
+from tests.support.text_costs.runs import draw_runs
+from tests.support.text_costs.timing import Subject, find_slow
 
 pytestmark = pytest.mark.unit
+needs_timer = pytest.mark.skipif(not hasattr(signal, "setitimer"), reason="needs a POSIX timer")
 
-SEED = 7
+SEED = 8
+RUNS, NIGHTLY_RUNS = 24, 150
+ACCEPTED = {
+    r"mnemolog\.(cli\.people:'\\\\d\+ agents|cli\.terminal\.parser:_CHOICE|cluster\.clients:)": "no user's text",
+    r"mnemolog\.domain\.aggregates\.space:_URL": "a URL has at most 2,083 characters",
+    r"mnemolog\.domain\.masking\.values(:_ITS_OWN_NAME|\.is_placeholder)": "200 characters are judged",
+    r"language \d+:about_(person|talk|plans|answer)": "only short questions are matched",
+}
+"""Patterns for the names of subjects that are slower than linear, each with the limit that makes this harmless."""
+
+
+@needs_timer
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("list_subjects", [list_patterns, list_functions, list_drivers])
+def test_nothing_is_slower_than_linear(list_subjects, pytestconfig):
+    night = pytestconfig.getoption("--nightly")
+    seed, most_runs = (night, NIGHTLY_RUNS) if night else (SEED, RUNS)
+    subjects = [subject for subject in list_subjects(seed) if not re.match("|".join(ACCEPTED), subject.name)]
+    assert subjects
+
+    findings = find_slow(subjects, seed, most_runs)
+    assert not findings, "\n".join(f"{name}: {finding}" for name, finding in findings.items())
+
+
+@needs_timer
+def test_slow_patterns_are_told_from_linear_ones():
+    def make_subject(source):
+        return Subject(source, partial(partial, re.findall, source), draw_runs(source, 0, SEED))
+
+    slow, linear = [r"\d+,", r"<note>.*?</note>", r"key=(?:\w+ ?)+;"], [r"(?<!\d)\d++,", r"<note>[^<]*</note>"]
+    assert [*find_slow(map(make_subject, slow + linear), SEED, RUNS)] == slow
+
+
+def test_subjects_are_found_without_being_listed():
+    names = {subject.name for subject in (*list_patterns(SEED), *list_functions(SEED))}
+    assert {
+        "language 0:recent",
+        "mnemolog.projections.words.telling:_FIGURE",
+        "mnemolog.domain.speech.strip_machinery(by_assistant)",
+        "mnemolog.domain.coding_agents.prepare_text()",
+        "mnemolog.projections.recall.passages.find_passage()",
+    } <= names
+
+
+# ---- imports and calls -----------------------------------------------------------------------------------------------
+# These open files and use several threads, so the process's CPU time for a text is compared with that for an eighth. A
+# step fails only if it is above the bound in every attempt, which a busy machine does not bring about.
+
 GROWTH = 8
 MOST_RATIO = 3 * GROWTH
 ATTEMPTS = 5
@@ -44,24 +84,6 @@ LEAST_SECONDS = 0.000_2
 """Shorter times say more about the clock and the caches than about the work."""
 MARKS = "\u0301\u0323"
 CLASSES = ["a", "A", "7", " ", "\n", ".", "-", "\u0663", "\u6f22", "\u0e01\u0e48", "\U0001f600", "\u200d", MARKS]
-PATTERNS = [
-    *("1 ", "1,", "a1", "a.", "a-", "a@", "a/", "a'", ". ", "A. ", "\r", "\t", " \n", "ha", "\ufdfa", "\u0f73", "\\n"),
-    *("<", "<think>", "</think>", "<recalled ", "<recalled note=>", "\n<ide_a>", "[", "[since ", "{", '"', "`"),
-    *("://", "://a:", "token=", "password: ", "bearer ", "eyJ", "sk-", "1Q~", "curl ", "mysql -a ", "--a-"),
-    *("KEY=a(", "\nDB_PASS=x ", 'token="', "key is ", "key=/a", "A_B={{", "Cookie: a=b; ", "pwd>"),
-    *(" -u a -p ", "login -a ", "\nENV A_PASS ", "machine a login "),
-    *("-----BEGIN PRIVATE KEY-----", "\ue200", "\u3010a\u2020", "- ", "<!--", "=", "*", "#", "a" * 59 + " "),
-]  # fmt: skip
-
-
-def draw_runs():
-    """Return a few characters of each category of Unicode, and mixtures of the patterns."""
-    chance = random.Random(SEED)
-    categories = defaultdict(list)
-    for character in map(chr, range(1, 0x3400)):
-        categories[unicodedata.category(character)].append(character)
-    classes = ["".join(chance.choices(members, k=3)) for members in categories.values()]
-    return classes + ["".join(chance.sample(CLASSES + PATTERNS, 2)) for _ in range(10)]
 
 
 def make_text(run, length):
@@ -105,31 +127,6 @@ def test_the_comparison_tells_quadratic_work_from_linear():
         yield "quadratic", partial(re.search, r"\d+,", "7" * length)
 
     assert find_costly_steps(list_steps, 2_400).keys() == {"quadratic"}
-
-
-READERS = {
-    "masking": prepare_text,
-    "typed": extract_typed,
-    "speech": partial(strip_machinery, by_assistant=True),
-    "embedded part": embedded_part,
-    "words": split_words,
-    "stop word": is_stop_word,
-    "tokens": estimate_tokens,
-    "passage": lambda text: find_passage(text, "zebras", 400),
-    "pieces": lambda text: list(split_line(TranscriptLine(0, "user", text), 800)),
-    "citing": lambda text: Citer([TranscriptLine(0, "user", text)]).cite("The user keeps zebras."),
-    "dating": lambda text: choose_date(f"I {text}", 0, UTC),
-    "guards": lambda text: Guard(lines := [TranscriptLine(0, "user", f"{text}?")]).rejects("Keeps zebras.", lines, 0),
-    "terminal": lambda text: (tables.escape_controls(text), tables.strip_controls(text)),
-    "json lines": lambda text: list(json_lines.documents(iter([f'"{{{text}']))),
-}
-
-
-def test_no_run_of_characters_makes_a_text_function_quadratic():
-    def list_steps(run, length):
-        return [(name, partial(read, make_text(run, length))) for name, read in READERS.items()]
-
-    assert find_costly_runs(list_steps, CLASSES + PATTERNS + draw_runs(), 8_000) == {}
 
 
 def preview_import(path, content):
