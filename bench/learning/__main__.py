@@ -20,7 +20,9 @@ from bench.learning.guards import measure_guards
 from bench.learning.stories import Piece, load_stories
 from mnemolog import Memory
 from mnemolog.client import Entry, Learned
-from mnemolog.extraction.confirming import Controls, confirm_pair
+from mnemolog.extraction.comparing import Comparer
+from mnemolog.extraction.confirming import IS_OUTDATED, IS_REPEATED, ask_about_pair
+from mnemolog.extraction.controls import Controls
 from mnemolog.extraction.model import Meter
 from mnemolog.extraction.similarity import find_related
 from mnemolog.providers.chat_endpoint import open_reader
@@ -84,17 +86,18 @@ async def measure_pairs(settings: Settings, part: str) -> Counter[str]:
     async def embed(texts: Sequence[str]) -> Sequence[Sequence[float]]:
         return embedder.embed(texts)
 
-    controls = Controls(reader, Meter())
+    controls = Controls(reader)
     counts = Counter[str]()
     for pair in map(json.loads, Path(__file__).with_name("pairs.jsonl").read_text("utf-8").splitlines()):
         if pair["part"] != part:
             continue
         relation, old, new = pair["relation"], pair["old"], pair["new"]
         repeats = relation == "same"
-        is_confirmed = await confirm_pair(reader, old, new, Meter(), repeats=repeats)
+        is_confirmed = await ask_about_pair(reader, IS_REPEATED if repeats else IS_OUTDATED, old, new, Meter()) is True
         near, close = await find_related({new: [old]}, embed)
-        is_offered = bool(near) or await controls.check(repeats=False, is_close=False)
-        is_retired = is_confirmed and is_offered and await controls.check(repeats=repeats, is_close=bool(close))
+        is_offered = bool(near) or await controls.is_trusted(Meter())
+        comparer = Comparer(reader, controls, Meter(), close)
+        is_retired = is_offered and bool(await comparer.confirm(old, new, repeats=repeats))
         print(relation, "retired:" if is_retired else "confirmed:" if is_confirmed else "kept:", old, new, flush=True)
         counts.update({relation: 1, f"{relation}, confirmed": is_confirmed, f"{relation}, retired": is_retired})
     return counts

@@ -1,8 +1,8 @@
 """Find the person's lines that support a sentence.
 
 Words come first: the lines with which the sentence shares the most terms, apart from common words and the names of
-speakers. A paraphrase, a translation or a mere "yes" shares none. Then the line that the model names is cited, or else
-the line that is nearest in meaning.
+speakers, and the line that the model names if it shares any. A paraphrase, a translation or a mere "yes" shares none.
+Then the line that the model names is cited alone, or else the line that is nearest in meaning.
 """
 
 from __future__ import annotations
@@ -54,7 +54,9 @@ class Citer:
         if shared_now and not shared_now < shared_earlier:
             scores = [(line, counts.total()) for line, counts in shared if not line.earlier]
             best = max(score for _, score in scores)
-            return [line for line, score in scores if score == best][-_MAX_CITATIONS:]
+            # The message with a long title may share more words than the one with the figure, which the model names.
+            named = [line for line, score in scores if 0 < score < best and line.number in named_numbers]
+            return [line for line, score in scores if score == best][-_MAX_CITATIONS:] + named
         named_lines = [line for line, _ in self._user_lines if line.number in named_numbers]
         earlier = [line for line, counts in shared if line.earlier and counts]
         return [line for line in named_lines if not line.earlier][-_MAX_CITATIONS:] or earlier or named_lines

@@ -30,6 +30,12 @@ _RELATIVE_TIME = re.compile(
 )
 _CALENDAR_WORD = re.compile(rf"\b({_WEEKDAY}|{_MONTH}|(?:19|20)\d\d)s?\b")
 _WEEKLY = re.compile(rf"\b(?:every|each) ({_WEEKDAY})\b|\b({_WEEKDAY})s\b")
+_DAY = r"\d\d?(?:st|nd|rd|th)?"
+_DATE = re.compile(
+    rf"\b(?:\d{{4}}-\d\d(?:-\d\d)?|\d\d?[./]\d\d?[./]\d{{4}}|{_WEEKDAY}"
+    rf"|(?:{_DAY} (?:of )?)?(?:{_MONTH})(?: {_DAY})?(?:,? \d{{4}})?)\b"
+)
+"""A date as models write it: "2025-06-10", "10.6.2025", "Tuesday", "10 June 2025" or "June 10th, 2025"."""
 _ABBREVIATION_LETTERS = 3
 
 
@@ -44,6 +50,11 @@ def choose_date(text: str, time: int, zone: tzinfo) -> str | None:
     with suppress(OverflowError):  # The first and the last day of the calendar stay in UTC.
         moment = moment.astimezone(zone)
     return f"{moment.date()} {_WEEKDAYS[moment.weekday()]}"
+
+
+def strip_dates(sentence: str) -> str:
+    """Return a sentence without its dates."""
+    return _DATE.sub("", sentence)
 
 
 def invents_time(sentence: str, said: str, *, is_dated: bool) -> bool:

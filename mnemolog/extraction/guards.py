@@ -1,34 +1,50 @@
 """Detect sentences that cite the person, but say something that the person did not say.
 
 One shared word is enough for a citation. Small models add three things to such a word: the other speaker's facts, a
-statement made of a question, and a time. These checks need no model. They compare words, so they miss a paraphrase.
+statement made of a question, and a time. These checks need no model. They compare words, so they miss a paraphrase, and
+drop some true sentences; a trusted model overrules them.
+
+Words are compared by their stems, and a line is identified by its position in the piece.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from mnemolog.extraction.dating import invents_time
+from mnemolog.extraction.dating import invents_time, strip_dates
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.similarity import find_stems
 from mnemolog.projections.words.telling import split_sentences
 
 _ABOUT_ASSISTANT = re.compile(r"the assistant\b", re.IGNORECASE)
+"""The start of "The assistant recommends a lemon cake"."""
 _NAME_OR_NUMBER = re.compile(r"(?<=\s)[A-Z0-9]\w*")
+"""A capitalised word or a number, unless it comes first: "Acme" and "2019" in "She joined Acme in 2019"."""
+
 _ASKS = "what|which|who|where|why|how|is|are|does|should"
+"""Words that begin a question, and hardly ever a statement."""
 _MAY_ASK = "when|any|were|do|did|can|could|shall|would|may|might|must|have"
+"""Words that begin both: "have I paid" and "have two kids"."""
 _ENGLISH_QUESTION = re.compile(rf"(?:^|, |\b(?:and|but|so) )(?:{_ASKS}|{_MAY_ASK})\b", re.IGNORECASE)
+"""A clause that begins like a question: ", what" in "I am vegan, what can I bake?"."""
 _UNMARKED_QUESTION = re.compile(rf"(?:{_ASKS}|(?!when)(?:{_MAY_ASK}) (?:I|we|you))\b.*\w$", re.IGNORECASE)
+"""A question without its mark: "is green tea all right" or "can I drink coffee", but not "when I was young"."""
 _INVERTED_SELF = re.compile(rf"\b(?!when)(?:should|will|am|{_MAY_ASK}) (?:I|we)\b", re.IGNORECASE)
+"""The speaker as the subject of a question, which says nothing about them: "Can I" in "Can I drink coffee?"."""
+
 _SELF = re.compile(r"\b(?:I|we|my|our|mine|as an?)\b", re.IGNORECASE)
+"""A mention of the speaker: "my" in "my daughter", or "as a" in "as a nurse"."""
 _OTHER = re.compile(r"\b(?:you|your|congrats|congratulations)\b", re.IGNORECASE)
+"""A mention of the listener: "your" in "Wow, your yoga must be calming"."""
 _ASSENT = re.compile(
     r"\W*(?:(?:yes|yeah|yep|ok|okay|sure|correct|exactly|agreed|fine|perfect|deal|let.s|go ahead|do it|sounds good"
     r"|me too|same|so (?:do|am) I|ja|genau|oui|d.accord|s[ií]|vale)\b|[好是对行])",
     re.IGNORECASE,
 )
+"""The start of a reply such as "OK, let's do that", in English, German, French, Spanish or Chinese."""
+
 _MAX_ASSENT_CHARACTERS = 60
 _NEARBY_LINES = 2
 
@@ -42,86 +58,122 @@ class _Statement(NamedTuple):
     is_question: bool
 
 
+class _Claim(NamedTuple):
+    """A sentence of the model: its stems, those of its `names` and numbers, and the positions that it cites.
+
+    `named_number` is the line that the model has named for it.
+    """
+
+    stems: set[str]
+    names: set[str]
+    cited: set[int]
+    named_number: int | None
+
+
 class Guard:
     """Checks the sentences that a model has extracted from one piece."""
 
     def __init__(self, lines: Sequence[TranscriptLine]) -> None:
         self._lines = lines
-        self._speakers = find_stems(" ".join(line.name or "" for line in lines))
+        self._speaker_stems = find_stems(" ".join(line.name or "" for line in lines))
+
         statements = [
             _Statement(position, text, find_stems(text), _is_question(text))
             for position, line in enumerate(lines)
             for text in filter(None, map(str.strip, split_sentences(line.text)))
         ]
-        self._own = [statement for statement in statements if lines[statement.position].by == "user"]
-        self._foreign = [statement for statement in statements if lines[statement.position].by != "user"]
-        # In "How long have you done yoga?", the person only repeats a word of the other speaker.
-        self._said = _unite([one for one in self._own if _SELF.search(one.text) or not _OTHER.search(one.text)])
+        self._by_person = [statement for statement in statements if lines[statement.position].by == "user"]
+        self._by_assistant = [statement for statement in statements if lines[statement.position].by != "user"]
+        self._person_stems = _collect_stems(one for one in self._by_person if not _is_about_listener(one.text))
 
     def rejects(self, sentence: str, cited: Sequence[TranscriptLine], named_number: int | None) -> bool:
         """Tell whether to drop a sentence despite its `cited` lines. `named_number` is the line the model named."""
-        stems = find_stems(sentence) - self._speakers
         positions = {position for position, line in enumerate(self._lines) if line in cited}
+        nearby_lines = self._lines[max(0, min(positions) - _NEARBY_LINES) : max(positions) + _NEARBY_LINES + 1]
+        is_dated = any(line.date for line in nearby_lines)
+
+        # The model is told to turn "next Tuesday" into a date. The assistant may have done the same.
+        words = strip_dates(sentence) if is_dated else sentence
+        names = find_stems(" ".join(_NAME_OR_NUMBER.findall(words)))
+        claim = _Claim(find_stems(words) - self._speaker_stems, names, positions, named_number)
+
+        assistant_positions = {statement.position for statement in self._by_assistant}
         return (
             bool(_ABOUT_ASSISTANT.match(sentence))
-            or self._is_foreign(sentence, stems, positions, named_number)
-            or self._is_only_asked(stems, positions)
-            or self._invents_time(sentence, positions)
+            or any(self._is_taken_from(position, claim) for position in assistant_positions)
+            or self._is_only_asked(claim)
+            or invents_time(sentence, "\n".join(line.text for line in self._lines), is_dated=is_dated)
         )
 
-    def _is_foreign(self, sentence: str, stems: set[str], positions: set[int], named_number: int | None) -> bool:
-        """Tell whether the sentence is taken from a line of the assistant that the person has not agreed to."""
-        unsaid = stems - self._said
-        names = find_stems(" ".join(_NAME_OR_NUMBER.findall(sentence)))
-        own_count = max(len(stems & self._said & _unite(self._own, position)) for position in positions)
-        for position in {statement.position for statement in self._foreign if statement.stems & unsaid}:
-            if self._is_agreed(position, named_number):
-                continue
-            # An answer such as "Penicillin." needs the words of its question.
-            is_answered = position + 1 in positions
-            statements = [one for one in self._foreign if not (is_answered and one.is_question)]
-            taken = stems & _unite(statements, position)
-            if not (borrowed := taken & unsaid):
-                continue
-            is_named = self._lines[position].number == named_number
-            echoed = _unite([one for one in self._own if one.position in positions and one.position < position])
-            if is_named or borrowed & names or len(borrowed) > 1 or len(taken - echoed) > own_count:
-                return True
-        return False
+    def _is_taken_from(self, position: int, claim: _Claim) -> bool:
+        """Tell whether a claim comes from this line of the assistant, to which the person has not agreed.
+
+        After "I study law" and "I study in Leeds", the claim "studies law in Leeds" has borrowed "Leeds".
+        """
+        statements = _select(self._by_assistant, {position})
+        if position + 1 in claim.cited:  # An answer such as "Penicillin." needs the words of its question.
+            statements = [statement for statement in statements if not statement.is_question]
+
+        shared = claim.stems & _collect_stems(statements)
+        borrowed = shared - self._person_stems
+        if not borrowed or self._is_agreed(position, claim.named_number):
+            return False
+
+        is_named_by_model = self._lines[position].number == claim.named_number
+        if is_named_by_model or len(borrowed) > 1 or borrowed & claim.names:
+            return True
+
+        # One common word may be chance. It is not if the line supports more of the claim than any line of the person,
+        # without counting the words that the assistant only repeats.
+        earlier_cited = {cited for cited in claim.cited if cited < position}
+        repeated = _collect_stems(_select(self._by_person, earlier_cited))
+        return len(shared - repeated) > self._count_own_support(claim)
+
+    def _count_own_support(self, claim: _Claim) -> int:
+        """Return the most stems of a claim that the person has said in one cited line."""
+        own_stems = claim.stems & self._person_stems
+        return max(len(own_stems & _collect_stems(_select(self._by_person, {cited}))) for cited in claim.cited)
 
     def _is_agreed(self, position: int, named_number: int | None) -> bool:
         """Tell whether the model names the reply to a line, and that reply is a short "yes"."""
-        return any(
-            (reply.by, reply.number) == ("user", named_number)
-            and len(reply.text) <= _MAX_ASSENT_CHARACTERS
-            and _ASSENT.match(reply.text)
-            for reply in self._lines[position + 1 : position + 2]
-        )
+        if position + 1 == len(self._lines):
+            return False
+        reply = self._lines[position + 1]
+        is_named = reply.by == "user" and reply.number == named_number
+        return is_named and len(reply.text) <= _MAX_ASSENT_CHARACTERS and bool(_ASSENT.match(reply.text))
 
-    def _is_only_asked(self, stems: set[str], positions: set[int]) -> bool:
-        """Tell whether the sentence is based on questions of the person that do not state it.
+    def _is_only_asked(self, claim: _Claim) -> bool:
+        """Tell whether a claim is based on questions of the person that do not state it.
 
         "Is my daughter Mia too young for this?" states something, and "Is green tea all right?" does not.
         """
-        cited = [statement for statement in self._own if statement.position in positions]
+        cited = _select(self._by_person, claim.cited)
         questions = [statement for statement in cited if statement.is_question]
-        stated = stems & _unite([statement for statement in self._own if not statement.is_question])
-        asked = stems & _unite(questions) - stated
-        if len(asked) <= len(stated) and len(questions) < len(cited):
+        stated = claim.stems & _collect_stems(one for one in self._by_person if not one.is_question)
+        only_asked = (claim.stems & _collect_stems(questions)) - stated
+
+        cites_statement = len(questions) < len(cited)
+        if cites_statement and len(only_asked) <= len(stated):
             return False
+
         disclosing = [question for question in questions if _may_disclose(question.text)]
-        disclosed = stated | stems & _unite(disclosing)
-        return not disclosing or 2 * len(disclosed) < len(stems)
-
-    def _invents_time(self, sentence: str, positions: set[int]) -> bool:
-        nearby = self._lines[max(0, min(positions) - _NEARBY_LINES) : max(positions) + _NEARBY_LINES + 1]
-        said = "\n".join(line.text for line in self._lines)
-        return invents_time(sentence, said, is_dated=any(line.date for line in nearby))
+        if not disclosing:
+            return True
+        disclosed = stated | (claim.stems & _collect_stems(disclosing))
+        return len(disclosed) < len(claim.stems) / 2
 
 
-def _unite(statements: Sequence[_Statement], position: int | None = None) -> set[str]:
-    """Return the stems of all statements, or of those in the line at a position."""
-    return {stem for statement in statements if position in {None, statement.position} for stem in statement.stems}
+def _select(statements: Iterable[_Statement], positions: Collection[int]) -> list[_Statement]:
+    return [statement for statement in statements if statement.position in positions]
+
+
+def _collect_stems(statements: Iterable[_Statement]) -> set[str]:
+    return {stem for statement in statements for stem in statement.stems}
+
+
+def _is_about_listener(text: str) -> bool:
+    """Tell whether a sentence only addresses the listener. "How long have you done yoga?" is not about its speaker."""
+    return bool(_OTHER.search(text)) and not _SELF.search(text)
 
 
 def _is_question(text: str) -> bool:

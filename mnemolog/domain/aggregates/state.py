@@ -82,6 +82,7 @@ class MemoryState(NamedTuple):
     - `edited`, `kept`: a caller edited it, or restored it alongside its successor; learning then never replaces it.
     - `known`: when its messages were said (µs). `late`: its lineage already had a member from later messages.
     - `repeats`: the id of the first member that said the same. `pinned`: whether it is pinned.
+    - `kind`, `joins`, `within`: see `memory.Learned`.
     """
 
     owner: bytes = b""
@@ -101,6 +102,14 @@ class MemoryState(NamedTuple):
     repeats: str = ""
     pinned: bool = False
     user: bytes = b""
+    kind: str = "fact"
+    joins: tuple[str, ...] = ()
+    within: str = ""
+
+    @property
+    def lineages(self) -> tuple[str, ...]:
+        """The memory's own lineage, and those that it has joined."""
+        return self.lineage, *self.joins
 
     def is_current(self, at: int) -> bool:
         """Tell whether the memory is neither retired nor expired at a time (µs)."""

@@ -30,7 +30,7 @@ def purge(reader: StateReader, context: DecisionContext, name: str, *, alone: bo
     state = memory.live(reader, name)
     if state is None:
         return memory.reject_missing()
-    predecessors = [] if alone else lineage.find_predecessors(lineage.read_members(reader, state.lineage), name)
+    predecessors = [] if alone else lineage.find_predecessors(reader, name, state)
     return purge_many(reader, context, [name, *predecessors], ranges.get_erase_limit())
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from mnemolog.extraction.comparing import make_comparison
-from mnemolog.extraction.confirming import make_confirmation
+from mnemolog.extraction.confirming import IS_WHOLLY_OUTDATED, make_confirmation
 from mnemolog.extraction.model import Prompt
 from mnemolog.extraction.pieces import TranscriptLine
 from mnemolog.extraction.reading import make_prompt
@@ -25,7 +25,7 @@ def estimate_tokens(lines: Sequence[TranscriptLine], instructions: str, *, compa
         return 0
     reading = _measure(make_prompt(lines, instructions)) + sentences * _SENTENCE_TOKENS
     comparing = _measure(make_comparison({})) + sentences * _RELATED_MEMORIES * _SENTENCE_TOKENS
-    confirming = sentences * _measure(make_confirmation("", ""))
+    confirming = sentences * _measure(make_confirmation(IS_WHOLLY_OUTDATED, "", ""))
     return reading + (comparing + confirming) * compares
 
 

@@ -49,11 +49,13 @@ class Learned(ResultModel):
     """The result of one piece. As long as `next` is set, repeat the request with it as `after`.
 
     `messages` is how many the piece has. `failed` has the ids of those for which the model gave no valid answer; a
-    request with `failed` tries them again. `cut` is empty, because messages are read whole.
+    request with `failed` tries them again. `cut` is empty, because the person's messages are read whole.
+    `retractions` are the added memories that take back a wish, or ask to forget something.
     """
 
     added: tuple[Entry, ...] = ()
     replaced: tuple[Entry, ...] = ()
+    retractions: tuple[Entry, ...] = ()
     dropped: tuple[Dropped, ...] = ()
     cut: tuple[str, ...] = ()
     failed: tuple[str, ...] = ()

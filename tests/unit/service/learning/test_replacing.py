@@ -8,8 +8,9 @@ import uuid
 import pytest
 
 from mnemolog import Memory
-from mnemolog.extraction import confirming
-from mnemolog.extraction.confirming import _EASY_CONTROLS, _HARD_CONTROLS, Controls
+from mnemolog.extraction import controls
+from mnemolog.extraction.confirming import IS_OUTDATED
+from mnemolog.extraction.controls import _EASY_PAIRS, _HARD_PAIRS, Controls
 from mnemolog.extraction.model import Meter
 from mnemolog.extraction.similarity import find_related
 from mnemolog.providers.chat_endpoint import open_reader
@@ -45,7 +46,7 @@ def memory(tmp_path_factory, model):
 @pytest.fixture
 def learn(memory, model, monkeypatch):
     """Learn each fact from a chat of its own. `pick` gets the options of each comparing question, and its pair."""
-    monkeypatch.setattr(confirming, "_QUALIFICATION_SECONDS", -1)  # each test has another model under one name
+    monkeypatch.setattr(controls, "_CACHE_SECONDS", -1)  # each test has another model under one name
 
     def learn_facts(facts, pick, after_first=lambda _: None):
         fields = {}
@@ -100,7 +101,7 @@ def test_a_model_that_answers_at_random_retires_nothing(learn, seed):
 
 def test_a_small_model_is_not_even_offered_an_unrelated_memory(learn, model):
     def pick(options, pair):
-        return "outdated" if tuple(pair or ()) in _HARD_CONTROLS else outdate_all_but_the_controls(options, pair)
+        return "outdated" if tuple(pair or ()) in _HARD_PAIRS else outdate_all_but_the_controls(options, pair)
 
     assert list_texts(learn(UNRELATED[:3], pick)) == sorted(UNRELATED[:3])
     assert not [question for question in model.questions if '"old"' in question]
@@ -124,9 +125,9 @@ def test_a_model_that_passes_the_hard_controls_sees_a_distant_change(learn, chan
 def test_the_hard_controls_are_not_asked_for_every_piece(model):
     model.reset().says = lambda request: models.confirm(request, agrees=False)
     reader = open_reader(Settings(extract_url=model.url, extract_model="capable"))
-    qualification = confirming.Qualification()
-    assert [asyncio.run(qualification.check(Controls(reader, Meter()))) for _ in range(3)] == [True] * 3
-    assert len(model.asked) == len(_HARD_CONTROLS)
+    asker = Controls(reader)
+    assert [asyncio.run(asker.is_trusted(Meter())) for _ in range(3)] == [True] * 3
+    assert len(model.asked) == len(_HARD_PAIRS)
 
 
 def test_a_confirmed_change_needs_no_shared_word(learn):
@@ -140,7 +141,7 @@ def test_a_model_that_takes_any_similar_note_for_a_change_retires_only_close_one
     drug = ("The user takes metformin daily.", "The user stopped taking metformin.")
 
     def pick(_, pair):
-        return "changed A" if pair is None else "valid" if tuple(pair) in _EASY_CONTROLS else "outdated"
+        return "changed A" if pair is None else "valid" if tuple(pair) in _EASY_PAIRS else "outdated"
 
     assert list_texts(learn(illnesses, pick)) == sorted(illnesses)
     assert list_texts(learn(degrees, pick)) == sorted(degrees)
@@ -176,7 +177,7 @@ def test_a_wrongly_replaced_memory_can_be_restored_and_then_outlives_its_success
 def test_a_failed_control_question_is_logged(model, caplog):
     model.reset().says = lambda request: models.confirm(request, agrees=True)
     reader = open_reader(Settings(extract_url=model.url, extract_model="stubborn"))
-    assert not asyncio.run(Controls(reader, Meter()).check(repeats=False, is_close=True))
+    assert not asyncio.run(Controls(reader).may_answer(IS_OUTDATED, Meter(), is_close=True))
     assert "the model stubborn fails a control question" in caplog.text
 
 

@@ -27,7 +27,7 @@ def test_a_pending_question_reaches_no_model_until_it_is_answered(ann, model):
     assert (talk.learn().messages, model.asked) == (0, [])
     turn.finish("Lovely.")
     assert talk.learn().messages == 2
-    assert ("atlases" in str(model.asked), "forge" in str(model.asked)) == (True, False)
+    assert ("atlases" in str(model.asked), "forge" in str(model.questions)) == (True, False)
 
 
 def test_an_edit_retires_what_was_learned_from_the_old_question(ann):

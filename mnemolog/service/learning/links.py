@@ -1,0 +1,96 @@
+"""Turn what a piece's sentences repeat and outdate into the fields by which they join lineages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, TypedDict
+
+from mnemolog.domain.aggregates.learning import TWIN_LIMIT, EarlierSentence
+from mnemolog.domain.aggregates.memory import Kind
+from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.ports.queries import MemoryRow, date_memory, get_kind, get_version
+from mnemolog.extraction.comparing import Relation
+from mnemolog.extraction.reading import ExtractedSentence
+
+Source = MemoryRow | int
+"""A stored memory, or the position of an earlier sentence in the piece."""
+
+
+class Match(NamedTuple):
+    """What a sentence does to a memory or an earlier sentence. `is_equal`: both have the same text."""
+
+    source: Source
+    relation: Relation
+    is_equal: bool = False
+
+
+class Link(TypedDict, total=False):
+    """The fields by which a `Sentence` joins lineages."""
+
+    replaces: Given
+    repeats: str
+    follows: EarlierSentence
+    says_less: bool
+    twins: list[Given | EarlierSentence]
+
+
+def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Sequence[Match]]) -> list[Link]:
+    """Return the link of each sentence, given the matches of its text."""
+    links: list[Link] = []
+    taken: list[Source] = []
+    for position, sentence in enumerate(sentences):
+        # Two sentences that contradict a memory need not contradict each other, so only the first is linked to it.
+        free = [match for match in matches[sentence.text] if match.source not in taken or match.is_equal]
+        outdated = [match.source for match in free if match.relation == "outdates"]
+        outdated = sorted(outdated, key=_rank_for_lineage, reverse=True)[:TWIN_LIMIT]
+        repeats = (_check_repeat(match, sentence.kind, sentences) for match in free if match.relation != "outdates")
+        repeat = next(filter(None, repeats), None)
+
+        if repeat and repeat.relation == "repeats":
+            links.append(_make_link(repeat.source, twins=outdated, repeats=True))
+        elif outdated:
+            links.append(_make_link(outdated[0], twins=outdated[1:], repeats=False))
+        elif repeat:
+            links.append(_make_link(repeat.source, twins=[], repeats=True) | Link(says_less=True))
+            taken.append(position)  # It is retired at once. A change to it need not outdate the text that says more.
+        else:
+            links.append(Link())
+        taken += outdated
+    return links
+
+
+def _check_repeat(match: Match, kind: Kind, sentences: Sequence[ExtractedSentence]) -> Match | None:
+    """Return a repeat as far as it may be linked, so that the confirmed one of two texts stays current.
+
+    A pasted text that repeats a wish must neither end it nor add to it. And a fact must not hide a new wish.
+    """
+    old_kind = sentences[match.source].kind if isinstance(match.source, int) else get_kind(match.source)
+    if kind == old_kind:
+        return match
+    if kind != "fact":
+        return match if match.relation == "repeats" else None
+    return match._replace(relation="says less") if match.is_equal or match.relation == "says less" else None
+
+
+def _rank_for_lineage(source: Source) -> tuple[bool, bool, int]:
+    """Rank what a sentence outdates. It enters the best one's lineage, which gets its pin back after an undo."""
+    if isinstance(source, int):
+        return False, True, source
+    return source.get("pinned", False), False, date_memory(source)
+
+
+def _make_link(source: Source, *, twins: Sequence[Source], repeats: bool) -> Link:
+    link = Link(twins=[_name_source(twin) for twin in twins]) if twins else Link()
+    if isinstance(source, int):
+        link["follows"] = EarlierSentence(part=source, repeats=repeats)
+    else:
+        link["replaces"] = Given(id=source["id"], version=get_version(source))
+        if repeats:
+            link["repeats"] = source["id"]
+    return link
+
+
+def _name_source(source: Source) -> Given | EarlierSentence:
+    if isinstance(source, int):
+        return EarlierSentence(part=source)
+    return Given(id=source["id"], version=get_version(source))
