@@ -1,4 +1,4 @@
-"""Whatever a release defined in the client, the publishers and the integrations can still be imported."""
+"""Whatever a release defined in the client, the publishers and the integrations can still be imported and called."""
 
 import json
 import pkgutil
@@ -7,8 +7,82 @@ from pathlib import Path
 
 import pytest
 
+from tests.golden.make_signatures import SIGNATURES, describe_parameters
+
 pytestmark = pytest.mark.unit
 RELEASED = json.loads((Path(__file__).parents[1] / "golden" / "released-names.json").read_bytes())
+FORMS = json.loads(SIGNATURES.read_bytes())
+EXCUSED = {
+    r"mnemolog\.client\.things:[a-z]+$": "the client's own decoders; their one argument works by position",
+    r"mnemolog\.producers\.transport:Transport\.send$": "a protocol, whose one argument is passed by position",
+    r"mnemolog\.client\.ways:Way$": "it was a protocol, which cannot be called",
+}
+"""What is importable but was never exported, and has other parameters now."""
+
+
+def find_break(released, current):
+    """Return why some call of the released form fails now, or None."""
+    (old_positional, old_keywords), (new_positional, new_keywords) = split_form(released), split_form(current)
+    places = list(new_positional)
+    for place, name in enumerate(old_positional):
+        has_place = place < len(places) and (places[place] == name or name in new_keywords)
+        if not has_place and "*args" not in places and name != "*args":
+            return f"{name} is no longer accepted at its position"
+
+    old, new = old_positional | old_keywords, new_positional | new_keywords
+    if (lost := old.keys() - new.keys() - {"*args", "**kwargs"}) and "**kwargs" not in new:
+        return f"{sorted(lost)} are no longer accepted"
+    if required := [name for name, is_required in new.items() if is_required and not old.get(name)]:
+        return f"{required} are now required"
+    return None
+
+
+def split_form(form):
+    """Return the positional and the keyword-only parameters, each with whether it is required."""
+    star = form.index("*") if "*" in form else len(form)
+    return [
+        {name.removesuffix("="): not name.endswith("=") and not name.startswith("*") for name in names}
+        for names in (form[:star], form[star + 1 :])
+    ]
+
+
+@pytest.mark.parametrize(
+    ("current", "breaks"),
+    [
+        ("a b= * c=", False),
+        ("a= b= c= d= * e=", False),
+        ("a b= * **kwargs", False),
+        ("a other= * b= c=", False),
+        ("*args * **kwargs", False),
+        ("a other= * c=", True),
+        ("b= a= * c=", True),
+        ("a * b= c=", True),
+        ("a b=", True),
+        ("a b * c=", True),
+        ("a b= * c= d", True),
+    ],
+)
+def test_a_change_of_parameters_breaks_if_an_old_call_would_fail(current, breaks):
+    assert bool(find_break(["a", "b=", "*", "c="], current.split())) == breaks
+
+
+def name_module(export):
+    return export.partition(":")[0]
+
+
+@pytest.mark.parametrize("module", sorted(set(map(name_module, FORMS))))
+def test_each_released_form_of_a_call_is_still_accepted(module):
+    breaks = {}
+    for export in FORMS:
+        if name_module(export) != module or any(re.match(pattern, export) for pattern in EXCUSED):
+            continue
+
+        current = describe_parameters(pkgutil.resolve_name(export))
+        for form in FORMS[export]:
+            if reason := find_break(form.split(), current):
+                breaks[export] = f"({form}) became ({' '.join(current)}): {reason}"
+
+    assert breaks == {}
 
 
 @pytest.mark.parametrize("module", RELEASED)

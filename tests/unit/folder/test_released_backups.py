@@ -19,7 +19,7 @@ pytestmark = pytest.mark.unit
 FOLDER, RESTORED = Path("folder"), Path("restored")
 
 
-@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85"])
+@pytest.fixture(autouse=True, params=["fd3f048", "f761e94", "e4da470", "38f171e3", "a7fbf969", "98a79b85", "049be9c5"])
 def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
