@@ -47,7 +47,8 @@ Edits and regenerations:
   chat, so the old turns stay. A first question that is regenerated after later ones is stored again.
 - After a regeneration, the other answers of that model are withdrawn once the chat goes on. If the user leaves
   instead, they stay, and a later chat may recall them. Other models' answers always stay.
-- A message that the client has deleted looks like a trimmed history, so it stays.
+- A message that the client has deleted looks like a trimmed history, so it stays. But with the id headers, deleting
+  the last turn and asking again looks like an edit, which withdraws that turn.
 - The route knows only the questions that it has stored in that conversation. Editing any other one withdraws nothing,
   such as a question that a forked chat has inherited.
 

@@ -84,9 +84,10 @@ def test_an_mcp_client_starts_the_configured_program(tmp_path, block):
 
 
 def test_one_server_serves_the_pages_on_http_mcp_and_the_console():
-    serve = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()[0]
+    serve, _, first_start, *_ = read_programs("connect/http.md", "console")[0].removeprefix("$ ").splitlines()
     assert read_programs("connect/sdks.md", "sh")[0] == f"{serve}\n"
     with start_command(serve) as lines:
+        assert wait_for_line(lines, "first start").strip() == first_start
         url, token = re.findall(r"=(\S+)", wait_for_line(lines, "MNEMOLOG_TOKEN="))
 
         (client,) = [program for program in read_programs("guide/users.md", "py") if SERVER in program]
