@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from mnemolog.domain.codec import Envelope, encode_command
-from mnemolog.domain.integrity.signatures import SigningKey, grant_text, signed_headers
+from mnemolog.domain.integrity.signatures import OWN_KEY, SigningKey, grant_text, signed_headers
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.times import SECOND, to_text
 from mnemolog.process.clock import now
@@ -82,7 +82,7 @@ class Signatory:
         signed_at = self._clock()
         grant, renew_at = self._grants.get((tenant, actor), ("", 0))
         if signed_at >= renew_at:
-            grant = self.grant(tenant, actor, "own", self._get_own_key().public).grant
+            grant = self.grant(tenant, actor, OWN_KEY, self._get_own_key().public).grant
             # Dropping all grants bounds the memory and loses nothing: each is issued again when it is needed.
             if len(self._grants) >= _MAX_CACHED_GRANTS:
                 self._grants.clear()
@@ -109,9 +109,9 @@ class Signatory:
         public = SigningKey(seed).public
 
         def grant(_: object = None) -> str:
-            return self.grant(tenant, actor, "own", public).grant
+            return self.grant(tenant, actor, OWN_KEY, public).grant
 
-        key = {"id": "own", "tenant": tenant, "actor": actor, "key": seed.hex(), "grant": grant()}
+        key = {"id": OWN_KEY, "tenant": tenant, "actor": actor, "key": seed.hex(), "grant": grant()}
         return Signer(KeyFile(key), renew=grant)
 
     def _get_own_key(self) -> SigningKey:

@@ -19,7 +19,9 @@ COMMAND_LIMIT = 4 << 20
 WORK_LIMIT = 1_000
 ERASE_LIMIT = 500
 EVERY_TENANT = "*"
-_LATER_FIELDS = frozenset({"signers", "authorities", "unique_ids", "learning", "relearning", "late_replies"})
+_LATER_FIELDS = frozenset(
+    {"signers", "authorities", "unique_ids", "learning", "relearning", "late_replies", "limited_keys"}
+)
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,8 @@ class Rules:
       memories by the timestamps of their messages. Older logs were decided without this rule.
     - `late_replies`: withdraw a published reply whose question is withdrawn, or that was given something erased. Logs
       up to 0.5.0 were decided without this rule.
+    - `limited_keys`: where a tenant must sign, its keys cannot send the commands of operators and workers, except
+      erasures. Logs up to 0.5.0 were decided without this rule.
     """
 
     never_allowed: bool = False
@@ -50,6 +54,7 @@ class Rules:
     learning: bool = False
     relearning: bool = True
     late_replies: bool = True
+    limited_keys: bool = False
 
     @cached_property
     def hash(self) -> str:

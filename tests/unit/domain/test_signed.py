@@ -5,19 +5,22 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from mnemolog.domain.catalogue import COMMANDS
 from mnemolog.domain.codec import Envelope, decode_command, encode_command
 from mnemolog.domain.decider import Sealed, decide
 from mnemolog.domain.fold import evolve
-from mnemolog.domain.integrity.signatures import AHEAD, MARGIN, SigningKey, instant, read_grant
+from mnemolog.domain.integrity.signatures import AHEAD, MARGIN, OWN_KEY, SigningKey, grant_text, instant, read_grant
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.outcomes import Accepted, Reason, Rejected
 from mnemolog.domain.values.records import START, CommandRecord, Position
 from mnemolog.domain.values.rules import Rules
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.times import DAY, SECOND
+from mnemolog.settings.settings import Settings
 from mnemolog.workers.sequencer.state import State
 from tests.support.doubles.snapshot import MemorySnapshot
 from tests.support.given import KEY, NOON
@@ -194,6 +197,32 @@ def test_guarantee_8_a_granted_key_makes_no_credential(command: Command) -> None
     """Or it could make its own successor before it is revoked; an operator with a grant may."""
     assert "credentials" in refused(signed(said(command)))
     assert isinstance(decided(signed(said(command, actor="operator/cli"))), list)
+
+
+@pytest.mark.parametrize("kind", COMMANDS)
+def test_guarantee_8_a_granted_key_sends_no_command_of_operators_but_erasures(kind: str) -> None:
+    """Or it could end a legal hold. Earlier rules let it, and a worker's own grant may, under the same actor."""
+    golden = json.loads((Path(__file__).parents[2] / "golden" / "commands" / f"{kind}.json").read_bytes())
+    value = json.loads(golden["value"])
+    envelope = said(COMMANDS[kind].model_validate({"target": value["target"], "parts": value["parts"]}))
+    limited = replace(REQUIRED, limited_keys=True)
+
+    def is_barred(record: CommandRecord, rules: Rules) -> bool:
+        result = decided(record, rules)
+        return isinstance(result, Rejected) and "may not send this command" in result.detail
+
+    is_allowed = COMMANDS[kind].SENDER != "server" or kind in {"erasure.erase.v1", "person.erase-person.v1"}
+    if is_allowed or not kind.startswith("access."):
+        assert is_barred(signed(envelope), limited) is not is_allowed
+    assert not is_barred(signed(envelope), REQUIRED)
+    own_grant = grant_text(AUTHORITY, "acme", ACTOR, OWN_KEY, AGENT.public, "2100-01-01T00:00:00Z")
+    assert not is_barred(signed(envelope, grant=own_grant), limited)
+
+
+def test_keys_are_limited_only_where_tenants_must_sign() -> None:
+    """So the rules of unsigned logs keep their hash."""
+    assert not Settings(authorities=AUTHORITY.public).rules().limited_keys
+    assert Settings(signed_tenants="acme", authorities=AUTHORITY.public).rules().limited_keys
 
 
 def test_guarantee_3_a_retry_with_a_new_signature_gets_the_first_acceptance() -> None:
