@@ -15,7 +15,11 @@ def add_tokens(parser: argparse.ArgumentParser) -> None:
     create = add_subcommand(group, "create", "create an API token, and print it once")
     add_tenant_option(create, "the tenant whose data the token gives access to")
     create.add_argument("--name", help="its id, shown as the author of its writes for ever: name a program, no person")
-    create.add_argument("--user", help="limit the token to the data of this person")
+    create.add_argument(
+        "--user",
+        help="limit the token to the data of this person; its sessions can still teach others, unless the server has"
+        " MNEMOLOG_CONFINE_TOKENS=true",
+    )
     add_role_option(create, ("program", "auditor", "admin", "eraser"), "that of --user (default without both: program)")
     revoke = add_subcommand(group, "revoke", "revoke an API token")
     revoke.add_argument("id", help="the token's name or id, as `tokens list` shows it")

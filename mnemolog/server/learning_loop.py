@@ -17,10 +17,12 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.providers.chat_endpoint import open_reader
 from mnemolog.service.bus import CommandBus, Propose
+from mnemolog.service.guard import Guard
 from mnemolog.service.learning.idle import IdleLearning
 from mnemolog.service.learning.learner import Learner
 from mnemolog.service.learning.sessions import SessionLearning
 from mnemolog.service.learning.token_budget import TokenBudget
+from mnemolog.service.sharing import Sharing
 from mnemolog.settings.settings import Settings
 from mnemolog.timezones import parse_timezone
 
@@ -40,7 +42,7 @@ def build_learner(
 ) -> Learner:
     """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it uses keyword search."""
     provenance = Provenance(store, partitions)
-    bus = CommandBus(propose, secrets.token_bytes)
+    bus = CommandBus(propose, secrets.token_bytes, Guard.open(store, partitions, Sharing()))
     return Learner(
         reader=open_reader(settings),
         budget=TokenBudget(provenance, bus, now, settings.learn_tokens),

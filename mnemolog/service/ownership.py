@@ -1,4 +1,4 @@
-"""Ownership checks for changes by id, since an id does not reveal the owner."""
+"""Answer a request for an id alike, whether the id is malformed, unknown or another person's."""
 
 from __future__ import annotations
 
@@ -21,27 +21,16 @@ def normalize_id(identifier: str, noun: str) -> str:
     return lowercase_id
 
 
-async def require_owner(ports: Ports, ctx: Context, kind: ThingKind, identifier: str) -> None:
-    """Raise not-found if the caller is restricted to a person who does not own the entity."""
-    user = ctx.principal.user
-    if user is not None and await ports.queries.user_of(ctx.tenant, kind, identifier) != user:
-        raise not_found_error(kind)
-
-
-async def delete_owned(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
-    """Send a delete command, or raise not-found if the entity is another person's.
-
-    A retry with the same idempotency key succeeds, although the entity is gone.
-    """
-    user = ctx.principal.user
-    owner = None if user is None else await ports.queries.user_of(ctx.tenant, kind, identifier)
-    if owner == user:
+async def send_deletion(ports: Ports, ctx: Context, kind: ThingKind, identifier: str, command: Command) -> None:
+    """Send a delete command. A retry with the same idempotency key succeeds, although the entity is gone."""
+    if ctx.principal.user is None or await ports.queries.user_of(ctx.tenant, kind, identifier) is not None:
         await ports.bus.send(ctx, command, kind)
         return
-    if owner is not None or ctx.idempotency_key is None:
+    if ctx.idempotency_key is None:
         raise not_found_error(kind)
-    # Only the log knows whether this is a retry. If it is not, the error must look like the one for another person's
-    # entity, so it names no command and no other reason.
+
+    # Only the log knows whether this is a retry. If it is not, the error must look like the guard's for another
+    # person's entity, so it names no command and no other reason.
     attempt = replace(ctx, positions={})
     (result,) = await ports.bus.send_many(attempt, [command])
     if isinstance(result, Rejected):

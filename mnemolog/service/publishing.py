@@ -11,18 +11,18 @@ from dataclasses import replace
 from typing import Any
 
 from mnemolog.domain import cloud_event
-from mnemolog.domain.aggregates import memory, message, session_commands, space
+from mnemolog.domain.aggregates.access import Right
 from mnemolog.domain.aggregates.late_replies import needs_published_header
 from mnemolog.domain.codec import Envelope
 from mnemolog.domain.ports.queries import PublishResult
 from mnemolog.domain.values.errors import Malformed, Unavailable, WriteRefused
 from mnemolog.domain.values.ids import command_id
-from mnemolog.domain.values.schema import Command
 from mnemolog.service.context import Context
 from mnemolog.service.errors import Failure, ServiceError, invalid_argument
-from mnemolog.service.ownership import require_owner
 from mnemolog.service.ports import require_port
 from mnemolog.service.use_case import UseCases, use_case
+
+_RIGHTS_BY_SENDER: dict[str, tuple[Right, ...]] = {"agent": ("person", "program"), "admin": ("admin",)}
 
 
 class Publishing(UseCases):
@@ -70,27 +70,13 @@ class Publishing(UseCases):
         if not event.id.strip():
             detail = "id: must not be blank"
             raise Malformed(detail)
-        await self._authorize(ctx, command)
+        if command.SENDER == "server":
+            detail = "this command is for operators and workers; it cannot be published over HTTP"
+            raise ServiceError(Failure.FORBIDDEN, detail)
+        ctx.principal.require_right(*_RIGHTS_BY_SENDER[command.SENDER])
+        command = await self.ports.bus.guard.admit(ctx.principal, command, must_exist=True)
+
         identifier = command_id(ctx.tenant, ctx.principal.actor, event.id)
         traced = replace(ctx, traceparent=event.traceparent or ctx.traceparent)
         envelope = self.ports.bus.make_envelope(traced, identifier, command)
         return envelope._replace(published=needs_published_header(command))
-
-    async def _authorize(self, ctx: Context, command: Command) -> None:
-        """Raise ServiceError unless the caller may send this kind of command, and may change its target."""
-        match command.SENDER, command.target:
-            case "admin", _:
-                ctx.principal.require_right("admin")
-                return
-            case "agent", space.ByUser(user=user) | session_commands.InSpace(user=user):
-                ctx.principal.resolve_user(user)
-            case "agent", memory.Owner(invoker=user) | message.Conversation(invoker=user):
-                ctx.principal.resolve_user(user)
-            case "agent", memory.MemoryTarget(memory=identifier):
-                await require_owner(self.ports, ctx, "memory", identifier)
-            case "agent", message.MessageTarget(message=identifier):
-                await require_owner(self.ports, ctx, "message", identifier)
-            case _:
-                detail = "this command is for operators and workers; it cannot be published over HTTP"
-                raise ServiceError(Failure.FORBIDDEN, detail)
-        ctx.principal.require_right("person", "program")

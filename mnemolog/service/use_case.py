@@ -47,8 +47,10 @@ def use_case(*rights: Right, anybody: bool = False, erases: bool = False) -> Cal
 
     def decorate(method: Method) -> Method:
         @wraps(method)
-        async def run(self: object, ctx: Context, /, *args: Any, **kwargs: Any) -> Any:
+        async def run(self: UseCases, ctx: Context, /, *args: Any, **kwargs: Any) -> Any:
             ctx.principal.require_right(*required_rights)
+            if ctx.principal.user is not None:
+                await self.ports.bus.guard.admit_caller(ctx.principal)
             return await method(self, ctx, *args, **kwargs)
 
         _DECLARED[run] = required_rights, erases

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import httpx
@@ -57,8 +57,11 @@ from mnemolog.projections.retention_index import StoreRetentionIndex
 from mnemolog.projections.stores.matching import read_metadata
 from mnemolog.service.bus import CommandBus, propose_each
 from mnemolog.service.erasure.person import ErasablePeople
+from mnemolog.service.guard import Guard
 from mnemolog.service.ports import Ports, ServerPorts
 from mnemolog.service.services import Services
+from mnemolog.service.sharing import Sharing
+from mnemolog.service.teaching import Teaching
 from tests.support.doubles.store import MemoryStore
 from tests.support.doubles.usage import MemoryUsage
 
@@ -468,7 +471,9 @@ class Server:
         self.given = 0
         told = {"token_key": KEY, "write_wait": 0.2, "position_wait": 0.1, **settings}
         http = GatewaySettings(**told)
-        bus = CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy)  # noqa: PLW0108 -- tests replace it
+        teaching = Teaching(self.world, confines_tokens=False)
+        guard = replace(Guard.open(MemoryStore(), 1, Sharing()), queries=self.world, teaching=teaching)
+        bus = CommandBus(propose_each(lambda envelope: self.world.submit(envelope)), self._entropy, guard)  # noqa: PLW0108 -- tests replace it
         ports = Ports(
             bus=bus,
             queries=self.world,

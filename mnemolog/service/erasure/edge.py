@@ -65,9 +65,8 @@ class Edges:
         open, it makes the operator's command finish the work that a killed program left.
         """
         notes = [PersonNote(id=make_id(0, slot, b"", 0)) for slot in slots]
-        await self._bus.send_many(
-            Context(ctx.principal), [ClosePerson(target=note, parts=(Things(),)) for note in notes]
-        )
+        commands = [ClosePerson(target=note, parts=(Things(),)) for note in notes]
+        await self._bus.send_many(Context(ctx.principal).lift_restriction(), commands)
 
     async def read_position(self, slot: int) -> Position:
         """Return the position that a slot's views have reached."""

@@ -8,8 +8,10 @@ from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.erasure.person import ErasablePeople
+from mnemolog.service.guard import Guard
 from mnemolog.service.ports import Ports
 from mnemolog.service.services import Services
+from mnemolog.service.sharing import Sharing
 from tests.support.gateway_fakes import EmptyPast
 from tests.support.given import NOON
 
@@ -18,7 +20,7 @@ def make_services(propose, log, store, partitions, *, usage=None, entropy=secret
     async def command_ends():
         return [(await log.bounds(partition))[1] for partition in range(partitions)]
 
-    bus = CommandBus(propose, entropy)
+    bus = CommandBus(propose, entropy, Guard.open(store, partitions, Sharing()))
     ports = replace(
         Ports(**dict.fromkeys(field.name for field in fields(Ports))),  # erasure needs none of the others
         bus=bus,

@@ -1,0 +1,173 @@
+"""Keep the commands of a caller who is restricted to one person within that person's data.
+
+The guard acts before the log, because only here is it known that a caller is restricted. So no decision depends on it,
+and stored commands are decided as they always were. `domain/references.py` declares what it does with each field.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from pydantic import BaseModel
+
+from mnemolog.domain.aggregates.space import CreateSpace
+from mnemolog.domain.aggregates.space_importing import ImportSpace
+from mnemolog.domain.erasure.hold import DELETES, Deletes
+from mnemolog.domain.ports.queries import MemoryRow, MessageRow, ThingKind
+from mnemolog.domain.ports.storage import Store
+from mnemolog.domain.references import BY_PERSON, NO_PARTICIPANT, Refers, find_reference, is_actor
+from mnemolog.domain.routing import slot_of_command
+from mnemolog.domain.sharing import SHARED
+from mnemolog.domain.speech import NO_WORDS
+from mnemolog.domain.values.ids import make_id, proposal_id
+from mnemolog.domain.values.schema import Command
+from mnemolog.projections.person_records import RecordFinder
+from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import Failure, ServiceError, not_found_error
+from mnemolog.service.sharing import Sharing
+from mnemolog.service.teaching import Teaching
+
+_RESERVED_NAME = "programs store memory spaces or sessions under names like this user's; give the user another name"
+_FOR_OPERATORS = "a credential or a call for one person cannot do this; use a credential that is for no user"
+
+_Changes = Mapping[int, Mapping[str, Any]]
+"""The fields to replace in the models of a command, by each model's identity."""
+
+
+class _Field(NamedTuple):
+    """A declared field of a command, with the model that has it."""
+
+    model: Any
+    name: str
+    value: Any
+
+
+@dataclass(frozen=True, slots=True)
+class Guard:
+    """Checks restricted callers and their commands. Other callers pass at no cost."""
+
+    queries: StoreQueries
+    provenance: Provenance
+    finder: RecordFinder
+    sharing: Sharing
+    teaching: Teaching
+
+    @classmethod
+    def open(cls, store: Store, partitions: int, sharing: Sharing, *, confines_tokens: bool = False) -> Guard:
+        """Return the guard for a store's views. With `confines_tokens`, no person's token teaches another person."""
+        queries = StoreQueries(store, partitions)
+        teaching = Teaching(queries, confines_tokens=confines_tokens)
+        return cls(queries, Provenance(store, partitions), RecordFinder(store, partitions), sharing, teaching)
+
+    async def admit_caller(self, principal: Principal) -> None:
+        """Raise ServiceError if a person's name would make them the owner of a program's spaces or sessions."""
+        user = principal.user
+        if user is None or not (is_actor(user) or user == NO_PARTICIPANT):
+            return
+        if await self.finder.has_traces(principal.tenant, user, "space" if is_actor(user) else "session"):
+            raise ServiceError(Failure.FORBIDDEN, _RESERVED_NAME)
+
+    async def admit(self, principal: Principal, command: Command, *, must_exist: bool = False) -> Command:
+        """Return a command as this caller may send it. Raises ServiceError if it is about somebody else.
+
+        Unless `must_exist`, a deletion may name an id that is gone, because only the log knows whether it is a retry.
+        """
+        user = principal.user
+        if user is None:
+            return command
+        if isinstance(command, CreateSpace | ImportSpace) and is_actor(user):
+            raise ServiceError(Failure.FORBIDDEN, _RESERVED_NAME)
+
+        fields = defaultdict[Refers, list[_Field]](list)
+        for refers, field in _list_fields(command):
+            fields[refers].append(field)
+        is_built_by_server = command.SENDER == "server"
+
+        if fields[Refers.OPERATOR]:
+            raise ServiceError(Failure.FORBIDDEN, _FOR_OPERATORS)
+        for field in fields[Refers.PERSON]:
+            principal.resolve_user(field.value)
+        for field in fields[Refers.OWNED]:
+            may_be_gone = not must_exist and (is_built_by_server or DELETES[type(command)] is Deletes.ITS_TARGET)
+            kind: Any = getattr(field.model, "kind", field.name)
+            await self.require_owner(principal, kind, field.value, may_be_gone=may_be_gone)
+        if fields[Refers.SESSION]:
+            await self.teaching.admit(principal, command)
+
+        # A view's program chooses the roles and the sources of its messages, but not those in an upload.
+        if not (principal.is_person or is_built_by_server):
+            return command
+        changes = {
+            **_mark_system_messages(fields[Refers.ROLE]),
+            **await self._replace_foreign_sources(principal, command, fields[Refers.SOURCE]),
+        }
+        return _apply_changes(command, changes) if changes else command
+
+    async def require_owner(
+        self, principal: Principal, kind: ThingKind, identifier: str, *, may_be_gone: bool = False
+    ) -> None:
+        """Raise not-found unless a restricted caller owns an entity. With `may_be_gone`, an erased one passes, too."""
+        if principal.user is None:
+            return
+        owner = await self.queries.user_of(principal.tenant, kind, identifier)
+        if owner == principal.user:
+            return
+        if owner is not None or not may_be_gone:
+            raise not_found_error(kind)
+
+        # A deleted space or session is hidden from reads, but an erasure would still end its grace period.
+        space = await self.finder.find_space(principal.tenant, kind, identifier)
+        if space is not None and space not in await self.finder.list_spaces(principal.tenant, principal.user):
+            raise not_found_error(kind)
+
+    async def _replace_foreign_sources(
+        self, principal: Principal, command: Command, given: Sequence[_Field]
+    ) -> _Changes:
+        """Return a new id for each source that is another person's. A retry gets the same ids."""
+        sources = [source for field in given for source in field.value]
+        if not sources:
+            return {}
+
+        async def read(ids: Collection[str]) -> list[MemoryRow | MessageRow]:
+            memories = await self.provenance.read_memories(principal.tenant, ids)
+            other_ids = {*ids} - {row["id"] for row in memories}
+            return [*memories, *await self.provenance.read_messages(principal.tenant, other_ids)]
+
+        id_in_own_slot = make_id(0, slot_of_command(principal.tenant, "", command) or 0, b"", 0)
+        rows = await self.sharing.read_sources(read, {source.id for source in sources}, [id_in_own_slot])
+        foreign_ids = {row["id"] for row in rows if row["invoker"] not in {principal.user, SHARED}}
+        return {id(source): {"id": proposal_id("foreign", source.id)} for source in sources if source.id in foreign_ids}
+
+
+def _list_fields(model: BaseModel) -> Iterator[tuple[Refers, _Field]]:
+    """Yield each declared field that has a value, however deep it is nested."""
+    for name, value in vars(model).items():
+        if value is None:
+            continue
+        if refers := find_reference(type(model), name):
+            yield refers, _Field(model, name, value)
+            continue
+        for member in value if isinstance(value, list | tuple) else [value]:
+            if isinstance(member, BaseModel):
+                yield from _list_fields(member)
+
+
+def _mark_system_messages(roles: Sequence[_Field]) -> _Changes:
+    """Return the marked metadata of each system message with words. One without words is a title or a note."""
+    messages = [field.model for field in roles if field.value == "SYSTEM" and field.model.content != NO_WORDS]
+    return {id(message): {"metadata": {**(message.metadata or {}), BY_PERSON: True}} for message in messages}
+
+
+def _apply_changes(value: Any, changes: _Changes) -> Any:
+    """Return a copy of a command, or of a value in it, with the changes."""
+    if isinstance(value, list | tuple):
+        return type(value)(_apply_changes(member, changes) for member in value)
+    if not isinstance(value, BaseModel):
+        return value
+    fields = {name: _apply_changes(getattr(value, name), changes) for name in value.model_fields_set}
+    return value.model_copy(update={**fields, **changes.get(id(value), {})})

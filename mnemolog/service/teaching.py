@@ -1,0 +1,110 @@
+"""The guard's rule for sessions: a person's session teaches only that person.
+
+An API token with a user is exempt unless tokens are confined. That is how DataRobot's programs have been set up, and
+their participants are their customers.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from mnemolog.domain.aggregates import session_commands as commands
+from mnemolog.domain.aggregates.maintenance import EXTRACTION
+from mnemolog.domain.aggregates.space_importing import Extraction, ImportSpace
+from mnemolog.domain.references import resolve_participant
+from mnemolog.domain.values.schema import Command, Part
+from mnemolog.projections.queries import StoreQueries
+from mnemolog.service.context import Principal
+from mnemolog.service.errors import Failure, ServiceError, not_found_error
+
+_log = logging.getLogger("mnemolog.service.teaching")
+_TEACHES_ANOTHER = (
+    f"a session with {EXTRACTION} teaches its participant, and this credential or call is for another person; name that"
+    " person as the participant, leave out the strategy, or use a program's credential"
+)
+_SessionWrite = (
+    commands.CreateSession | commands.UpdateSession | commands.AppendEvents | commands.UpdateEvents | ImportSpace
+)
+
+
+class Teaching:
+    """Checks whom the sessions of a caller who is restricted to one person would teach."""
+
+    def __init__(self, queries: StoreQueries, *, confines_tokens: bool) -> None:
+        self._queries = queries
+        self._confines_tokens = confines_tokens
+        self._warned: set[tuple[str, str]] = set()
+
+    async def admit(self, principal: Principal, command: Command) -> None:
+        """Raise ServiceError if a command would teach another person. For an exempt token, warn once instead."""
+        if not isinstance(command, _SessionWrite):
+            return
+        is_exempt = principal.actor.startswith("token/") and not (principal.narrowed or self._confines_tokens)
+        token = principal.tenant, principal.actor
+        if is_exempt and token in self._warned:
+            return
+
+        user = principal.speaker
+        for session, parts in _group_parts(command).items():
+            taught = await self._find_taught(principal, command.target.space, session, parts, is_exempt=is_exempt)
+            if all(resolve_participant(participant, user) == user for participant in taught):
+                continue
+            if not is_exempt:
+                raise ServiceError(Failure.FORBIDDEN, _TEACHES_ANOTHER)
+            self._warned.add(token)
+            _log.warning(
+                "%s of the tenant %s is for one user, but has a session that teaches another person; if end users hold"
+                " such tokens, set MNEMOLOG_CONFINE_TOKENS=true, and give programs tokens without --user",
+                principal.actor,
+                principal.tenant,
+            )
+            return
+
+    async def _find_taught(
+        self, principal: Principal, space: str, session: str, parts: Sequence[Part], *, is_exempt: bool
+    ) -> Sequence[str]:
+        """Return the participants whom a session would teach because of these parts."""
+        orders_extraction = any(map(_orders_extraction, parts))
+        if isinstance(parts[0], commands.NewSession):
+            return parts[0].participants if orders_extraction else ()
+        # An exempt token is only warned of, which is not worth a read for each of its events.
+        has_events = not is_exempt and any(isinstance(part, commands.NewEvent | commands.EventChange) for part in parts)
+        if not (orders_extraction or has_events):
+            return ()
+
+        is_own_space = await self._queries.space(principal.tenant, principal.user, space) is not None
+        row = await self._queries.session(principal.tenant, space, session) if is_own_space else None
+        if row is None:
+            if orders_extraction and not is_exempt:  # It may be so new that no view shows its participant.
+                noun = "session"
+                raise not_found_error(noun)
+            return ()
+        extracts = orders_extraction or "extraction_due" in row or _has_extraction(row["lifecycle_strategies"])
+        return row["participants"] if extracts else ()
+
+
+def _group_parts(command: _SessionWrite) -> Mapping[str, Sequence[Part]]:
+    """Return a command's parts by the id of their session. A session that is being created has no id yet."""
+    if isinstance(command, commands.CreateSession):
+        return {"": command.parts}
+    if not isinstance(command, ImportSpace):
+        return {command.target.session: command.parts}
+
+    parts = defaultdict[str, list[Part]](list)
+    for step in command.parts:
+        parts[step.id].append(step.fact)
+    return parts
+
+
+def _orders_extraction(part: Part) -> bool:
+    """Tell whether a part sets the strategy, or imports an extraction that is due, which needs no strategy."""
+    if isinstance(part, Extraction):
+        return part.change == "due"
+    return _has_extraction(getattr(part, "lifecycle_strategies", ()))
+
+
+def _has_extraction(strategies: Iterable[Mapping[str, Any]]) -> bool:
+    return any(strategy["type"] == EXTRACTION for strategy in strategies)
