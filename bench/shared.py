@@ -1,6 +1,7 @@
 """What shared memories find, and what they cost the person: `python -m bench.shared LOCOMO REALTALK OR-SHARC`.
 
-OR-ShARC's rules are shared beside people's chats. Each question is asked with the setting off, and with it on.
+OR-ShARC's rules are shared beside people's chats. Each question is asked with the setting off, and with it on. With
+`--handbooks`, pages of public handbooks are measured too, in a folder of their own.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from itertools import groupby, islice
 from pathlib import Path
 from statistics import mean
 
+from bench.handbook import measure_handbook
 from bench.recall.data import Chat, read_chats, read_realtalk
 from bench.tables import format_table
 from mnemolog import SHARED, Memory
@@ -145,6 +147,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("locomo", type=Path, help="the file data/locomo10.json of github.com/snap-research/locomo")
     parser.add_argument("realtalk", type=Path, help="the folder data of github.com/danny911kr/REALTALK")
     parser.add_argument("sharc", type=Path, help="the folder data of OR-ShARC")
+    parser.add_argument("--handbooks", type=Path, help="a folder with the handbooks 18F, basecamp and madetech")
     parser.add_argument("--chats", type=int, default=3, help="how many chats of each corpus to store")
     parser.add_argument("--turns", type=int, default=200, help="how many turns to time")
     parser.add_argument("--tuning", action="store_true", help="use the chats and questions on which the bar is chosen")
@@ -182,6 +185,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         timed = [question for question, _ in (*chat.questions[:half], *bare[:half])]
         random.Random(0).shuffle(timed)
         rows.append(store.measure_cpu(user, timed))
+    if options.handbooks:
+        rows += measure_handbook(options.handbooks, next(read_chats(options.locomo, tuning=True)))
     sys.stdout.write(format_table(["Figure", "Questions", "Off", "On"], rows))
 
 

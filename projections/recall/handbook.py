@@ -3,11 +3,22 @@
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Sequence
 from typing import Any
 
 from mnemolog.domain.ports.queries import MemoryRow
+from mnemolog.domain.ports.search import RankedMemory
+from mnemolog.projections.recall.weights import WEIGHTS
 
 _MOST_HEADING_CHARACTERS = 300
+_STEPS = re.compile(r"(?:^|: )\d{1,3}\. .*\n(?:.*\n){0,30}?\d{1,3}\. ", re.MULTILINE)
+"""Two numbered items, of which the first may follow the headings."""
+_LIST_OR_ROW = re.compile(r"\n(?:-|\d{1,3}\.) |\(one row of a table\)")
+_SHORT_CHARACTERS = 500
+_SEARCHED_CHARACTERS = 3_000
+_LEAST_STEPS_SHARE = 0.8
+"""Steps need this share of the score of the paragraph whose place they take."""
 
 
 def find_headings(row: MemoryRow) -> str:
@@ -17,6 +28,34 @@ def find_headings(row: MemoryRow) -> str:
         return ""
     before, heading, _ = row["content"][:_MOST_HEADING_CHARACTERS].partition(f"{section}: ")
     return before + heading if heading else ""
+
+
+def prefer_steps(hits: Sequence[RankedMemory]) -> list[RankedMemory]:
+    """Return shared hits in the order in which they get a context's places, with scores to match. Pins need no place.
+
+    All units of a page have its title's words, and the short ones score highest. So a page's steps take the place of
+    the last of its short paragraphs, if they score nearly as well. The best hit always keeps its place.
+    """
+    ranked = [hit for hit in hits if not hit.memory.get("pinned")]
+    places = WEIGHTS.shared_places
+    for index, steps in enumerate(ranked[places:], places):
+        if not _STEPS.search(steps.memory["content"], endpos=_SEARCHED_CHARACTERS):
+            continue
+        for place in range(places - 1, 0, -1):
+            paragraph = ranked[place]
+            if _gives_way(paragraph, steps):
+                ranked[place] = steps._replace(score=paragraph.score)
+                ranked[index] = paragraph._replace(score=steps.score)
+                return [*ranked, *(hit for hit in hits if hit.memory.get("pinned"))]
+    return list(hits)
+
+
+def _gives_way(hit: RankedMemory, steps: RankedMemory) -> bool:
+    text = hit.memory["content"]
+    if len(text) > _SHORT_CHARACTERS or _LIST_OR_ROW.search(text) or steps.score < _LEAST_STEPS_SHARE * hit.score:
+        return False
+    page = _read_metadata(hit.memory).get("origin")
+    return page is not None and page == _read_metadata(steps.memory).get("origin")
 
 
 def _read_metadata(row: MemoryRow) -> dict[str, Any]:

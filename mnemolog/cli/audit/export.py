@@ -9,12 +9,13 @@ from pathlib import Path
 from mnemolog.audit.log_reader import AuditSubject, collect_records
 from mnemolog.audit.past.history import select_owned_facts
 from mnemolog.audit.transfer.copying import import_facts
-from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, since, until
+from mnemolog.audit.transfer.export import Chosen, ExportManifest, export, read, since, until
 from mnemolog.cli.operator.deployment import deployment, open_audit_log
 from mnemolog.cli.operator.reads import record_reads
 from mnemolog.cli.terminal.moments import moment
 from mnemolog.cli.terminal.tenant import find_only_tenant
 from mnemolog.domain.ports.usage import UsageScope
+from mnemolog.domain.sharing import SHARED, SHARING_IS_OFF
 from mnemolog.domain.values.errors import Unavailable
 from mnemolog.domain.values.times import to_text
 from mnemolog.files import make_private_folder
@@ -25,6 +26,7 @@ from mnemolog.settings.settings import BadConfiguration, Settings
 
 _CRITERIA = ("stream", "tenant", "agent", "invoker", "since", "until")
 _LIMITS = {"since": since, "until": until}
+_SHARED_OWNER = f'"invoker":"{SHARED}"'.encode()
 
 
 async def write(settings: Settings, options: argparse.Namespace) -> int:
@@ -81,4 +83,6 @@ async def take_in(settings: Settings, options: argparse.Namespace) -> int:
         async with target.import_log() as log:
             facts = await import_facts(log, target.partitions, options.folder, bar.update)
     sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
+    if not settings.shared and any(_SHARED_OWNER in fact.value for fact in read(options.folder)):
+        sys.stderr.write(f"mnemolog: {SHARING_IS_OFF}\n")
     return 0

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from bench import handbook
 from tests.support import bench_data, models
 from tests.support.bench_data import make_sentence, write_files
 from tests.support.benchmarks import ROOT, read_table, run_benchmark
@@ -43,7 +44,12 @@ def test_shared_finds_a_quoted_rule_and_loses_no_personal_evidence(tmp_path):
     write_files(tmp_path, files | {"sharc/id2snippet.json": rules, "sharc/open_retrieval_sharc_test.json": asked})
 
     paths = [tmp_path / name for name in ("locomo", "realtalk", "sharc")]
-    rows = read_table(run_benchmark("bench.shared", *paths, "--chats", 1, "--turns", 2, model="hashing"))
+    pages = dict.fromkeys(handbook.UNASKED_PAGES, "")
+    for question in handbook.read_questions():
+        pages[question.page] = pages.get(question.page, "") + f"{question.text}\n\n{' '.join(question.needs)}\n\n"
+    options = ["--chats", 1, "--turns", 2, "--handbooks", write_files(tmp_path / "handbooks", pages)]
+    rows = read_table(run_benchmark("bench.shared", *paths, *options, model="hashing"))
+    assert float(rows["handbook: all that the answer needs"]["On"]) > 0.9
     assert float(rows["the right rule, for a bare question"]["On"]) == 1
     assert [float(rows[f"{corpus}: personal evidence"]["On"]) for corpus in ("LoCoMo", "REALTALK")] == [1, 1]
 

@@ -89,6 +89,17 @@ def test_the_import_names_the_command_that_indexes(folder, tmp_path, capsys):
     assert (capsys.readouterr().out, count_vectors(folder)) == ('{"indexed": 351}\n', 281)
 
 
+def test_the_import_says_when_messages_are_embedded_and_can_wait_for_it(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("MNEMOLOG_MODEL", "hashing")
+    chat = tmp_path / "chat.jsonl"
+    chat.write_text("".join(f'{{"role": "user", "content": "Parcel {n} is late"}}\n' for n in range(70)))
+    command = ["import", str(chat), "--user", "bob", "--agent", "shop", "--data", str(tmp_path / "data")]
+    assert main(command) == 0
+    assert ("first search" in capsys.readouterr().out, count_vectors(tmp_path / "data")) == (True, 0)
+    assert main([*command, "--wait"]) == 0
+    assert count_vectors(tmp_path / "data") == 70
+
+
 @pytest.mark.parametrize("erased", ["message", "conversation", "memory", "person"])
 def test_guarantee_7_no_block_keeps_an_erased_word(folder, erased):
     word = "kookaburra" if erased == "memory" else "zebrafinch"

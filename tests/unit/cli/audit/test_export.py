@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog import SHARED
 from mnemolog.audit import verifier
 from tests.support.command_line import Run, bring, facts
 from tests.support.sample_commands import add_memory, delete_memory
@@ -57,3 +58,16 @@ def test_a_part_is_exported_by_owner_stream_and_time(run: Run, tmp_path: Path, m
     assert run("audit", "import", str(tmp_path / "owner"), where=tmp_path / "new").code == 1
     assert run("audit", "export", str(tmp_path / "x"), "--agent", "bot").code == 2
     assert run("audit", "export", str(tmp_path / "y"), "--until", "soon").code == 2
+
+
+def test_the_import_of_shared_memories_says_that_sharing_is_off(
+    run: Run, data: Path, tmp_path: Path, memory: str
+) -> None:
+    """An export has no settings."""
+    run("audit", "export", str(tmp_path / "personal"))
+    bring(data, add_memory("Lunch is at noon.", invoker=SHARED))
+    run("clients", "create", "--tenant", "acme", "--id", "shop")
+    run("audit", "export", str(tmp_path / "shared"))
+    for name in ("personal", "shared"):
+        said = run("audit", "import", str(tmp_path / name), where=tmp_path / f"new-{name}").err
+        assert ("sharing is off" in said) == (name == "shared")

@@ -269,3 +269,15 @@ def test_a_cut_rule_keeps_its_headings_and_says_that_it_is_incomplete(memory):
     assert text.startswith(f"{headings}…")
     assert RULE in text
     assert text.endswith("… (incomplete: the rest did not fit)")
+
+
+@pytest.mark.parametrize("page", ["badges", "parking"])
+def test_steps_take_the_place_of_a_short_paragraph_of_their_own_page(memory, page):
+    paragraphs = [f"Door badge: A new door badge is {colour}." for colour in ("red", "blue", "green", "white")]
+    steps = "Door badge: For a new door badge:\n1. Sign it.\n2. Pay it."
+    memory.add_many([{"text": text, "metadata": {"origin": "badges"}} for text in paragraphs], user=SHARED)
+    memory.add(steps, user=SHARED, metadata={"origin": page})
+    memory.wait_indexed(user=SHARED)
+
+    found = list_shared(memory, "A new door badge?")
+    assert (len(found), steps in found) == (3, page == "badges")
