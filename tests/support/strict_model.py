@@ -23,6 +23,7 @@ _STEPS = {"lost in transit": "track_order", "is paid": "refund_order"}
 class StrictModel:
     def __init__(self):
         self.url, self.requests, self.rejections = "", [], []
+        self.id_suffix = ""
 
     def answer(self, request):
         body = json.loads(request.said())
@@ -36,7 +37,7 @@ class StrictModel:
             return
 
         tool = next((name for result, name in _STEPS.items() if result not in json.dumps(body)), None)
-        whole, events = script(tool, f"call_{uuid.uuid4().hex}")
+        whole, events = script(tool, f"call_{uuid.uuid4().hex}{self.id_suffix}")
         with suppress(ConnectionError):
             if body.get("stream"):
                 request.reply("".join(map(_format_event, events)).encode(), kind="text/event-stream")
