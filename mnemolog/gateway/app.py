@@ -249,8 +249,10 @@ class _Endpoint:
             context = Context(principal, request.headers.get(IDEMPOTENCY), request.headers.get("traceparent", ""), 0)
             if operation.entrance != "open":
                 gateway.services.logins.record_use(principal.tenant, principal.actor)
-                gateway.limits.count(principal.tenant, gateway.clock())
-                narrow_to_user(context, request)
+                try:
+                    narrow_to_user(context, request)
+                finally:  # A request that names the wrong person counts, too.
+                    gateway.limits.count(principal.tenant, gateway.clock(), context.principal.user)
                 context.principal.require_right(*operation.rights)
                 if request.scope["query_string"]:
                     refuse_near_misses(operation, parsing.query(request))

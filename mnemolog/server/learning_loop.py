@@ -42,12 +42,13 @@ def build_learner(
 ) -> Learner:
     """Return a learner for the event loop that `search` belongs to. Without an `embedder`, it uses keyword search."""
     provenance = Provenance(store, partitions)
+    queries = StoreQueries(store, partitions)
     bus = CommandBus(propose, secrets.token_bytes, Guard.open(store, partitions, Sharing()))
     return Learner(
         reader=open_reader(settings),
-        budget=TokenBudget(provenance, bus, now, settings.learn_tokens),
+        budget=TokenBudget(provenance, queries, bus, now, settings.learn_tokens),
         bus=bus,
-        queries=StoreQueries(store, partitions),
+        queries=queries,
         search=search,
         provenance=provenance,
         embedder=embedder,

@@ -1,13 +1,16 @@
 """Per-tenant rate limiting with token buckets.
 
 1. A request is counted before it is handled. A rejected request has changed nothing, so it is safe to retry.
-2. Each tenant has its own bucket, so tenants do not affect each other.
+2. Each tenant has its own buckets, so tenants do not affect each other.
 3. Each process counts separately: behind two gateways, a tenant gets twice the rate.
+4. A person's share is a quarter of the rate and half of the burst. Requests beyond it get only what programs and the
+   shares leave over. So a person can use all of an idle tenant's rate, but takes nothing that the others need.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Hashable
 from dataclasses import dataclass
 
 from mnemolog.domain.values.times import SECOND
@@ -16,6 +19,47 @@ from mnemolog.service.errors import Failure
 
 _MIN_PRUNED_BUCKETS = 10_000
 """From this many buckets on, full buckets are evicted, since they are equivalent to new ones."""
+_SHARE_OF_RATE, _SHARE_OF_BURST = 1 / 4, 1 / 2
+
+
+class Limits:
+    """The rate limits of all tenants and people of this process."""
+
+    def __init__(self, rate: int, burst: int = 0) -> None:
+        """Allow `rate` requests per second (0 for no limit), and bursts of `burst` (twice the rate by default)."""
+        burst = burst or 2 * rate
+        self._is_on = rate > 0
+        self._all_requests = _Buckets(rate, burst)
+        self._within_shares = _Buckets(rate, burst)
+        self._shares = _Buckets(rate * _SHARE_OF_RATE, max(1, burst * _SHARE_OF_BURST))
+
+    def count(self, tenant: str, now: int, user: str | None = None) -> None:
+        """Count a request at a time (µs); with `user`, one for that person. Raises Problem if it is over the limit."""
+        if seconds := self.throttle_request(tenant, now, user):
+            who = "tenant" if user is None else "user or tenant"
+            detail = f"this {who} makes more requests than it may; come again in {seconds} s, nothing has been done"
+            raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
+
+    def throttle_request(self, tenant: str, now: int, user: str | None = None) -> int:
+        """Count a request at `now` (µs). Return 0 if it may pass, otherwise the seconds to wait before a retry."""
+        if not self._is_on:
+            return 0
+
+        person = hash((tenant, user))  # so that no erased name stays here
+        share_delay = 0 if user is None else self._shares.measure_delay(person, now)
+        if share_delay:
+            if delay := self._all_requests.measure_delay(tenant, now):
+                return min(delay, share_delay)
+        else:
+            if delay := self._within_shares.measure_delay(tenant, now):
+                return delay
+            self._within_shares.take(tenant, now)
+            if user is not None:
+                self._shares.take(person, now)
+
+        # This bucket may go into debt, which the requests beyond the shares then wait for.
+        self._all_requests.take(tenant, now)
+        return 0
 
 
 @dataclass(slots=True)
@@ -24,36 +68,32 @@ class _Bucket:
     at: int
 
 
-class Limits:
-    """The buckets of all tenants of this process."""
+class _Buckets:
+    """Token buckets of one rate and size, by key."""
 
-    def __init__(self, rate: int, burst: int = 0) -> None:
-        """Allow `rate` requests per second (0 for no limit), and bursts of `burst` (twice the rate by default)."""
+    def __init__(self, rate: float, burst: float) -> None:
         self._rate = rate
-        self._burst = float(burst or 2 * rate)
-        self._buckets: dict[str, _Bucket] = {}
+        self._burst = burst
+        self._buckets: dict[Hashable, _Bucket] = {}
         self._prune_at_buckets = _MIN_PRUNED_BUCKETS
 
-    def count(self, tenant: str, now: int) -> None:
-        """Count a request at a time (µs). Raises Problem if the tenant is over its limit."""
-        if seconds := self.throttle_request(tenant, now):
-            detail = f"this tenant makes more requests than it may; come again in {seconds} s, nothing has been done"
-            raise Problem(Failure.TOO_MANY, detail, headers={"retry-after": str(seconds)})
+    def measure_delay(self, key: Hashable, now: int) -> int:
+        """Return the seconds until a bucket has a token; 0 if it has one now."""
+        return max(0, math.ceil((1 - self._refill(key, now).tokens) / self._rate))
 
-    def throttle_request(self, tenant: str, now: int) -> int:
-        """Count a request at `now` (µs). Return 0 if it may pass, otherwise the seconds to wait before a retry."""
-        if not self._rate:
-            return 0
-        bucket = self._buckets.get(tenant)
+    def take(self, key: Hashable, now: int) -> None:
+        """Take a token. An empty bucket goes into debt, up to its size."""
+        bucket = self._refill(key, now)
+        bucket.tokens = max(-self._burst, bucket.tokens - 1)
+
+    def _refill(self, key: Hashable, now: int) -> _Bucket:
+        bucket = self._buckets.get(key)
         if bucket is None:
             if len(self._buckets) >= self._prune_at_buckets:
                 self._drop_full_buckets(now)
-            bucket = self._buckets[tenant] = _Bucket(self._burst, now)
+            bucket = self._buckets[key] = _Bucket(self._burst, now)
         bucket.tokens, bucket.at = self._count_tokens(bucket, now), now
-        if bucket.tokens >= 1:
-            bucket.tokens -= 1
-            return 0
-        return max(1, math.ceil((1 - bucket.tokens) / self._rate))
+        return bucket
 
     def _count_tokens(self, bucket: _Bucket, now: int) -> float:
         """Return the tokens in a bucket now. If the clock was set back, none are added."""
@@ -61,7 +101,7 @@ class Limits:
 
     def _drop_full_buckets(self, now: int) -> None:
         self._buckets = {
-            tenant: bucket for tenant, bucket in self._buckets.items() if self._count_tokens(bucket, now) < self._burst
+            key: bucket for key, bucket in self._buckets.items() if self._count_tokens(bucket, now) < self._burst
         }
         # Doubling the threshold keeps the amortized cost of a request constant, even if no bucket is full.
         self._prune_at_buckets = max(_MIN_PRUNED_BUCKETS, 2 * len(self._buckets))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Container, Iterable
+from functools import partial
 
 from mnemolog.domain.aggregates.message import Conversation
 from mnemolog.domain.ports.queries import Filter, MessageRow
@@ -19,6 +20,7 @@ from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
 from mnemolog.service.learning.learner import Learner, Task
 from mnemolog.service.learning.piece import is_unread
+from mnemolog.service.learning.round_robin import Owners, take_turns
 from mnemolog.service.paging import parse_cursor
 
 ACTOR = "operator/learning"
@@ -52,17 +54,30 @@ class IdleLearning:
     async def learn_due(self, partitions: Iterable[int]) -> None:
         """Learn from the next idle conversations; a long backlog takes several calls. Raises Unavailable."""
         self._backoffs = {name: backoff for name, backoff in self._backoffs.items() if not backoff.stale}
-        for partition in partitions:
-            before = self._clock() - self._idle
-            waiting, self._cursors[partition] = await self._provenance.find_waiting(
-                partition, before, self._cursors.get(partition), self._tags
-            )
-            for conversation in waiting:
-                if not await self._try_learning(conversation, before):
+        find_next = partial(self._find_next, [*partitions])
+        due = await find_next(self._cursors)
+        failing_users = set[tuple[str, str]]()
+        async for conversation in take_turns(due, partial(find_next, {**self._cursors})):
+            user = conversation.tenant, conversation.user
+            if user not in failing_users and not await self._try_learning(conversation, self._clock() - self._idle):
+                if failing_users:  # One user's texts may be at fault, but two users' failures suggest an outage.
                     break
+                failing_users.add(user)
+
+    async def _find_next(
+        self, partitions: Iterable[int], cursors: dict[int, Place | None]
+    ) -> Owners[WaitingConversation]:
+        """Return the next page of each partition's idle conversations, and advance the cursors."""
+        due = {}
+        for partition in partitions:
+            waiting, cursors[partition] = await self._provenance.find_waiting(
+                partition, self._clock() - self._idle, cursors.get(partition), self._tags
+            )
+            due |= {conversation: (conversation.tenant, conversation.user) for conversation in waiting}
+        return due
 
     async def _try_learning(self, conversation: WaitingConversation, before: int) -> bool:
-        """Learn unless the conversation is in backoff. Return False if other conversations would fail too.
+        """Learn unless the conversation is in backoff. Return False if the model is unavailable.
 
         Raises Unavailable.
         """

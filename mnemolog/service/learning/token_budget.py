@@ -2,6 +2,9 @@
 
 Every cost goes into the log, even that of an attempt that stored nothing. So all processes see the same sum, and the
 sum survives restarts and erasures.
+
+While others of the tenant are active, learning for a person stops once it has cost as much as the tenant has left. So
+one person takes at most half. Each learner counts this in memory, because the sum in the log must name nobody.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from mnemolog.domain.idempotency import WORKERS
 from mnemolog.domain.values.times import DAY, SECOND
 from mnemolog.extraction.model import Meter
 from mnemolog.projections.provenance import Provenance
+from mnemolog.projections.queries import StoreQueries
 from mnemolog.service.bus import CommandBus
 from mnemolog.service.context import Context, Principal
 from mnemolog.service.errors import Failure, ServiceError
@@ -30,12 +34,17 @@ _log = logging.getLogger("mnemolog.service.token_budget")
 class TokenBudget:
     """A budget of `limit` tokens per tenant and day. With 0, there is no limit and nothing is counted."""
 
-    def __init__(self, provenance: Provenance, bus: CommandBus, clock: Callable[[], int], limit: int) -> None:
+    def __init__(
+        self, provenance: Provenance, queries: StoreQueries, bus: CommandBus, clock: Callable[[], int], limit: int
+    ) -> None:
+        self._queries = queries
         self._provenance = provenance
         self._bus = bus
         self._clock = clock
         self._limit = limit
         self._unlogged: Counter[str] = Counter()
+        self._day = 0
+        self._spent_today: dict[str, Counter[int]] = {}  # by the user's hash, so that no erased name stays here
 
     async def count_left(self, tenant: str) -> int | None:
         """Return how many tokens the tenant may still spend today; None without a limit."""
@@ -45,23 +54,55 @@ class TokenBudget:
         return max(0, self._limit - spent - self._unlogged[tenant])
 
     async def require_tokens(self, tenant: str, meter: Meter) -> None:
-        """Raise ServiceError if today's tokens are spent, counting those on the open `meter`."""
+        """Raise ServiceError if today's tokens or the user's share are spent, counting those on the open `meter`."""
         tokens_left = await self.count_left(tenant)
-        if tokens_left is not None and tokens_left <= meter.tokens:
-            detail = f"learning has spent today's {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
-            raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
+        if tokens_left is None:
+            return
+
+        tokens_left -= meter.tokens
+        if tokens_left <= 0:
+            spent = "today's"
+        elif await self._is_share_spent(tenant, meter, tokens_left):
+            spent = "this user's share of today's"
+        else:
+            return
+        detail = f"learning has spent {spent} {self._limit:,} tokens (MNEMOLOG_LEARN_TOKENS); go on after 00:00 UTC"
+        raise ServiceError(Failure.TOO_MANY, detail, retry_after=(DAY - self._clock() % DAY) // SECOND + 1)
 
     @asynccontextmanager
-    async def open_meter(self, tenant: str) -> AsyncIterator[Meter]:
-        """Yield a meter whose tokens are charged on exit, even after an error."""
-        meter = Meter()
+    async def open_meter(self, tenant: str, user: str | None = None) -> AsyncIterator[Meter]:
+        """Yield a meter whose tokens are charged on exit, even after an error. With `user`, also to that share."""
+        meter = Meter(user=user)
         try:
             yield meter
         finally:
             self._unlogged[tenant] += meter.tokens
+            if meter.tokens and self._limit:
+                self._get_spent_today(tenant)[hash(user)] += meter.tokens
             task = asyncio.current_task()
             if not (task and task.cancelling()):  # the log may have stopped already
                 await self._write(tenant)
+
+    async def _is_share_spent(self, tenant: str, meter: Meter, tokens_left: int) -> bool:
+        """Tell whether a user has cost as much as is left, while others have learned or stored messages today."""
+        spent = self._get_spent_today(tenant)
+        if meter.user is None or spent[hash(meter.user)] + meter.tokens < tokens_left:
+            return False
+        if spent.keys() - {hash(meter.user)}:
+            return True
+        # The user's are counted last, so that a message which the user adds meanwhile does not pass for another's.
+        return await self._count_todays_messages(tenant, None) > await self._count_todays_messages(tenant, meter.user)
+
+    async def _count_todays_messages(self, tenant: str, user: str | None) -> int:
+        midnight = self._day * DAY
+        older = await self._queries.count_older(tenant, "messages", midnight, user)
+        return await self._queries.count_older(tenant, "messages", midnight + DAY, user) - older
+
+    def _get_spent_today(self, tenant: str) -> Counter[int]:
+        today = self._clock() // DAY
+        if today != self._day:
+            self._day, self._spent_today = today, {}
+        return self._spent_today.setdefault(tenant, Counter())
 
     async def _write(self, tenant: str) -> None:
         """Write a tenant's unlogged tokens to the log. If that fails, keep them for the next write."""

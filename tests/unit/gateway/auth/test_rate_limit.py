@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from mnemolog.gateway.auth.rate_limit import Limits
@@ -48,7 +50,7 @@ def test_buckets_that_are_full_again_are_not_kept() -> None:
         limits.throttle_request(f"t{number}", NOW)
     limits.throttle_request("acme", NOW + 10 * SECOND)
     limits.throttle_request("another", NOW + 10 * SECOND)
-    assert len(limits._buckets) == 2
+    assert len(limits._all_requests._buckets) == 2
     assert limits.throttle_request("acme", NOW + 10 * SECOND) == 1
 
 
@@ -82,10 +84,47 @@ def test_a_new_tenant_does_not_rescan_all_busy_buckets_each_time():
     limits = Limits(1)
     rebuilds = 0
     for number in range(10_100):
-        buckets = limits._buckets
+        buckets = limits._all_requests._buckets
         limits.count(f"tenant-{number}", 0)
-        rebuilds += limits._buckets is not buckets
+        rebuilds += limits._all_requests._buckets is not buckets
     assert rebuilds == 1
     for number in range(10_000):
         limits.count(f"later-{number}", 60_000_000)
-    assert len(limits._buckets) == 10_000, "the buckets that are full again have gone"
+    assert len(limits._all_requests._buckets) == 10_000, "the buckets that are full again have gone"
+
+
+def count_passed(**rates: int) -> Counter[str]:
+    """Send so many requests a second of each user for ten seconds; all but Ann begin after five."""
+    requests = [
+        (time, user)
+        for user, rate in rates.items()
+        for time in range(0 if user == "ann" else 5 * SECOND + 1, 10 * SECOND, SECOND // rate)
+    ]
+    limits = Limits(100)
+    return Counter(
+        user
+        for time, user in sorted(requests)
+        if not limits.throttle_request("acme", NOW + time, None if user == "program" else user)
+    )
+
+
+def test_a_tenants_only_user_gets_its_whole_rate_and_no_more() -> None:
+    """The burst, and then a hundred a second."""
+    assert count_passed(ann=1_000)["ann"] == pytest.approx(1_200, abs=2)
+
+
+def test_a_flood_of_one_user_takes_nothing_from_the_others() -> None:
+    """Not even their first request, which finds the tenant's burst spent."""
+    passed = count_passed(ann=1_000, bob=20, program=50)
+    assert (passed["bob"], passed["program"]) == (100, 250)
+    assert passed.total() == pytest.approx(1_200, abs=5)
+
+
+def test_a_view_and_a_forbidden_request_count_for_their_user() -> None:
+    """Ada's token names Bob, which she may not, and that spends nothing of his share."""
+    server = Server(tenant_rate=1, tenant_burst=4)
+    for_bob = {"mnemolog-user": "bob"}
+    statuses = [server.send("GET", "/v1/memories", headers=TOKEN | for_bob).status_code for _ in range(5)]
+    assert statuses == [403, 403, 403, 403, 429]
+    statuses = [server.send("GET", "/v1/memories", headers=server.bearer() | for_bob).status_code for _ in range(3)]
+    assert statuses == [200, 200, 429]
