@@ -108,6 +108,8 @@ def run_page(tmp_path, monkeypatch, model):
             printed = terminal.run(replace(block, code=block.code.replace("$(date +%F)", "2026-12-26")))
             if key := re.search(r"signed by (\w{64})", printed):
                 monkeypatch.setenv("KEY", key[1])
+            if answer := re.match(r"answer: (\S+)", printed):
+                monkeypatch.setenv("ANSWER", answer[1])
             for name, value in re.findall(r"^(MNEMOLOG_AUTHORIT\w+)=(\w+)$", printed, re.MULTILINE):
                 monkeypatch.setenv(name, value)
         return terminal.variables
