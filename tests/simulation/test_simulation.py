@@ -19,8 +19,10 @@ from pathlib import Path
 
 import pytest
 
+from mnemolog.domain.aggregates.undo import is_abandonment
 from tests.support.simulation.forgetting import ForgettingWorld
 from tests.support.simulation.judge import QUESTIONS
+from tests.support.simulation.late_replies import OWN_UNDO, check_withdrawals
 from tests.support.simulation.restoring import RestoringWorld
 from tests.support.simulation.world import World
 
@@ -155,3 +157,26 @@ def test_guarantee_7_a_restored_backup_protects_as_the_log_did(seeds: range, tmp
 
 def test_nothing_is_learned_twice_and_lineages_stay_in_order(seeds: range) -> None:
     held("lineages", seeds)
+
+
+def test_a_published_reply_is_withdrawn_if_and_only_if_it_is_late(seeds: range) -> None:
+    """After an edit or an undo of its question, or the erasure of something that it was given."""
+    held("late replies", seeds)
+
+
+def test_the_worlds_have_late_replies_after_edits_undos_and_erasures() -> None:
+    """Otherwise the test above could not fail."""
+
+    async def list_causes(seed: int) -> set[str]:
+        world = World(seed, None)
+        await world.live(MOMENTS)
+        undos = await check_withdrawals(world)
+        await world.close()
+        return {"erasure" if undo == OWN_UNDO else "edit" if is_abandonment(undo) else "undo" for undo in undos}
+
+    causes: set[str] = set()
+    for seed in range(50):
+        causes |= asyncio.run(list_causes(seed))
+        if causes == {"edit", "undo", "erasure"}:
+            return
+    pytest.fail(f"replies were late only after {causes}")

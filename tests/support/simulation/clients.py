@@ -14,12 +14,13 @@ from mnemolog.domain.aggregates.message import AddMessages, MessageAdded, messag
 from mnemolog.domain.aggregates.session import SessionCreated
 from mnemolog.domain.aggregates.session_commands import EventChange
 from mnemolog.domain.aggregates.space import SpaceCreated
+from mnemolog.domain.aggregates.undo import Undo, mark_abandonment
 from mnemolog.domain.cloud_event import read_data
 from mnemolog.domain.codec import Envelope, encode_command
 from mnemolog.domain.erasure.ranges import EraseRange
 from mnemolog.domain.routing import slot_of_command
 from mnemolog.domain.values.fact import Fact
-from mnemolog.domain.values.ids import command_id
+from mnemolog.domain.values.ids import command_id, proposal_id
 from mnemolog.domain.values.records import CommandRecord
 from mnemolog.domain.values.schema import Command
 from mnemolog.domain.values.streams import kind_of, own_id
@@ -54,6 +55,11 @@ KINDS = (
     *("erase_owner", "gone", "expire", "timer", "timer", "extracted", "hide"),
     "poison",
 )
+TALKING_KINDS = (
+    *("question", "reply", "reply", "reply", "withdraw") * 3,
+    *("add_memory", "add_memory", "delete_memory", "delete_message", "erase_owner"),
+)
+"""What one user and a slow agent do. Spread over all owners, a reply would hardly ever be late."""
 
 
 @dataclass
@@ -73,6 +79,7 @@ class Clients:
     opening: list[str] = field(
         default_factory=lambda: ["create_space", "create_session", "batch", "add_memory", "question"]
     )
+    may_edit: bool = True
     said: list[Said] = field(default_factory=list)
     ids: dict[str, list[tuple[str, str]]] = field(default_factory=lambda: defaultdict(list))
     spaces: dict[str, str] = field(default_factory=dict)
@@ -80,20 +87,25 @@ class Clients:
     tokens: dict[tuple[str, int], list[int]] = field(default_factory=lambda: defaultdict(list))
     questions: list[tuple[str, dict[str, str], str]] = field(default_factory=list)
     """The tenant, the conversation and the name of each question: its event's id, or its subject."""
+    owned: dict[tuple[str, str, str], list[str]] = field(default_factory=lambda: defaultdict(list))
+    """The ids of the memories and messages of each tenant, agent and user."""
 
     def __post_init__(self):
         self.learners = learning.Learners(self.dice)
         self.learning = self.dice.choice([0, 0.1, 0.7])  # the share of commands in this world
         self.opening += ["learning"] * int(10 * self.learning)
+        self.talking = self.dice.choice([0, 0, 0.9])
 
     def learn(self, fact: Fact) -> None:
         """Remember what there is."""
         self.learners.note(fact)
         match fact.payload:
-            case MemoryAdded():
+            case MemoryAdded(agent=agent, invoker=user):
+                self.owned[fact.tenant, agent, user].append(fact.subject)
                 self.ids["memory"].append((fact.tenant, own_id(fact.stream)))
             case MessageAdded(agent=agent, invoker=user, group=group, role=role):
                 self.ids["message"].append((fact.tenant, message_of(fact.subject)))
+                self.owned[fact.tenant, agent, user].append(message_of(fact.subject))
                 if role == "USER":
                     chat = {"agent": agent, "user": user, "conversation": group}
                     self.questions.append((fact.tenant, chat, fact.subject))
@@ -192,6 +204,8 @@ class Clients:
         text = f"text {dice.randint(0, 5)} " * dice.randint(1, 3)
         key = dice.choice([None, None, "k1", "k2"])
         kinds = ["learning"] if dice.random() < self.learning else KINDS
+        if dice.random() < self.talking:
+            kinds, tenant, owner = TALKING_KINDS, TENANTS[0], {"agent": "bot", "invoker": "bob"}
         kind = self.opening.pop(0) if self.opening else dice.choice(kinds)
         match kind:
             case "learning":
@@ -211,6 +225,8 @@ class Clients:
                 return tenant, sample_commands.add_message(text, group=dice.choice(["g1", "g2"]), **owner)
             case "question" | "reply" | "put":
                 return self._make_event(kind, tenant, {"agent": owner["agent"], "user": owner["invoker"]}, text)
+            case "withdraw":
+                return self._withdraw_question()
             case "delete_message":
                 tenant, message = self._pick("message")
                 return tenant, sample_commands.delete_message(message)
@@ -287,11 +303,31 @@ class Clients:
         replies = [call_tool("c1"), {"role": "tool", "content": text}, {"role": "assistant", "content": text}]
         if kind == "question" or not self.questions:
             messages = [{"role": "user", "content": text}, *replies[: dice.randint(0, 3)]]
-            return tenant, read_data("conversations.add.v1", chat | {"messages": messages})
+            data = chat | {"messages": messages, "given": self._recall(tenant, chat)}
+            return tenant, read_data("conversations.add.v1", data)
 
-        tenant, own_chat, question = dice.choice(self.questions[-8:] if dice.random() < 0.7 else self.questions)
+        tenant, own_chat, question = dice.choice(self.questions[-4:] if dice.random() < 0.7 else self.questions)
         data = (own_chat if dice.random() < 0.9 else chat) | {"question": question}
+        data["given"] = self._recall(tenant, data)
         return tenant, read_data("conversations.add.v1", data | {"messages": replies[dice.randint(0, 2) :]})
+
+    def _recall(self, tenant: str, chat: dict[str, Any]) -> list[dict[str, Any]]:
+        """Return the items of a context that was read a while ago, so some may be erased by now."""
+        known = self.owned[tenant, chat["agent"], chat["user"]]
+        items = self.dice.sample(known, min(len(known), self.dice.randint(0, 4)))
+        return [{"id": identifier, "version": 1} for identifier in items]
+
+    def _withdraw_question(self) -> tuple[str, Command]:
+        """Undo or edit a question whose agent may still be writing, or reverse that."""
+        dice = self.dice
+        stored = [question for question in self.questions if question[2].startswith("message/")]
+        tenant, chat, subject = dice.choice(stored[-3:] or [(TENANTS[0], {"agent": "bot", "user": "ann"}, NOBODY)])
+
+        undo = proposal_id(self._id())
+        if self.may_edit and dice.random() < 0.5:
+            undo = mark_abandonment(undo)
+        target = {"agent": chat["agent"], "invoker": chat["user"], "undo": undo}
+        return tenant, Undo(target=target, parts=[{"message": message_of(subject), "withdrawn": dice.random() < 0.8}])
 
     def _forgetting(self, kind: str) -> tuple[str, Command]:
         """Say what operators, the retention worker and extracting agents say."""

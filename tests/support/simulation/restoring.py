@@ -35,6 +35,7 @@ class RestoringWorld(World):
     def __post_init__(self):
         super().__post_init__()
         self.services = make_services(self.send, self.reader, self.store, self.partitions, entropy=self.dice.randbytes)
+        self.clients.may_edit = False  # A restore does not repeat an edit, whose new question is lost with the log.
         self.backups = []
         self.mortality = 0
 

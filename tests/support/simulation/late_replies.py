@@ -1,0 +1,93 @@
+"""Which published replies must be withdrawn, by a model that knows only the earlier commands and facts."""
+
+from collections import defaultdict
+
+from mnemolog.domain.aggregates.memory import MemoryAdded, MemoryDeleted
+from mnemolog.domain.aggregates.message import AddMessages, MessageAdded, MessageReinstated, MessageWithdrawn
+from mnemolog.domain.codec import decode_command
+from mnemolog.domain.erasure.owner import EraseOwner
+from mnemolog.domain.erasure.ranges import Erased
+from tests.support.simulation import invariants
+
+OWN_UNDO = "an undo that nothing else has"
+
+
+def get_id(subject):
+    return subject.removeprefix("message/")
+
+
+class Model:
+    def __init__(self):
+        self.owners = {}
+        """The owner of each memory and message that is not erased."""
+        self.undos = {}
+        self.used_undos = set()
+
+    def expect_undos(self, facts):
+        """Return the undo that must withdraw each late reply among a command's new messages, by subject."""
+        expected = {}
+        for fact in facts:
+            added = fact.payload
+            if not isinstance(added, MessageAdded) or added.role == "USER":
+                continue
+
+            undo = self.undos.get(added.question)
+            if OWN_UNDO in expected.values() or any(source.id not in self.owners for source in added.given or ()):
+                expected[fact.subject] = OWN_UNDO
+            elif undo and not (added.role == "TOOL" and undo.endswith("-000000000000")):
+                expected[fact.subject] = undo
+        return expected
+
+    def note(self, fact):
+        identifier = get_id(fact.subject)
+        match fact.payload:
+            case MemoryAdded(agent=agent, invoker=user) | MessageAdded(agent=agent, invoker=user):
+                self.owners[identifier] = (fact.tenant, agent, user)
+            case MessageWithdrawn(undo=undo):
+                self.undos[identifier] = undo
+                self.used_undos.add(undo)
+            case MessageReinstated():
+                del self.undos[identifier]
+            case MemoryDeleted():
+                self.owners.pop(identifier, None)
+            case Erased(took=took):
+                for gone in took:
+                    self.owners.pop(get_id(gone.subject), None)
+
+    def erase_owner(self, *erased_owner):
+        self.owners = {identifier: owner for identifier, owner in self.owners.items() if owner != erased_owner}
+
+
+async def check_withdrawals(world):
+    """Each late reply is withdrawn with its addition, under the right undo, and its outcome says so. No other is.
+
+    Return the undos of the late replies.
+    """
+    late_undos = []
+    for partition, history in enumerate(world.histories):
+        facts_by_offset = defaultdict(list)
+        for fact in invariants.facts_of(history.records):
+            facts_by_offset[fact.source.offset].append(fact)
+        results = {record.offset: result for record, result in world.outcomes(partition)}
+
+        model = Model()
+        for record in history.commands:
+            if not (facts := facts_by_offset[record.offset]):
+                continue
+
+            envelope = decode_command(record)
+            if isinstance(envelope.command, AddMessages):
+                undos = {
+                    fact.subject: fact.payload.undo if fact.payload.undo in model.used_undos else OWN_UNDO
+                    for fact in facts
+                    if isinstance(fact.payload, MessageWithdrawn)
+                }
+                assert undos == model.expect_undos(facts)
+                assert results[record.offset].withdrawn == tuple(undos)
+                late_undos += undos.values()
+            elif isinstance(envelope.command, EraseOwner):
+                model.erase_owner(envelope.tenant, envelope.command.target.agent, envelope.command.target.invoker)
+
+            for fact in facts:
+                model.note(fact)
+    return late_undos
