@@ -127,13 +127,16 @@ def _describe_result(plan: _Plan, total: Learned, options: argparse.Namespace) -
             "messages": sum(estimate.messages for _, estimate in plan),
             "tokens": sum(estimate.tokens for _, estimate in plan),
         }
-        counts = {name: len(getattr(total, name)) for name in ("added", "replaced", "dropped", "failed")}
+        names = "added", "replaced", "retractions", "dropped", "failed"
+        counts = {name: len(getattr(total, name)) for name in names}
         yield json.dumps({"estimate": estimate, "messages": total.messages, **counts, "tokens": total.tokens})
     elif total.messages:
         yield (
             f"Read {_count(total.messages, 'message', 'messages')} for {total.tokens:,} tokens: "
             f"{_count(len(total.added), 'memory', 'memories')} added, {len(total.replaced):,} replaced."
         )
+        for entry in total.retractions:
+            yield f"Taken back by {entry.user!r}, but not erased: see memory {entry.id}."
         if total.failed:
             yield f"Not fully learned: {_count(len(total.failed), 'message', 'messages')}. To try again, add --failed."
 

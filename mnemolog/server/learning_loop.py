@@ -54,6 +54,7 @@ def build_learner(
         embedder=embedder,
         mode="words" if embedder is None else "both",
         replaces=settings.learn_replaces,
+        wishes=settings.learn_wishes,
         zone=parse_timezone(settings.learn_timezone),
         is_upgrading=is_upgrading,
     )

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from itertools import pairwise
 
 from mnemolog.client.errors import Invalid
@@ -81,7 +81,7 @@ class ChatWriter:
         self._target.add_owner(chat.user, agent)
         stored_rows = self._target.send(
             [(f"{place}, message {index + 1}", rows[index]) for index in new_indexes],
-            lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(batch),
+            lambda memory, batch: memory.conversation(name, user=chat.user, agent=agent).add_many(_date_rows(batch)),
         )
         self._report.new_messages += len(stored_rows)
 
@@ -220,6 +220,12 @@ def _build_rows(chat: Chat) -> Iterator[Row]:
         time = message.created or time
         row = {"role": message.role, "text": message.text, "name": message.name, "metadata": message.metadata}
         yield {name: value for name, value in (row | {"created": time}).items() if value}
+
+
+def _date_rows(rows: Sequence[Row]) -> list[Row]:
+    """Give undated rows the present time, because learning recognises an imported message by its timestamp."""
+    now = datetime.now(UTC).isoformat()
+    return [{"created": now} | row for row in rows]
 
 
 def _normalize_text(text: str) -> str:

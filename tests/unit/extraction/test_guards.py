@@ -116,6 +116,13 @@ def test_what_the_person_says_or_agrees_to_is_stored(chat, sentence, event):
     assert is_stored(chat, sentence, event)
 
 
+@pytest.mark.parametrize("date", ["2025-06-10", "10.06.2025", "June 10th, 2025", "Tuesday, 10 June 2025"])
+def test_a_date_that_the_assistant_has_computed_too_is_stored(date):
+    chat = "I see the dentist tomorrow. | That is Tuesday, June 10th, 2025, or 10.06.2025."
+    assert is_stored(chat, f"The user sees the dentist on {date}.", 0)
+    assert not is_stored(chat.replace(" tomorrow", ""), f"The user sees the dentist on {date}.", 0)
+
+
 @pytest.mark.parametrize(
     ("text", "is_dated"),
     [
