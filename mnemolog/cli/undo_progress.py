@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from itertools import pairwise
+from operator import attrgetter
 from typing import Any
 
 from mnemolog.client import SHARED, Memory, Undone, UndoPlan
@@ -70,4 +71,5 @@ def _join_parts(plan: Undone, parts: Sequence[Undone]) -> Undone:
         conflicts=list({conflict.id: conflict for part in parts for conflict in part.conflicts}.values()),
         answers=sorted(by_id.values(), key=lambda answer: answer.created),
         warnings=plan.warnings,
+        actions=sorted(dict.fromkeys(action for part in parts for action in part.actions), key=attrgetter("created")),
     )

@@ -6,6 +6,7 @@ from mnemolog import SHARED, Memory
 from tests.support.browser.house import House
 from tests.support.browser.tabs import MARKUP, tab, visit  # noqa: F401 -- `tab` is a fixture
 from tests.support.sharing import tell_people
+from tests.support.turns import call_tool
 
 # ruff: noqa: F811 -- arguments name the imported fixture
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -57,3 +58,19 @@ def test_a_wrong_version_leads_to_the_people_who_were_told_it_and_to_its_undo(ta
     tab.click("Apply 54 changes")
     tab.see("Reversed")
     assert (memory.get_message(last.id).withdrawn, memory.get(rule.id).text) == (False, wrong.text)
+
+
+def test_the_preview_lists_the_calls_that_rested_on_a_rule(tab, memory):
+    memory.add("Damaged orders are refunded up to 730 euros.", user=SHARED, agent="till", pinned=True)
+    turn = memory.conversation("shop", user="dan", agent="till").begin_turn("Please refund order 7.")
+    turn.finish(call_tool("c1", euros=730, note=f"*paid* {MARKUP}"))
+    turn.finish("It is paid.")
+
+    visit(tab, "talk/dan/till/shop")
+    tab.click("Why did it say that?")
+    tab.see("Shared memory")
+    tab.eval("document.querySelector('aside .hit a').click()")
+    tab.see("to dan")
+    tab.click("Who was told?", ".story button")
+    tab.see("Tool calls to check, which no undo takes back: 1")
+    tab.see(f'track({{"euros": 730, "note": "*paid* {MARKUP}"}})')

@@ -10,6 +10,7 @@ import pytest
 
 from mnemolog import Memory
 from mnemolog.cli.main import main, parser
+from tests.support.turns import call_tool
 
 pytestmark = pytest.mark.unit
 
@@ -133,3 +134,11 @@ def test_an_error_names_the_options_and_the_command_that_was_meant(run):
     assert "`mnemolog people erase 'Ann B' --dry-run`" in run("forget", "--user", "Ann B", code=1)
     assert "--about cannot be combined" in run("forget", "--about", "x", "--containing", "y", code=1)
     assert "--conversation NAME" in run("undo", "--user", "ann", code=1)
+
+
+def test_an_undo_prints_the_tool_calls_that_it_cannot_take_back(run):
+    with Memory("mnemolog-data") as memory:
+        memory.conversation("shop", user="ann").begin_turn("Refund it.").finish(call_tool("c1", euros=410))
+
+    calls = run("undo", "--conversation", "shop", "--user", "ann").partition("which no undo takes back: 1\n")[2]
+    assert 'ann/shop: track({"euros": 410})' in calls

@@ -1,4 +1,4 @@
-"""No undo hides that a tool has run, and a call that comes too late is on record, but is not run."""
+"""No undo hides that a tool has run, and its plan lists the calls. A call that comes too late is not run."""
 
 import json
 
@@ -59,6 +59,26 @@ def test_an_undone_conversation_leaves_only_the_names_of_its_tools_and_an_erasur
 
     talk.delete_message(step.id)
     assert "withdrawn" not in json.dumps(talk.begin_turn("Hello again").messages)
+
+
+def test_a_plan_lists_every_call_of_a_turn_that_was_given_the_rule(ann, talk):
+    talk.begin_turn("Where is order 3?").finish(call_tool("earlier"))
+    rule, _ = pay(ann, talk)
+    plan = ann.undo(memory=rule.id)
+    calls = [(action.call, action.tool, action.text, action.user) for action in plan.actions]
+    assert calls == [("c1", "track", '{"euros": 410}', rule.user), ("c2", "track", '{"order": 7}', rule.user)]
+
+    undone = plan.apply(include=plan.actions[1])
+    assert undone.actions == plan.actions
+    assert ann.undo(of=undone.id).actions == []
+
+
+def test_a_plan_lists_the_call_of_a_result_that_it_covers(ann, talk):
+    turn = talk.begin_turn("Where is order 7?")
+    turn.finish(call_tool("c1"))
+    result = turn.add_result(turn.calls[0], "In Oslo.")
+    plan = ann.undo(conversation="shop", since=result.created)
+    assert ([change.id for change in plan.changes], [action.call for action in plan.actions]) == ([result.id], ["c1"])
 
 
 def test_many_undone_calls_are_counted(ann, talk):

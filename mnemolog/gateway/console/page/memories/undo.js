@@ -1,10 +1,10 @@
 /* Undo a version, or what an author or a conversation has done: choose, preview, apply, and perhaps reverse. */
 
-import { renderQuote } from "../conversations/messages.js";
+import { linkToMessage, renderQuote } from "../conversations/messages.js";
 import { request } from "../frame/api.js";
 import { renderDiff } from "../frame/diff.js";
 import { fill, h, renderSection, showToast, userText } from "../frame/dom.js";
-import { formatActor, formatLocal, plural, shorten } from "../frame/format.js";
+import { formatActor, formatLocal, formatMoment, plural, shorten } from "../frame/format.js";
 import { createForm, renderClose, renderError, renderField, showResult } from "../frame/forms.js";
 import { hasRight, openDialog } from "../frame/frame.js";
 import { renderChoice, renderUser, renderWarnings } from "./echoes.js";
@@ -129,6 +129,7 @@ async function showPreview(dialog, selection) {
         : "There is nothing to undo.",
     ),
     selection.user === SHARED && !selection.of && renderReach(plan.answers),
+    renderCalls(plan.actions),
     Object.entries(ACTIONS).map(([action, title]) =>
       renderItems(
         title,
@@ -157,6 +158,7 @@ async function showPreview(dialog, selection) {
         selection.of ? "Reversed" : "Undone",
         h("p", { role: "status" }, `${plural(done.changes.length, "change")} applied.`),
         renderWarnings(done.warnings),
+        renderCalls(done.actions),
         renderLeftovers(done, selection),
         !selection.of &&
           h(
@@ -193,6 +195,18 @@ function renderFirst(items, render, tag) {
 
 const renderList = (title, items, render) =>
   renderSection(`${title}: ${items.length.toLocaleString("en")}`, renderFirst(items, render, "li"));
+
+/** Return the tool calls that may have rested on what is undone. The chat route stores only a call's id. */
+function renderCalls(calls) {
+  return renderList("Tool calls to check, which no undo takes back", calls, (call) => {
+    const text = call.tool === null ? `The call ${call.call} on the chat route` : `${call.tool}(${call.text})`;
+    return h(
+      "li.hit",
+      h("a", { href: linkToMessage(call) }, userText(shorten(text, 240))),
+      h("p.quiet.small", formatMoment(call.created), " · for ", renderUser(call.user)),
+    );
+  });
+}
 
 function renderLeftovers({ changes, conflicts, answers }, selection, hasPossible = false) {
   const echoes = new Set(changes.filter(({ echo }) => echo).map(({ id }) => id));
