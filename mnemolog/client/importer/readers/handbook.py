@@ -95,7 +95,7 @@ class _Passage:
 
 def read_units(lines: Iterable[str]) -> Iterator[Unit]:
     """Yield the units of a page."""
-    text = "\n".join(map(str.rstrip, lines)).strip("\n")
+    text = "\n".join(map(str.rstrip, lines)).strip("\n").replace("\N{NO-BREAK SPACE}", " ")
     if wrapped := _WRAPPED.fullmatch(text):
         text = wrapped[2].strip("\n")
     title, text = _split_title(text)

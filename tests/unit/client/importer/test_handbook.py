@@ -95,6 +95,7 @@ def test_a_page_as_people_save_it_gives_the_same_units(memory, tmp_path):
         PAGE.replace("\n", "\r\n").encode("utf-8-sig"),
         PAGE.replace("\n", "\r").encode("utf-16"),
         "\n" + PAGE.replace("\n", " \n"),
+        PAGE.replace(" ", "\N{NO-BREAK SPACE}"),
         f"```markdown\n{PAGE}```\n",
     ):
         report = share(memory, tmp_path, shop=saved)
