@@ -152,6 +152,14 @@ ROUTES: Mapping[str, Route] = {
         errors=(404,),
         example={"user": "ann", "results": {"call_1": {"status": "shipped"}}},
     ),
+    "look_ups.run": Route(
+        "POST",
+        "/conversations/{name}/turns/{id}/look-ups",
+        "conversations_look_up",
+        "Run a model's call of the tool `context`: search the person's memory for more than the turn has",
+        errors=(404,),
+        example={"user": "ann", "call": "call_1", "arguments": {"query": "allergies"}, "given": []},
+    ),
     "turns.sync": Route(
         "POST",
         "/conversations/{name}/sync",

@@ -15,8 +15,9 @@ _CODE = re.compile(r"(?ms)^[ \t]*```.*?(?:^[ \t]*```[ \t]*$|\Z)")
 """A fenced block of Markdown, which may lack its end."""
 _PART_START = re.compile(r"\n(?=#|\d{1,9}[.)] |[-*•] )|(?<=\n)\n(?=\S)")
 """The break before a heading, an outer list item or a paragraph."""
-_HEAD = re.compile(r"(?:#+ |(?=\d+[.)] |[-*•] ))(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
-"""The head is "Packing" in "## Packing", and "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
+_HEADING = re.compile(r"#+ (.{1,90}?)(?::?$|(?<=.{70}) )")
+_ITEM_HEAD = re.compile(r"(?=\d+[.)] |[-*•] )(.{4,90}?)(?::(?: |$)|\uff1a| [-\u2013] |$|(?<=.{70}) )")
+"""The head is "2. Ribeira" in "2. Ribeira: the old quarter by the river"."""
 _BULLETS = ("- ", "* ", "• ")
 _CUT = "…"
 _CODE_END = f"\n{_CUT}\n```"
@@ -89,7 +90,8 @@ def _shorten_to_head(part: str) -> str:
     """Return a heading, or a list item up to its first colon or dash; "" for any other part."""
     first_line = part[:200].partition("\n")[0].rstrip()
     is_bold = first_line.startswith("**")  # Models write such lines as headings.
-    match = _HEAD.match("# " * is_bold + first_line.replace("**", ""))
+    plain_line = "# " * is_bold + first_line.replace("**", "")
+    match = _HEADING.match(plain_line) or _ITEM_HEAD.match(plain_line)
     if not match:
         return ""
     is_all = part == first_line and part.replace("**", "").rstrip(":").endswith(match[1])

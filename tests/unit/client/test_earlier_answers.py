@@ -83,9 +83,10 @@ def test_nothing_comes_whole_after_a_weak_match_a_filter_or_an_undo(library):
 def test_an_answer_that_is_too_long_keeps_its_outline_and_the_part_that_matches(library):
     places = ["Ribeira", "Serralves", "Foz do Douro", "Bolhao market", "Clerigos tower", "Gaia cellars", "Lello"]
     items = [f"{n}. **{place}**: " + f"It is worth the walk, at gate {n}. " * 15 for n, place in enumerate(places, 1)]
-    talk(library, "porto", "Which places should I see in Porto?", "## Porto\n\n" + "\n".join(items))
+    evening = "## Day 2: an evening of fado\n" + "It is sad music. " * 90
+    talk(library, "porto", "Which places should I see in Porto?", "\n".join([*items, evening]))
     text = recall(library, "What did you suggest about the Gaia cellars in Porto?", budget=500).text
-    assert all(place in text for place in places)
+    assert all(place in text for place in [*places, "Day 2: an evening of fado"])
     assert text.count("at gate 6") == 15
 
 

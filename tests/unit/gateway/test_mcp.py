@@ -11,6 +11,7 @@ import pytest
 from mcp import Client
 
 from mnemolog.client import AsyncMemory
+from mnemolog.domain.look_ups import describe_tools
 from mnemolog.gateway.auth.oidc import Issuer
 from mnemolog.gateway.mcp import tools
 from mnemolog.gateway.mcp.results import MemoryVersion, fit_results
@@ -197,3 +198,22 @@ def test_the_context_has_the_connected_persons_chats_and_pinned_memories(tmp_pat
     assert "ann-blend" in text
     assert "ann is allergic" in text
     assert "bob" not in text
+
+
+def test_the_context_is_the_tool_that_a_turn_offers(tmp_path):
+    async def recall():
+        async with AsyncMemory(tmp_path, model="hashing") as memory:
+            for month in (1, 2, 3):
+                text, created = f"Brew the tea:\nfor {month} minutes.", f"2026-0{month}-10T12:00:00Z"
+                await memory.conversation(f"chat {month}", user="ann").add("assistant", text, created=created)
+            async with Client(tools.server(lambda _: tools.Connection(memory, "ann", "assistant"))) as client:
+                arguments = {"query": "brew tea", "since": "2026-02-01", "until": "2026-02-10", "whole": True}
+                return (await client.list_tools()).tools, await client.call_tool("context", arguments)
+
+    listed, result = asyncio.run(recall())
+    assert re.findall(r"\| for (.) minutes", result.structured_content["text"]) == ["2"]
+    (tool,) = (tool for tool in listed if tool.name == "context")
+    (offered,) = describe_tools("anthropic")
+    properties = tool.input_schema["properties"]
+    described = {name: {key: schema[key] for key in ("type", "description")} for name, schema in properties.items()}
+    assert (tool.description, described) == (offered["description"], offered["input_schema"]["properties"])

@@ -1,0 +1,74 @@
+"""The tool with which a model searches its user's memory, beyond the context that it was given. MCP serves it too.
+
+1. A look-up is another context. So it is marked as data, and obeys withdrawals, corrections and the turn's filters.
+2. What it finds joins the `given` and the `texts` of the turn's later replies, so an undo and an erasure reach them.
+3. Only a note is stored as its result. The conversation gets no copy that an erasure could miss.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Literal, get_args
+
+ModelApi = Literal["chat_completions", "responses", "anthropic"]
+
+NAME = "context"
+DESCRIPTION = (
+    "Recall memories of the person and your earlier conversations with them. Call it for whatever you lack: "
+    "once for each subject or period of a question, and with `whole` to read an earlier answer in full."
+)
+QUERY = "What you look for, in the words that it would have. To read a text that was cut with …, quote some of it"
+SINCE = "Only what was said on or after this day, such as 2026-03-01"
+UNTIL = "Only what was said on or before this day, such as 2026-03-31"
+BUDGET = "The most tokens, up to 8000. The default is 1000, or 2500 with `whole`"
+WHOLE = "Get the best message and its answer in full, with line breaks, in place of many passages"
+MOST_BUDGET = 8_000
+_BUDGET, _WHOLE_BUDGET = 1_000, 2_500
+
+NOT_STORED = "[recalled text, which is not stored here; look again if you need it]"
+NOTHING_FOUND = "Nothing was found beyond what you already have."
+GIVEN_FULL = "No further look-up is possible in this turn. Answer with what you have."
+MOST_TEXT_CHARACTERS = 500_000
+"""What a request can carry beside a reply. A text that is left out counts as repeated once it is erased."""
+
+
+def describe_tools(api: ModelApi) -> list[dict[str, Any]]:
+    """Return the tool's definition in a list, as a model's API takes it. Raises ValueError for an unknown API."""
+    properties = {
+        "query": {"type": "string", "description": QUERY},
+        "since": {"type": "string", "description": SINCE},
+        "until": {"type": "string", "description": UNTIL},
+        "budget": {"type": "integer", "description": BUDGET},
+        "whole": {"type": "boolean", "description": WHOLE},
+    }
+    schema = {"type": "object", "properties": properties, "required": ["query"]}
+    tool = {"name": NAME, "description": DESCRIPTION}
+    forms: dict[str, dict[str, Any]] = {
+        "chat_completions": {"type": "function", "function": {**tool, "parameters": schema}},
+        # Responses is strict by default, which would make the model fill in every argument.
+        "responses": {"type": "function", **tool, "parameters": schema, "strict": False},
+        "anthropic": {**tool, "input_schema": schema},
+    }
+    if api not in forms:
+        message = f"api must be one of {', '.join(get_args(ModelApi))}, not {api!r}"
+        raise ValueError(message)
+    return [forms[api]]
+
+
+def choose_budget(budget: int, *, whole: bool) -> int:
+    """Return a model's budget within its limit, or the default if it is 0."""
+    default = _WHOLE_BUDGET if whole else _BUDGET
+    return min(budget, MOST_BUDGET) or default
+
+
+def add_texts(texts: Mapping[str, str | None], found: Iterable[tuple[str, str]]) -> dict[str, str | None]:
+    """Return a turn's texts by id, with those that were found. The model may have had another passage of one."""
+    added = dict(texts)
+    room = MOST_TEXT_CHARACTERS - sum(len(text or "") for text in texts.values())
+    for identifier, text in found:
+        earlier = added.get(identifier, "")
+        if earlier is None or text in earlier:
+            continue
+        room -= len(text)
+        added[identifier] = f"{earlier}\n{text}".lstrip("\n") if room >= 0 else None
+    return added

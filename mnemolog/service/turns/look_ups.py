@@ -1,0 +1,162 @@
+"""Run a model's call of the tool `context` within its turn. `domain/look_ups.py` describes the tool.
+
+The model chooses the query, the days and the size. The user, the agents and the filters are the program's.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Self
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
+
+from mnemolog.domain.aggregates.message import GIVEN_LIMIT, Given
+from mnemolog.domain.integrity import canonical_json
+from mnemolog.domain.look_ups import GIVEN_FULL, NOT_STORED, NOTHING_FOUND, add_texts, choose_budget
+from mnemolog.domain.ports.queries import MessageRow
+from mnemolog.domain.values.schema import Instant
+from mnemolog.service.context import Context
+from mnemolog.service.conversations.models import ConversationName, Message, SourceTexts
+from mnemolog.service.conversations.use_cases import Conversations
+from mnemolog.service.errors import ServiceError
+from mnemolog.service.models import ResultModel, Text
+from mnemolog.service.recall.models import ContextRequest, RecallFilters, TurnContext
+from mnemolog.service.recall.use_cases import Known, Recall
+from mnemolog.service.recall_times import resolve_now, resolve_range
+from mnemolog.service.turns import pairs
+from mnemolog.service.turns.replies import Replies
+from mnemolog.service.use_case import UseCases, use_case
+
+_LEAST_BUDGET = 200
+"""With less, a look-up would report that nothing was found, because nothing fits."""
+_EXAMPLE = '{"query": "hotels in Porto", "since": "2026-03-01", "until": "2026-03-31"}'
+
+
+class LookUp(RecallFilters, ConversationName):
+    """A call of the tool `context` in the turn of the question `id`. Send the filters of the turn's start again."""
+
+    id: str
+    arguments: Any = Field(description="as the model wrote them: a JSON text or an object")
+    call: Text | None = Field(
+        default=None,
+        description="the call's id, or `context` if it has none. A note is then stored as its result.",
+    )
+    given: Annotated[list[Given], Field(max_length=GIVEN_LIMIT)] = Field(
+        description="as the turn's start or its last look-up returned it"
+    )
+    texts: SourceTexts = Field(default_factory=dict)
+
+
+class LookedUp(ResultModel):
+    """What a look-up has found. The text of `context` is the result for the model, even if it has no items.
+
+    `given` and `texts` replace those of the turn. `result` is the stored note, if the request has named its call.
+    """
+
+    context: TurnContext
+    given: list[Given]
+    texts: dict[str, str | None]
+    result: Message | None = None
+
+
+class _Arguments(BaseModel):
+    """A model's arguments. Unknown ones are ignored, and "2000" counts as a number."""
+
+    model_config = ConfigDict(defer_build=True, coerce_numbers_to_str=True, str_strip_whitespace=True)
+
+    query: Annotated[str, Field(min_length=1)]
+    since: Instant | None = None
+    until: Instant | None = None
+    budget: Annotated[int, Field(ge=0)] = 0
+    whole: bool = False
+
+    @model_validator(mode="before")
+    @classmethod
+    def _drop_empty(cls, arguments: Any) -> Any:
+        """Models send empty values for the arguments that they omit."""
+        if not isinstance(arguments, dict):
+            return arguments
+        return {name: value for name, value in arguments.items() if value not in (None, "", "null")}
+
+    @classmethod
+    def parse(cls, arguments: Any) -> Self:
+        """Raises ValueError, whose message is for the model."""
+        try:
+            return cls.model_validate(canonical_json.loads(arguments) if isinstance(arguments, str) else arguments)
+        except ValidationError as error:
+            names = [str(problem["loc"][0]) for problem in error.errors() if problem["loc"]]
+        except ValueError:
+            names = []
+        problem = f"`{names[0]}` is missing or invalid" if names else "the arguments are not a JSON object"
+        message = f"{problem}. Call it like {_EXAMPLE}"
+        raise ValueError(message)
+
+
+class LookUps(UseCases):
+    """The use case of a turn's ready-made tool."""
+
+    @use_case()
+    async def run(self, ctx: Context, request: LookUp) -> LookedUp:
+        """Search for what a model's call asks, without what its turn has. A malformed call gets a readable result.
+
+        Raises ServiceError if the question is erased, or the program's own filters are invalid.
+        """
+        message = await Conversations(self.ports).read_in(ctx, request, request.id)
+        question = await pairs.read_question(self.ports, ctx.tenant, message) or message
+        context = await self._search(ctx, request, question)
+
+        found = [Given(id=item.id, version=item.version) for item in context.items]
+        given = [*request.given, *(source for source in found if source not in request.given)]
+        texts = add_texts(request.texts, [(item.id, item.text) for item in context.items])
+
+        result = None
+        if request.call is not None:
+            note = NOT_STORED if context.items else context.text
+            replies = Replies(self.ports, ctx, question, request.texts)
+            (result,) = await replies.store_results({request.call: note}, is_whole=True)
+        return LookedUp(context=context, given=given, texts=texts, result=result)
+
+    async def _search(self, ctx: Context, request: LookUp, question: MessageRow) -> TurnContext:
+        """Return what is found, or else a context without items whose text says why."""
+        zone = resolve_now(request.now, self.ports.clock(), request.timezone).tzinfo
+        turn_start, turn_end = resolve_range(request.since, request.until, zone)
+        try:
+            arguments = _Arguments.parse(request.arguments)
+            start, end = resolve_range(arguments.since, arguments.until, zone)
+        except (ValueError, ServiceError) as error:
+            return _explain(f"Nothing was searched: {error}")
+
+        if len(request.given) == GIVEN_LIMIT:
+            return _explain(GIVEN_FULL)
+
+        # The model may narrow the program's period, but not widen it.
+        filters = {name: getattr(request, name) for name in RecallFilters.model_fields}
+        if start is not None and (turn_start is None or start > turn_start):
+            filters["since"], turn_start = arguments.since, start
+        if end is not None and (turn_end is None or end < turn_end):
+            filters["until"], turn_end = arguments.until, end
+        if turn_start is not None and turn_end is not None and turn_start >= turn_end:
+            return _explain(NOTHING_FOUND)
+
+        search = ContextRequest(
+            query=arguments.query,
+            conversation=request.name,
+            skip_last=0,
+            budget=max(choose_budget(arguments.budget, whole=arguments.whole), _LEAST_BUDGET),
+            whole=arguments.whole,
+            **filters,
+        )
+        known = await self._describe_known(ctx, request, question, whole=arguments.whole)
+        context = await Recall(self.ports).context(ctx, search, known=known)
+        return context if context.items else context.model_copy(update={"text": NOTHING_FOUND})
+
+    async def _describe_known(self, ctx: Context, request: LookUp, question: MessageRow, *, whole: bool) -> Known:
+        """Return what to leave out. The messages after the question include the answer that is being replaced."""
+        ids = {question["id"], *(row["id"] for row in await pairs.read_later(self.ports, ctx.tenant, question))}
+        given_ids = {source.id for source in request.given}
+        if not whole:  # Otherwise the model may want the rest of a text that it has in part.
+            ids |= given_ids | request.texts.keys()
+        return Known(ids, request.texts, most_items=GIVEN_LIMIT - len(request.given))
+
+
+def _explain(text: str) -> TurnContext:
+    return TurnContext(text=text, items=[], tokens=0, missing=0)
