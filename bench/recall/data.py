@@ -37,10 +37,10 @@ def read_chats(path: Path, *, tuning: bool) -> Iterator[Chat]:
     """Yield the half that the ranking was tuned on, or the other: of LoCoMo's file, or of a folder of BEAM's chats."""
     if path.is_dir():
         numbers = sorted(int(folder.name) for folder in path.iterdir() if folder.name.isdigit())
-        chats = [_read_beam(path / str(number)) for number in numbers if number % 2 == tuning]
+        chats = [read_beam(path / str(number)) for number in numbers if number % 2 == tuning]
     else:
         samples = enumerate(json.loads(path.read_bytes()))
-        chats = [_read_locomo(sample) for number, sample in samples if (number < _LOCOMO_TUNING) == tuning]
+        chats = [read_locomo(sample) for number, sample in samples if (number < _LOCOMO_TUNING) == tuning]
     yield from map(_keep_answerable, chats)
 
 
@@ -95,7 +95,8 @@ def _keep_answerable(chat: Chat) -> Chat:
     return Chat(chat.turns, [(question, evidence & known) for question, evidence in chat.questions if evidence & known])
 
 
-def _read_locomo(sample: Any) -> Chat:
+def read_locomo(sample: Any) -> Chat:
+    """Return one chat of LoCoMo's file."""
     turns = []
     for name, session in sample["conversation"].items():
         if isinstance(session, list):
@@ -116,7 +117,8 @@ def _parse_realtalk_time(turn: Any) -> datetime:
     return datetime.strptime(turn["date_time"], "%d.%m.%Y, %H:%M:%S").replace(tzinfo=UTC)
 
 
-def _read_beam(folder: Path) -> Chat:
+def read_beam(folder: Path) -> Chat:
+    """Return the chat in one of BEAM's numbered folders."""
     turns = []
     for batch in json.loads((folder / "chat.json").read_bytes()):
         messages = [message for exchange in batch["turns"] for message in exchange]

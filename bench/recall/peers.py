@@ -8,14 +8,15 @@ from pathlib import Path
 from bench.systems import HITS, Mem0Peer
 from mnemolog.domain.ports.storage import Embedder
 
-PACKAGES = ("lancedb==0.42.1", "mem0ai==2.2.1", "fastembed==0.10.0")
+LANCEDB = "lancedb==0.42.1"
+PACKAGES = (LANCEDB, "mem0ai==2.2.1", "fastembed==0.10.0")
 """mem0 uses BM25 if fastembed is installed, which would change the comparison of speed. So these are kept apart."""
 
 Search = Callable[[str], Sequence[str]]
-"""Returns the first ten texts for a query."""
+"""Returns the best texts for a query."""
 
 
-def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str]) -> Search:
+def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str], hits: int = HITS) -> Search:
     """Return LanceDB's hybrid search, with its default index of words and its default fusion of ranks."""
     import lancedb
 
@@ -27,7 +28,7 @@ def fill_lancedb(folder: Path, embedder: Embedder, texts: Sequence[str]) -> Sear
     def search(query: str) -> list[str]:
         vector = list(map(float, embedder.embed([query])[0]))
         return [
-            row["text"] for row in table.search(query_type="hybrid").vector(vector).text(query).limit(HITS).to_list()
+            row["text"] for row in table.search(query_type="hybrid").vector(vector).text(query).limit(hits).to_list()
         ]
 
     return search

@@ -1,0 +1,1 @@
+"""Measure how rightly a model answers from what a memory recalls."""

@@ -1,0 +1,119 @@
+"""One measure in one folder: recall, read and grade whatever is not done yet."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from bench.answers.journal import Journal, Record
+from bench.answers.models import Model, Reading, Step
+from bench.answers.people import Person, Question
+from bench.answers.prompts import format_question
+from bench.answers.scores import Score
+from bench.answers.systems import Systems, run_calls
+from mnemolog.client import Turn
+from mnemolog.projections.recall.token_count import estimate_tokens
+
+_MOST_ROUNDS = 3
+"""How many of a reader's replies may call the tool."""
+_QUESTIONS_OF_A_CHAT = 20
+
+
+class Run(NamedTuple):
+    """A system under a name of its own, which lets two releases share a folder."""
+
+    name: str
+    system: str
+
+
+class Measure:
+    """The questions of some people, and the contexts, answers and grades that a folder has for them."""
+
+    def __init__(self, folder: Path, people: Sequence[Person], model: Model, groups: int) -> None:
+        """The questions are dealt to `groups` readers of each run, and to as many judges."""
+        self._folder = folder
+        self._asked = [(person, question) for person in people for question in person.questions]
+        self._model = model
+        self._groups = groups
+
+    def read(self, run: Run, systems: Systems, tools: Sequence[Record]) -> None:
+        """Have each question of a run answered, as far as the model replies."""
+        contexts = Journal(self._folder / "contexts" / f"{run.name}.jsonl")
+        answers = self._open_answers(run)
+        for person, question, group in self._iterate(f"{run.name}, reading"):
+            if question.id in answers.records:
+                continue
+            if question.id not in contexts.records:
+                contexts.add(question.id, text=systems.recall(run.system, person, question))
+
+            context = contexts.records[question.id]["text"]
+            request = format_question(question, context)
+            reading = Reading(question.id, f"reader-{run.name}-{group}", request, tools, [], may_call=bool(tools))
+            answer, steps = self._converse(reading, systems, person, question)
+            if answer is not None:
+                tokens = sum(map(estimate_tokens, [context, *(step.result for step in steps)]))
+                answers.add(question.id, answer=answer, tokens=tokens, calls=[step.arguments for step in steps])
+
+    def grade(self, runs: Sequence[Run]) -> list[tuple[Question, dict[str, Score]]]:
+        """Have the answers graded. Return the scores of the questions that are graded in every run."""
+        answers = {run.name: self._open_answers(run).records for run in runs}
+        grades = Journal(self._folder / "grades.jsonl")
+        scores = []
+        for _, question, group in self._iterate("grading"):
+            if not all(question.id in records for records in answers.values()):
+                continue
+
+            by_run = {name: records[question.id] for name, records in answers.items()}
+            ids = {name: _identify(question, record["answer"]) for name, record in by_run.items()}
+            ungraded = {ids[name]: by_run[name]["answer"] for name in ids if ids[name] not in grades.records}
+            for identifier, points in self._model.grade(f"judge-{group}", question, ungraded).items():
+                if _is_grade(points, question):
+                    grades.add(identifier, share=sum(points) / len(points))
+                else:
+                    print(f"{identifier} needs {len(question.points)} points from 0 to 1: {points}", file=sys.stderr)
+
+            if grades.records.keys() >= set(ids.values()):
+                shares = {name: grades.records[identifier]["share"] for name, identifier in ids.items()}
+                graded = {name: Score(shares[name], one["tokens"], len(one["calls"])) for name, one in by_run.items()}
+                scores.append((question, graded))
+        return scores
+
+    def _converse(
+        self, reading: Reading, systems: Systems, person: Person, question: Question
+    ) -> tuple[str | None, list[Step]]:
+        """Run a reader's calls until it answers. Return the answer, or None if a reply is missing, and the steps."""
+        turn: Turn | None = None
+        with ExitStack() as stack:
+            while (reply := self._model.read(reading)) and reply.calls:
+                turn = turn or stack.enter_context(systems.ask(person, question))
+                rounds = [*reading.rounds, run_calls(turn, reply.calls)]
+                reading = reading._replace(rounds=rounds, may_call=len(rounds) < _MOST_ROUNDS)
+        return reply.answer if reply else None, [step for steps in reading.rounds for step in steps]
+
+    def _iterate(self, label: str) -> Iterator[tuple[Person, Question, int]]:
+        """Yield the questions with their groups, and show the progress.
+
+        Each group gets few questions about one person, so that one context can hardly help with another.
+        """
+        for place, (person, question) in enumerate(self._asked):
+            print(f"\r{label}: {place} of {len(self._asked)}", end="", file=sys.stderr, flush=True)
+            yield person, question, (place + place // _QUESTIONS_OF_A_CHAT) % self._groups + 1
+        print(f"\r{label}: {len(self._asked)} of {len(self._asked)}", file=sys.stderr)
+
+    def _open_answers(self, run: Run) -> Journal:
+        return Journal(self._folder / "answers" / f"{run.name}.jsonl")
+
+
+def _identify(question: Question, answer: str) -> str:
+    """Return an id that does not reveal the answer's run. Equal answers share it, and so their grade."""
+    return hashlib.sha256(ascii((question, answer)).encode()).hexdigest()[:8]
+
+
+def _is_grade(points: Any, question: Question) -> bool:
+    if not isinstance(points, list) or len(points) != len(question.points):
+        return False
+    return all(isinstance(point, int | float) and 0 <= point <= 1 for point in points)
