@@ -5,7 +5,20 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+_SYSTEMS = {
+    "mnemolog's default context": "**mnemolog**",
+    "LanceDB's hybrid": "LanceDB's hybrid search",
+    "no memory": "no memory",
+}
+"""The beginning of each row in the manual, and its name in the README."""
 _TEXT = """\
+| A model's right answers, from 1,000 tokens of context | LoCoMo | BEAM |
+|---|--:|--:|
+{answers}
+
+These are model-labelled, on 100 held-out questions of each benchmark, for release 0.5.0. Other products'
+published figures have other readers and judges, so they do not compare with these.
+
 - On held-out chats of the LoCoMo benchmark, the first ten hits contain {recall:.0f} % of the messages that a
   question needs. LanceDB's hybrid search finds {peer_recall:.0f} % with the same model.
 - On two cores, a whole turn takes {turn_ms:.0f} ms among 10,000 messages, and a search takes {search_ms:.0f} ms among
@@ -13,9 +26,14 @@ _TEXT = """\
 
 
 def render_list(docs: Path) -> str:
-    """Return the list of headline figures."""
+    """Return the table of answers, and the list of other headline figures."""
     page = docs / "reference/measurements.md"
+    answers = [
+        f"| {name} | {read_figure(page, row, 'LoCoMo'):.0%} | {read_figure(page, row, 'BEAM, 100K'):.0%} |"
+        for row, name in _SYSTEMS.items()
+    ]
     return _TEXT.format(
+        answers="\n".join(answers).replace("%", " %"),
         recall=100 * read_figure(page, "LoCoMo", "mnemolog"),
         peer_recall=100 * read_figure(page, "LoCoMo", "LanceDB's hybrid search"),
         turn_ms=read_figure(page, "**A turn**", "10,000"),
