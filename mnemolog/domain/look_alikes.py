@@ -26,8 +26,8 @@ def _spell(*words: str) -> str:
 _NAME = _spell("recalled", "user_rules")
 # As in `<recalled note="stored data">`, also with other attributes, without its `>`, or within a JSON string.
 _OPENING = re.compile(
-    rf"<{_GAP}{_NAME}(?![\w-])[^<>]{{0,200}}?(?<![\w-]){_spell('note')}{_GAP}="
-    rf'(?:"[^"\n]{{0,200}}+"|[^<>\n]){{0,400}}+>?(?P<line_end>(?={_LINE_END}))?',
+    rf"<{_GAP}{_NAME}(?![\w-])[^<>]*?(?<![\w-]){_spell('note')}{_GAP}="
+    rf'(?:{_GAP}"[^"\n]*+")?[^<>\n]*+>?(?P<line_end>(?={_LINE_END}))?',
     re.IGNORECASE,
 )
 _CLOSING = re.compile(rf"<{_GAP}\\?/{_GAP}{_NAME}(?![\w-])", re.IGNORECASE)
