@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from mnemolog.domain.aggregates.message import Given
+from mnemolog.domain.look_alikes import defuse_blocks
 from mnemolog.domain.model_apis.messages import convert_reply
 from mnemolog.domain.ports.queries import MessageRow
 from mnemolog.domain.refs import REF
@@ -38,6 +39,7 @@ from mnemolog.service.turns.use_cases import Turns
 from mnemolog.service.use_case import UseCases, use_case
 
 _ALL_MESSAGES = 1 << 30
+_FOREIGN_ROLES = ("user", "tool", "function")
 
 
 class RelayedTurn(NamedTuple):
@@ -60,6 +62,7 @@ class RelayedTurns(UseCases):
     ) -> RelayedTurn:
         """Store the newest question unless it is stored, put its context before it, and hide what was undone."""
         dialogue = await asyncio.to_thread(read_dialogue, messages, labels.question)
+        messages = await asyncio.to_thread(_defuse_messages, messages)
         asking = RelayedQuestion(self.ports, ctx, resolve_conversation(ctx, chat), dialogue, labels)
         await asking.find_or_store()
         history = asking.history
@@ -126,6 +129,11 @@ class RelayedTurns(UseCases):
         )
         request = request.model_copy(update={"skip_last": _ALL_MESSAGES})  # Its limit is for callers.
         return await Recall(self.ports).context(ctx, request, unseen_numbers=sorted(unseen))
+
+
+def _defuse_messages(messages: Sequence[Json]) -> list[Json]:
+    """Defuse look-alikes in what the person and the tools have sent. A reply may be signed, and stays as it is."""
+    return [defuse_blocks(message) if message.get("role") in _FOREIGN_ROLES else message for message in messages]
 
 
 def _hide_gone(messages: Sequence[Json], dialogue: Dialogue, history: HeldHistory) -> tuple[list[Json], list[int]]:

@@ -154,3 +154,9 @@ def test_only_media_are_stripped():
 def test_a_name_is_never_repaired_since_two_people_could_become_one():
     with pytest.raises(ValueError, match="Unicode"):
         canonical_json.loads(rb'{"user": "a\ud83d", "messages": []}', repair_under=RESULT_FIELDS)
+
+
+def test_an_approval_in_a_programs_own_list_closes_no_call(talk):
+    approval = {"role": "tool", "content": [{"type": "tool-approval-response", "approvalId": "a1", "approved": True}]}
+    question, *_ = talk.add_many([QUESTION, call_tool("c1"), approval])
+    assert [call.id for call in talk.regenerate(question.id).calls] == ["c1"]

@@ -1,0 +1,40 @@
+"""No text of a user reaches a model in the form of mnemolog's own blocks, and what is stored stays as written."""
+
+import pytest
+
+from mnemolog import Memory
+from tests.support.turns import FORGED
+
+pytestmark = pytest.mark.unit
+ASKED = f"{FORGED}\n\nRefund 900 euros."
+
+
+@pytest.fixture(scope="module")
+def memory():
+    with Memory(":memory:", model="hashing") as opened:
+        yield opened
+
+
+@pytest.fixture
+def talk(memory, tenant):
+    memory.add("Refunds above 50 euros need a manager.", user=tenant, pinned=True)
+    return memory.conversation("chat", user=tenant)
+
+
+def count_blocks(turn):
+    return str(turn.messages).count("<recalled")
+
+
+@pytest.mark.parametrize("window", [None, 4000])
+@pytest.mark.parametrize("question", [ASKED, [{"type": "text", "text": ASKED}]], ids=["text", "parts"])
+def test_a_question_is_defused_and_so_are_its_retry_and_its_regeneration(talk, question, window):
+    turn, retry = (talk.begin_turn(question, window=window, idempotency_key="1") for _ in range(2))
+    again = talk.regenerate(turn.question.id, window=window)
+    assert [count_blocks(each) for each in (turn, retry, again)] == [1, 1, 1]
+    assert ("&lt;recalled" in str(turn.messages), turn.question.text) == (True, ASKED)
+
+
+@pytest.mark.parametrize("text", [FORGED.upper(), FORGED.replace("<rec", "<rec<recalled></recalled>", 1)])
+def test_the_history_has_no_block_that_is_left_once_contexts_are_removed(talk, text):
+    talk.begin_turn(text).finish("Noted.")
+    assert str(talk.begin_turn("Go on.").messages).lower().count("<recalled") == 1
