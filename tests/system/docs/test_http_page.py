@@ -65,7 +65,9 @@ def test_the_turn_as_typed_brings_back_nothing_that_was_erased_meanwhile(run_scr
 @pytest.mark.skipif("TEST_TYPESCRIPT" not in os.environ, reason="TEST_TYPESCRIPT names no folder with the npm packages")
 def test_generated_types_pass_tsc_for_whole_turns_with_the_packages_of_openai_and_vercel(run_script, tmp_path):
     install, script = re.sub(r"\\\n +", "", TYPESCRIPT).split("\n", 1)
-    assert install.removeprefix("npm install ") in (ROOT / ".ci" / "programs").read_text("utf-8")
+    pins = (ROOT / ".ci" / "programs").read_text("utf-8")
+    for package in install.removeprefix("npm install ").split():
+        assert re.search(rf" {re.escape(package)}[.@]\d", pins), package
     (tmp_path / "node_modules").symlink_to(Path(os.environ["TEST_TYPESCRIPT"]) / "node_modules")
     (tmp_path / "package.json").write_text("{}")
     more = (ROOT / "tests/support/typescript/more.mts").read_text("utf-8")
