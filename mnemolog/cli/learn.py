@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -136,7 +137,8 @@ def _describe_result(plan: _Plan, total: Learned, options: argparse.Namespace) -
             f"{_count(len(total.added), 'memory', 'memories')} added, {len(total.replaced):,} replaced."
         )
         for entry in total.retractions:
-            yield f"Taken back by {entry.user!r}, but not erased: see memory {entry.id}."
+            command = shlex.join(["mnemolog", "forget", "--user", entry.user, "--agent", entry.agent])
+            yield f"A user has taken something back. To plan its erasure: {command} --about {entry.id}"
         if total.failed:
             yield f"Not fully learned: {_count(len(total.failed), 'message', 'messages')}. To try again, add --failed."
 

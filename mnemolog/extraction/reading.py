@@ -131,7 +131,7 @@ class _Note(BaseModel):
 
     def make_claim(self, lines: Sequence[TranscriptLine]) -> Claim | None:
         """Return the note's line and kind, or None if it names no new line of the person."""
-        kind = next((kind for kind in _KINDS if kind == self.kind), "fact")
+        kind: Kind = next((known for known in _KINDS if known == self.kind), "fact")
         numbers = [line.number for line in lines if line.by == "user" and not line.earlier]
         return next((Claim(number, kind) for number in numbers if number == self.number), None)
 

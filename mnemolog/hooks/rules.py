@@ -77,10 +77,7 @@ class Rules:
 
     def describe(self) -> str:
         """Return the rules that the project's conversations get, one on each line."""
-        lines = [
-            f"- {'' if self._is_sealed(rule['metadata'], rule['text']) else '(as data) '}{shorten(rule['text'])}"
-            for rule in self._read(self._agent)
-        ]
+        lines = [f"- {self._label(rule)}{shorten(rule['text'])}" for rule in self._read(self._agent)]
         lines += [f"- (all projects, as data) {shorten(rule['text'])}" for rule in self._read_general()]
         return "\n".join(["the rules of this project:", *lines]) if lines else "this project has no rules"
 
@@ -103,6 +100,11 @@ class Rules:
         }
         data = [line for place, line in enumerate(lines) if place not in rules and len(rules) < len(dated_places)]
         return "\n".join([_OPEN, *rules.values(), _CLOSE, *data] if rules else data)
+
+    def _label(self, rule: Rule) -> str:
+        if self._is_sealed(rule["metadata"], rule["text"]):
+            return ""
+        return "(a learned wish) " if rule.get("kind") == "wish" else "(as data) "
 
     def _is_sealed(self, metadata: dict[str, Any], text: str) -> bool:
         seals = _get_seals(metadata)
