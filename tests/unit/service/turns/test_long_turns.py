@@ -2,7 +2,7 @@
 
 import pytest
 
-from mnemolog.client import Invalid
+from mnemolog.client import Invalid, turns
 from mnemolog.projections.provenance import Provenance
 from mnemolog.service.turns import pairs
 from tests.support.turns import call_tool
@@ -74,6 +74,22 @@ def test_a_step_that_repeats_an_early_result_which_was_taken_back_is_withdrawn(a
 
     run_steps(turn, ["harmless"])
     assert turn.finish(call_tool("last", SECRET)).withdrawn
+
+
+def test_a_step_carries_only_the_last_texts_and_is_withdrawn_once_an_older_one_is_erased(talk):
+    turn = talk.begin_turn("Go.", idempotency_key="1")
+    results = []
+    for number in range(8):
+        turn.finish(call_tool(f"c{number}"))
+        results.append(turn.add_result(turn.calls[0], "Fine. " * 5_000))
+    step, answer = (
+        len(turns.finish(turn, reply, name="shop").encoded_arguments) for reply in (call_tool("c"), "Done.")
+    )
+    assert step < 70_000 < 240_000 < answer
+
+    talk.delete_message(results[0].id)
+    assert turn.finish(call_tool("late")).withdrawn
+    assert not talk.begin_turn("Go.", idempotency_key="1").finish(call_tool("again")).withdrawn
 
 
 def test_a_retry_has_whole_what_the_turn_has_shown_but_not_what_a_program_has_listed_itself(talk):
