@@ -85,7 +85,8 @@ def test_a_step_carries_only_the_last_texts_and_is_withdrawn_once_an_older_one_i
     step, answer = (
         len(turns.finish(turn, reply, name="shop").encoded_arguments) for reply in (call_tool("c"), "Done.")
     )
-    assert step < 70_000 < 240_000 < answer
+    assert step < 70_000
+    assert answer > 240_000
 
     talk.delete_message(results[0].id)
     assert turn.finish(call_tool("late")).withdrawn
