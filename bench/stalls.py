@@ -111,10 +111,21 @@ def search_ligatures(caller: Caller) -> None:
 
 
 def follow_reasoning_tags(caller: Caller) -> None:
-    """Take a turn after an answer that repeats a lone closing tag."""
+    """Take a turn after five answers that repeat a lone closing tag."""
     chat = caller.memory.conversation("stuck", user=caller.user)
-    chat.add_many([{"role": "user", "text": "Hello"}, {"role": "assistant", "text": f"So{caller.fill(' </think>')}"}])
+    for number in range(5):
+        answer = f"{number}{caller.fill(' </think>')}"
+        chat.add_many([{"role": "user", "text": "Hello"}, {"role": "assistant", "text": answer}])
     chat.begin_turn("What do you think?")
+
+
+def continue_long_chat(caller: Caller) -> None:
+    """Take a turn with the largest window after ten answers of the largest size."""
+    chat = caller.memory.conversation("logs", user=caller.user)
+    answer = make_log(caller.scaled(_TEXT_BYTES), 1)
+    for number in range(10):
+        chat.add_many([{"role": "user", "text": "More logs"}, {"role": "assistant", "text": f"{number}\n{answer}"}])
+    chat.begin_turn("Which invoice took longest?", window=1_000_000)
 
 
 def import_many_agents(caller: Caller) -> None:
@@ -162,6 +173,7 @@ CASES: dict[str, Callable[[Caller], None]] = {
         erase_pasted_log,
         search_ligatures,
         follow_reasoning_tags,
+        continue_long_chat,
         import_many_agents,
         list_repeats,
         publish_many_messages,

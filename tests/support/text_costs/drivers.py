@@ -14,10 +14,9 @@ from mnemolog.extraction.citing import Citer
 from mnemolog.extraction.dating import choose_date
 from mnemolog.extraction.guards import Guard
 from mnemolog.extraction.pieces import TranscriptLine, split_line
-from mnemolog.projections.words import long_answers
+from mnemolog.projections.words import long_answers, long_texts
 from mnemolog.projections.words.rarity import Habits
 from mnemolog.projections.words.repeats import ParsedAnswer, list_statements
-from mnemolog.service import long_texts
 from mnemolog.service.corrections import comparison
 from tests.support.text_costs.discovery import draw_module_runs
 from tests.support.text_costs.runs import Run

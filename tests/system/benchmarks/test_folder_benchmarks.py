@@ -90,7 +90,7 @@ def test_rewrites_prints_a_line_for_each_phase():
 
 def test_stalls_prints_the_waits_of_each_case():
     output = run_benchmark("bench.stalls", "--scale", 0.005, constants={"bench.stalls._GOAL_SECONDS": 600})
-    assert output.count("a read waited") == 9
+    assert output.count("a read waited") == 10
 
 
 def test_throughput_prints_a_rate_for_each_number_of_callers(tmp_path):
