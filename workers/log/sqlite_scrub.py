@@ -7,7 +7,7 @@ be faster, but a mistake there could cost the whole log.
 
 1. Every transaction that erases rows increments a counter in the table `slack`. So the file is rewritten only after an
    erasure, and the next process can finish the work of a killed process.
-2. Rewriting blocks all writes and needs as much free space as the file has: the caller decides when.
+2. Rewriting blocks all writes and needs twice the file's size in free space: the caller decides when.
 3. The table `scrubbed` has, for this file and for the vectors, the fact offset below which no erasure has left a trace.
 """
 
