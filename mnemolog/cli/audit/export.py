@@ -83,6 +83,6 @@ async def take_in(settings: Settings, options: argparse.Namespace) -> int:
         async with target.import_log() as log:
             facts = await import_facts(log, target.partitions, options.folder, bar.update)
     sys.stdout.write(f"{facts:,} facts imported; the server makes views and vectors from them at its next start\n")
-    if not settings.shared and any(_SHARED_OWNER in fact.value for fact in read(options.folder)):
+    if not settings.shared and any(_SHARED_OWNER in (fact.value or b"") for fact in read(options.folder)):
         sys.stderr.write(f"mnemolog: {SHARING_IS_OFF}\n")
     return 0
