@@ -37,10 +37,16 @@ class Link(TypedDict, total=False):
 def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Sequence[Match]]) -> list[Link]:
     """Return the link of each sentence, given the matches of its text."""
     links: list[Link] = []
-    taken: list[Source] = []
+    outdated_before: list[Source] = []
+    merged: list[Source] = []
     for position, sentence in enumerate(sentences):
-        # Two sentences that contradict a memory need not contradict each other, so only the first is linked to it.
-        free = [match for match in matches[sentence.text] if match.source not in taken or match.is_equal]
+        # A merged sentence is retired at once, and a change to it need not outdate the text that says more. Two
+        # sentences that contradict a memory need not contradict each other, so only the first is linked to it.
+        free = [
+            match
+            for match in matches[sentence.text]
+            if match.source not in merged and (match.relation == "repeats" or match.source not in outdated_before)
+        ]
         outdated = [match.source for match in free if match.relation == "outdates"]
         outdated = sorted(outdated, key=_rank_for_lineage, reverse=True)[:TWIN_LIMIT]
         repeats = (_check_repeat(match, sentence.kind, sentences) for match in free if match.relation != "outdates")
@@ -52,10 +58,10 @@ def make_links(sentences: Sequence[ExtractedSentence], matches: Mapping[str, Seq
             links.append(_make_link(outdated[0], twins=outdated[1:], repeats=False))
         elif repeat:
             links.append(_make_link(repeat.source, twins=[], repeats=True) | Link(says_less=True))
-            taken.append(position)  # It is retired at once. A change to it need not outdate the text that says more.
+            merged.append(position)
         else:
             links.append(Link())
-        taken += outdated
+        outdated_before += outdated
     return links
 
 

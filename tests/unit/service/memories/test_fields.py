@@ -34,6 +34,7 @@ NOT_IN_MCP = {
     "replaced_by": "only current memories are shown",
     "conversation": "it serves a program's undo",
     "sources": "no tool reads a message by its id",
+    "kind": "no tool sets it, and a context labels a wish",
 }
 FILTERS = {
     "user": "ann",
