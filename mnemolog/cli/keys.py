@@ -29,9 +29,10 @@ A key needs a current grant, which expires after MNEMOLOG_GRANT_HOURS. Any
 gateway gives out the next one at `POST /keys/{id}/grant`. Rate-limit that route
 at the proxy, like `/oauth/token`.
 
-A key cannot create credentials: in a tenant that must sign, only operators and
-workers can. Actors that begin with `operator/`, `worker/`, `client/`, `token/`
-or `oidc/` get no key.
+In a tenant that must sign, a key cannot send the commands of operators and
+workers, such as those for credentials and legal holds. It can request erasures.
+Actors that begin with `operator/`, `worker/`, `client/`, `token/` or `oidc/`
+get no key.
 
 Commands are signed with Ed25519, and not encrypted. A signature is valid for a
 day less ten minutes, and within that time a replayed command is deduplicated by

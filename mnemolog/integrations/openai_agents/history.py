@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from mnemolog.client import Message
+from mnemolog.domain.references import BY_PERSON
+from mnemolog.domain.speech import NO_WORDS
 from mnemolog.integrations.openai_agents.items import PLACEHOLDER_ID, Item, is_output, is_question, to_item
 
 
@@ -52,7 +54,19 @@ def list_items(messages: Sequence[Message], *, for_model: bool = False) -> list[
         is_empty = for_model and item == {"role": "assistant", "content": ""}
         if not (is_lone or is_empty or has_lost_half(place, message, item)):
             kept.append(standing[place])
-    return _hide_ids_after_gaps(kept[::-1]) if for_model else kept[::-1]
+    return _hide_ids_after_gaps([*map(_demote_instruction, kept[::-1])]) if for_model else kept[::-1]
+
+
+def _demote_instruction(stored: StoredItem) -> StoredItem:
+    """Return a system item as the user's, unless a program has stored it.
+
+    A person's own credential can put such an item into the metadata of any message.
+    """
+    message, item = stored
+    if item.get("role") not in ("system", "developer"):
+        return stored
+    is_programs = message.role == "system" and message.text != NO_WORDS and not message.metadata.get(BY_PERSON)
+    return stored if is_programs else StoredItem(message, {**item, "role": "user"})
 
 
 def _hide_ids_after_gaps(stored: Sequence[StoredItem]) -> list[StoredItem]:
