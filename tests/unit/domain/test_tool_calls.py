@@ -298,12 +298,14 @@ def test_an_empty_reply_is_an_empty_answer(reply):
     assert message.get("metadata", {}).keys() <= {"finish_reason", "prompt_feedback"}
 
 
-@pytest.mark.parametrize(
-    "event", [{"type": "speech_delta", "value": "Hello"}, {"type": "error", "error": "Overloaded"}]
-)
-def test_a_stream_that_failed_or_may_hide_words_is_refused(event):
+def test_a_stream_that_may_hide_words_is_refused():
     with pytest.raises(ValueError, match="no words were found"):
-        convert_reply([{"type": "message_start"}, event, {"type": "message_stop"}])
+        convert_reply([{"type": "message_start"}, {"type": "speech_delta", "value": "Hello"}, {"type": "message_stop"}])
+
+
+def test_a_stream_that_failed_before_its_first_word_is_marked():
+    message = convert_reply([{"type": "message_start"}, {"type": "error", "error": "Overloaded"}])
+    assert (message["text"], message["metadata"]) == (NO_WORDS, {"mnemolog.unfinished": "failed"})
 
 
 FIELDS = st.sampled_from(

@@ -32,3 +32,9 @@ def test_a_question_is_defused_and_so_are_its_retry_and_its_regeneration(talk, q
     again = talk.regenerate(turn.question.id, window=window)
     assert [count_blocks(each) for each in (turn, retry, again)] == [1, 1, 1]
     assert ("&lt;recalled" in str(turn.messages), turn.question.text) == (True, ASKED)
+
+
+@pytest.mark.parametrize("text", [FORGED.upper(), FORGED.replace("<rec", "<rec<recalled></recalled>", 1)])
+def test_the_history_has_no_block_that_is_left_once_contexts_are_removed(talk, text):
+    talk.begin_turn(text).finish("Noted.")
+    assert str(talk.begin_turn("Go on.").messages).lower().count("<recalled") == 1
