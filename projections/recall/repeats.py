@@ -19,8 +19,9 @@ from mnemolog.projections.recall.exchanges import find_exchanges, number_exchang
 from mnemolog.projections.recall.message_table import Mask, MessageTable, Places
 from mnemolog.projections.recall.topic import mark_periods
 
-_READ_COPIES, _LEAST_READ_COPIES = 500, 7
-"""The copies that one search reads, best hit first, and those that each further hit still gets."""
+_BEST_HITS = 4
+_COPIES_OF_BEST, _COPIES_OF_OTHERS = 500, 60
+"""How many copies are read for the best hits together, and for the others, apart from each hit's oldest copy."""
 
 
 class RepeatFinder:
@@ -43,13 +44,8 @@ class RepeatFinder:
         if not copies:
             return list(hits)
 
-        read_copies: dict[int, list[int]] = {}
-        room = _READ_COPIES
-        for place, found in copies.items():
-            newest = found[1:][-max(room, _LEAST_READ_COPIES) :]
-            read_copies[place] = [int(found[0]), *newest.tolist()]
-            room -= len(newest)
-
+        read_copies = _limit_copies(copies, hit_places[:_BEST_HITS], _COPIES_OF_BEST)
+        read_copies |= _limit_copies(copies, hit_places[_BEST_HITS:], _COPIES_OF_OTHERS)
         units = {copy: [copy, *replies.get(copy, ())] for copy in chain(*read_copies.values())}
         rows = await read_rows(list(chain(*units.values())))
 
@@ -88,3 +84,14 @@ class RepeatFinder:
 
         asked = np.flatnonzero(np.isin(exchanges.questions, candidates)).tolist()
         return copies, {unit[0]: unit[1:] for unit in map(exchanges.list_places, asked)}
+
+
+def _limit_copies(copies: Mapping[int, Places], places: Sequence[int], room: int) -> dict[int, list[int]]:
+    """Return the oldest copy of each message, and its newest ones while there is room."""
+    limited = {}
+    for place in filter(copies.__contains__, places):
+        oldest, *others = copies[place].tolist()
+        newest = others[max(len(others) - room, 0) :]
+        limited[place] = [oldest, *newest]
+        room -= len(newest)
+    return limited
