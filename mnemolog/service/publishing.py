@@ -6,6 +6,7 @@ idempotency key, so a retry changes nothing (guarantee 3).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -37,7 +38,11 @@ class Publishing(UseCases):
         Raises ServiceError if an event is invalid or forbidden, if the log takes no command, or if it does not take
         them in time. With `batch`, the error for an event includes its index.
         """
-        envelopes = [await self._admit(ctx, event, index if batch else None) for index, event in enumerate(events)]
+        envelopes = []
+        for index, event in enumerate(events):
+            if index:
+                await asyncio.sleep(0)  # A batch may have 100,000 messages, and other requests need the event loop.
+            envelopes.append(await self._admit(ctx, event, index if batch else None))
 
         # The timeout is the log's own, because only the log knows when a rewrite makes writes wait.
         try:
