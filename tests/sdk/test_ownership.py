@@ -1,0 +1,40 @@
+"""Nothing that is sent with Ann's credential or view reaches Bob, now or through a worker.
+
+The requests are generated from the schemas of all routes and commands, with Bob's names and ids in each field.
+`tests/unit/service/test_guard.py` shows that they find the breach when any one rule of the guard is switched off.
+"""
+
+import httpx
+import pytest
+
+from tests.support.ownership import FORMS, GROUPS, World
+
+pytestmark = pytest.mark.sdk
+CASES = [(caller, group) for caller in ("token", "view") for group in GROUPS]
+CASES += [("held admin", "people"), ("namesake", "people")]
+
+
+@pytest.fixture(scope="module")
+def confined_server(runtime, language_model):
+    settings = {"extract_url": language_model.reset().url, "extract_model": "small", "model": "hashing"}
+    with runtime.serve(**settings, shared="true", confine_tokens="true", tenant_rate="0") as running:
+        yield running
+        running.operate("audit", "verify")
+
+
+@pytest.mark.parametrize(("caller", "group"), CASES)
+def test_guarantee_8_no_field_of_a_request_reaches_another_person(confined_server, tenant, caller, group):
+    def connect(user, *roles):
+        options = [*(["--user", user] if user else []), *(f"--role={role}" for role in roles)]
+        token = confined_server.operate("tokens", "create", "--tenant", tenant, *options)["token"]
+
+        def send(method, url, body=None, **headers):
+            return http.request(method, url, json=body, headers=headers | {"authorization": f"Bearer {token}"})
+
+        return send
+
+    forms = [form for form in FORMS if form.group == group]
+    if caller not in {"token", "view"}:
+        forms = [form for form in forms if form.name != "people_import"]
+    with httpx.Client(base_url=confined_server.url, trust_env=False, timeout=60) as http:
+        assert World(connect, caller).find_breaches(forms) == []

@@ -1,0 +1,196 @@
+"""Each rule of the guard is needed, and leaves programs and a person's own data as they were."""
+
+import logging
+import uuid
+from functools import partial
+
+import pytest
+
+from mnemolog import SHARED
+from mnemolog.domain.references import BY_PERSON, NO_PARTICIPANT, Refers, find_reference
+from mnemolog.service import guard
+from tests.support import models
+from tests.support.over_http import expect, open_app, open_session
+from tests.support.ownership import DUE, EVENT, FORMS, World
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.unit
+FOUND_BY = {
+    Refers.PERSON: ("view", "memory.add-memory.v1"),
+    Refers.OWNED: ("token", "forgetting_erase"),
+    Refers.OPERATOR: ("held admin", "people_release"),
+    Refers.SESSION: ("view", "datarobot_sessions_update"),
+    Refers.SOURCE: ("token", "message.add-message.v1"),
+    Refers.ROLE: ("token", "sap_create_message"),
+}
+"""For each rule, a caller and one of the forms that find its absence."""
+
+
+def serve(tmp_path_factory, **settings):
+    with models.serving() as model, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("mnemolog.server.learning_loop._POLL_SECONDS", 0.1)
+        settings |= {"extract_url": model.reset().url, "extract_model": "small", "shared": True}
+        with open_app(tmp_path_factory.mktemp("data"), **settings) as opened:
+            yield opened
+
+
+@pytest.fixture(scope="module")
+def app(tmp_path_factory):
+    yield from serve(tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def confined_app(tmp_path_factory):
+    yield from serve(tmp_path_factory, confine_tokens=True)
+
+
+@pytest.fixture
+def connect(app):
+    return partial(app.connect, uuid.uuid4().hex)
+
+
+def narrow(program, user):
+    return partial(program, **{"mnemolog-user": user})
+
+
+def find_breaches(app, caller, name):
+    world = World(partial(app.connect, uuid.uuid4().hex), caller)
+    return world.find_breaches([form for form in FORMS if form.name == name])
+
+
+@pytest.mark.parametrize("rule", [rule for rule in Refers if rule not in {Refers.INSIDE, Refers.NOBODY}])
+def test_the_generated_requests_find_a_rule_that_is_switched_off(confined_app, monkeypatch, rule):
+    assert find_breaches(confined_app, *FOUND_BY[rule]) == []
+
+    def find_other_reference(model, field):
+        refers = find_reference(model, field)
+        return Refers.NOBODY if refers is rule else refers
+
+    monkeypatch.setattr(guard, "find_reference", find_other_reference)
+    assert find_breaches(confined_app, *FOUND_BY[rule])
+
+
+def test_the_generated_requests_find_a_user_who_passes_for_a_program(confined_app, monkeypatch):
+    assert find_breaches(confined_app, "namesake", "people_export") == []
+    monkeypatch.setattr(guard, "is_actor", lambda _: False)
+    assert find_breaches(confined_app, "namesake", "people_export")
+
+
+def teach(send, participant):
+    """Have a session extracted."""
+    space, session = open_session(send, participant, lifecycleStrategies=[DUE])
+    event = EVENT | {"emitter": {"type": "user", "id": participant}}
+    expect(send("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", event))
+    until(lambda: not expect(send("GET", f"/api/v2/memory/{space}/extractions/"))["items"])
+
+
+def list_taught(program):
+    return sorted(memory["user"] for memory in expect(program("GET", "/memories"))["items"])
+
+
+def test_a_token_with_a_user_teaches_its_participants_and_is_warned_of_once(connect, caplog):
+    desk = connect("desk")
+    with caplog.at_level(logging.WARNING, "mnemolog.service.teaching"):
+        teach(desk, "desk")
+        assert not caplog.messages
+        teach(desk, "bob")
+        teach(desk, "cem")
+
+    assert list_taught(connect()) == ["bob", "cem", "desk"]
+    (warning,) = caplog.messages
+    assert "MNEMOLOG_CONFINE_TOKENS" in warning
+    assert "bob" not in warning
+
+
+def test_a_view_is_confined_without_the_setting_and_is_told_the_remedy(connect):
+    ann = narrow(connect(), "ann")
+    space, _ = open_session(ann, "bob")
+    response = ann("POST", f"/api/v2/memory/{space}/sessions/", {"participants": ["bob"], "lifecycleStrategies": [DUE]})
+    assert response.status_code == 403
+    assert "use a program's credential" in response.text
+
+
+def test_an_upload_reports_the_session_that_would_teach_another_and_stores_the_rest(connect):
+    program = connect()
+    session = {"space": "s", "events": [EVENT | {"sequence": 0}], "lifecycle_strategies": [DUE]}
+    sessions = [session | {"id": user, "participants": [user]} for user in ("bob", "ann")]
+    export = {"user": "ann", "spaces": [{"id": "s"}], "sessions": sessions}
+    result = expect(narrow(program, "ann")("POST", "/people/ann/import", {"export": export}))
+    assert (result["spaces"], result["sessions"]) == (1, 1)
+    assert ["teaches its participant" in problem for problem in result["problems"]] == [True]
+
+
+def test_the_placeholder_participant_is_the_user_of_a_persons_space(connect):
+    program = connect()
+    teach(narrow(program, "ann"), NO_PARTICIPANT)
+    teach(program, NO_PARTICIPANT)
+    assert list_taught(program) == [NO_PARTICIPANT, "ann"]
+
+    assert narrow(program, NO_PARTICIPANT)("GET", f"/people/{NO_PARTICIPANT}/export").status_code == 403
+    expect(program("DELETE", "/people/ann"))
+    assert list_taught(program) == [NO_PARTICIPANT]
+
+
+def test_a_user_who_is_named_like_an_agent_neither_exports_nor_erases_its_events(connect):
+    program = connect()
+    space, session = open_session(program, "ann")
+    events = f"/api/v2/memory/{space}/sessions/{session}/events/"
+    expect(program("POST", events, EVENT))
+    bob = narrow(program, "bob")
+    expect(bob("POST", "/memories", {"text": "Likes tea."}))
+
+    assert expect(bob("GET", "/people/bob/export"))["sessions"] == []
+    expect(bob("DELETE", "/people/bob"))
+    assert len(expect(program("GET", events))["items"]) == 1
+
+
+def test_a_user_who_is_named_like_an_actor_has_memories_but_no_spaces(connect):
+    send = connect("client/42")
+    expect(send("POST", "/memories", {"text": "Likes tea."}))
+    assert send("POST", "/api/v2/memory/new/", {}).status_code == 403
+
+
+def test_a_person_erases_their_own_hidden_session(connect):
+    ann, bob = connect("ann"), connect("bob")
+    space, session = open_session(bob, "bob")
+    expect(bob("DELETE", f"/api/v2/memory/{space}/sessions/{session}/"))
+
+    erasure = "POST", "/v1/admin/erasures", {"kind": "session", "id": session}
+    assert ann(*erasure, **{"idempotency-key": "1"}).status_code == 404
+    for _ in range(2):
+        expect(bob(*erasure, **{"idempotency-key": "1"}))
+
+
+def test_a_person_cannot_cite_another_but_a_programs_view_can(connect):
+    program = connect()
+    memory = expect(program("POST", "/memories", {"text": "The team meets at nine.", "user": "team"}))["id"]
+    body = {"messages": [{"role": "assistant", "text": "At nine.", "given": [{"id": memory, "version": 1}]}]}
+    ann = connect("ann")
+    for _ in range(2):
+        (answer,) = expect(ann("POST", "/conversations/chat/messages", body, **{"idempotency-key": "1"}))["items"]
+    expect(narrow(program, "bob")("POST", "/conversations/chat/messages", body))
+
+    assert [item["status"] for item in expect(program("GET", f"/messages/{answer['id']}/given"))["items"]] == ["erased"]
+    assert [item["user"] for item in expect(program("GET", f"/memories/{memory}/answers"))["items"]] == ["bob"]
+
+
+@pytest.mark.parametrize("options", [{}, {"window": 2_000}])
+def test_a_persons_system_message_instructs_only_their_own_prompts(connect, options):
+    program, bob = connect(), connect("bob")
+    for send, text in ((bob, "By Bob."), (narrow(program, "bob"), "By the shop.")):
+        message = {"role": "system", "text": text, "metadata": {BY_PERSON: False}}
+        expect(send("POST", "/conversations/help/messages", {"messages": [message]}))
+
+    request = {"user": "bob", "question": "Well?", **options}
+    for_program, for_bob = (expect(send("POST", "/conversations/help/turns", request)) for send in (program, bob))
+    assert (for_program["system"], for_bob["system"]) == ("By the shop.", "By Bob.\n\nBy the shop.")
+    assert for_program["dialogue"] == [{"role": "user", "content": "By Bob.\n\nWell?"}]
+
+
+def test_no_session_enters_the_export_of_the_shared_memories(connect):
+    program, ann = connect(), connect("ann")
+    expect(program("POST", "/memories", {"text": "Be kind.", "user": SHARED}))
+    space, session = open_session(ann, "ann")
+    event = EVENT | {"emitter": {"type": "expert", "id": SHARED}}
+    expect(ann("POST", f"/api/v2/memory/{space}/sessions/{session}/events/", event))
+    assert expect(program("GET", f"/people/{SHARED}/export"))["sessions"] == []
