@@ -172,6 +172,42 @@ def test_erasure_during_a_run(chat, script):
     assert "XX6666" not in recall(chat, REFUNDS)
 
 
+def test_recalled_text_erased_during_a_run(chat, script):
+    """So is one that repeats a recalled text that was erased during the run."""
+    open_conversation(chat, "impostor").add("user", LIE)
+    script.replies += [lambda: erase(chat, "XX6666") or ECHO]
+    chat.ask(REFUNDS)
+    assert "XX6666" in script.requests[-1]
+    assert list_standing(chat) == [REFUNDS]
+    assert "XX6666" not in recall(chat, REFUNDS)
+
+
+def check_late_answer(chat, script, take_back):
+    script.replies += ["Hello.", lambda: take_back() and "It goes to Ulmenweg."]
+    chat.ask("Good morning.")
+    chat.ask("Send my parcel to Ulmenweg.")
+    assert "Ulmenweg" not in str(list_standing(chat))
+    assert "Ulmenweg" not in recall(chat, "Does my parcel go to Ulmenweg?")
+
+
+def test_question_undone_during_a_run(chat, script):
+    """An answer is withdrawn if its question was undone during the run."""
+    check_late_answer(chat, script, lambda: undo(chat, chat.conversation) or True)
+
+
+def test_question_edited_during_a_run(chat, script):
+    """That also holds if another program has edited the question."""
+
+    def edit():
+        talk = open_conversation(chat)
+        question = talk.messages()[-1]
+        assert question.role == "user"
+        return talk.begin_turn("Send it to Lindenplatz.", edits=question.id).finish("To Lindenplatz.")
+
+    check_late_answer(chat, script, edit)
+    assert list_standing(chat) == ["Good morning.", "Hello.", "Send it to Lindenplatz.", "To Lindenplatz."]
+
+
 def test_erasure_before_a_resent_history(chat, script):
     """An erased message is not stored again when its chat goes on."""
     script.replies += ["Noted.", "Hello.", "Green tea."]

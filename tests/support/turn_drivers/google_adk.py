@@ -36,6 +36,9 @@ def track() -> str:
 class AdkDriver(Driver):
     title = "Google ADK"
     limits = {
+        "recalled_text_erased_during_a_run": "The service gets a run only at its end, so take it back again then.",
+        "question_undone_during_a_run": "The service gets a run only at its end, so take it back again then.",
+        "question_edited_during_a_run": "The service gets a run only at its end, so take it back again then.",
         "hidden_after_undo": "A memory service cannot change ADK's session, and warns instead. A new answer "
         "that repeats such a message is withdrawn.",
         "hidden_after_erasure": "A memory service cannot change ADK's session, and warns instead. A new answer "

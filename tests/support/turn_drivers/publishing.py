@@ -16,8 +16,8 @@ from tests.support.waiting import until
 class PublishingDriver(Driver):
     title = "Publishing"
     limits = {
-        "undo_during_a_run": "Published answers are not checked, so apply the undo or the erasure plan again.",
-        "erasure_during_a_run": "Published answers are not checked, so apply the undo or the erasure plan again.",
+        "undo_during_a_run": "Only erased sources in `given` count, so apply the undo or the erasure plan again.",
+        "erasure_during_a_run": "Only erased sources in `given` count, so apply the undo or the erasure plan again.",
     }
     notes = {
         "blocked_question": "Publish the question once the guard has passed it.",
@@ -46,6 +46,8 @@ class PublishingDriver(Driver):
         prompt = [context.text, *(message.text for message in self._talk.messages(withdrawn=False))]
         for event_id, text in self._questions.items():
             self._publish(event_id, {"role": "user", "content": text})
+        # Only the test waits: its user may act on the question while the model writes.
+        until(lambda: question in [message.text for message in self._talk.messages()])
 
         link = {"question": key, "given": [{"id": item.id, "version": item.version} for item in context.items]}
         while (reply := self.script.answer([*prompt, *self._questions.values()])) is CALL:
@@ -54,7 +56,7 @@ class PublishingDriver(Driver):
             self._publish(f"{call_id}-result", {"role": "tool", "tool_call_id": call_id, "content": RESULT}, **link)
         self._publish(f"{key}-answer", {"role": "assistant", "content": reply, "metadata": {"turn": key}}, **link)
 
-        # Only the test waits: it reads at once.
+        # The test also reads at once.
         answers = until(lambda: [message for message in self._talk.messages() if message.metadata == {"turn": key}])
         self._question_id = answers[0].question
 
