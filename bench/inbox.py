@@ -3,6 +3,8 @@
 A router and a sequencer run as separate processes, and a bare producer sends events that were encoded before. A round
 ends with its last outcome, and asserts that all were accepted. Each kind is timed in turn with its peer, and the
 figures are medians of the rounds. The workers' CPU time is read from /proc, so this needs Linux.
+
+With `--release CHECKOUT`, the peer is not the commands, but the same events through the workers of that version.
 """
 
 from __future__ import annotations
@@ -13,7 +15,8 @@ import os
 import tempfile
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from itertools import islice
@@ -26,7 +29,8 @@ from bench.rounds import Cost, run_rounds
 from deploy.stack.kafka import Broker
 from deploy.stack.redis import Redis
 from mnemolog.domain import cloud_event
-from mnemolog.domain.values.schema import dump_given
+from mnemolog.domain.values.ids import slot_in, slot_of
+from mnemolog.domain.values.schema import DEFAULT_AGENT, dump_given
 from mnemolog.domain.values.topics import INBOX, OUTCOMES
 from mnemolog.process.server_process import run
 from tests.support.killing.processes import Node
@@ -35,7 +39,8 @@ _PARTITIONS = 4
 _USERS = 200
 _WAIT_MS = 300_000
 _ANY_ID = "01a2b289-5e7b-82f6-8c1d-5b7e0a94d3f2"
-_GIVEN = [{"id": _ANY_ID, "version": version} for version in (1, 2, 3)]
+_SOURCES = 20
+"""The stored items of each user that a context can have: memories and messages by turns."""
 _QUESTION = {"role": "user", "content": "Could you tell me where my order is? It was due on Monday."}
 _CALL = {"id": "c1", "type": "function", "function": {"name": "track", "arguments": '{"order": 7}'}}
 _STEP = {"role": "assistant", "content": None, "tool_calls": [_CALL]}
@@ -43,7 +48,8 @@ _RESULT = {"role": "tool", "tool_call_id": "c1", "content": {"parcel": "ZX81"}}
 _ANSWER = {"role": "assistant", "content": "It has shipped, and should arrive at your house tomorrow."}
 
 Event = dict[str, Any]
-MakeEvents = Callable[[str], list[Event]]
+Sources = list[dict[str, Any]]
+MakeEvents = Callable[[str, Sources], list[Event]]
 
 
 def _make_event(kind: str, user: str, **data: Any) -> Event:
@@ -54,16 +60,31 @@ def _make_event(kind: str, user: str, **data: Any) -> Event:
 _make_turn = partial(_make_event, "conversations.add.v1", conversation="shop")
 
 
-def _make_pieces(user: str) -> list[Event]:
+def _make_pieces(user: str, given: Sources) -> list[Event]:
     question = _make_turn(user, messages=[_QUESTION])
     replies = (_STEP, _RESULT, _ANSWER)
-    return [question, *(_make_turn(user, messages=[reply], question=question["id"], given=_GIVEN) for reply in replies)]
+    return [question, *(_make_turn(user, messages=[reply], question=question["id"], given=given) for reply in replies)]
+
+
+def _make_whole_turn(user: str, given: Sources) -> list[Event]:
+    return [_make_turn(user, messages=[_QUESTION, _STEP, _RESULT, _ANSWER], given=given)]
+
+
+def _make_memory(user: str) -> Event:
+    return _make_event("memories.add.v1", user, text="Prefers the window seat on long flights.")
+
+
+def _make_sources(user: str, _: Sources) -> list[Event]:
+    pairs = ((_make_memory(user), _make_turn(user, messages=[_QUESTION])) for _ in range(_SOURCES // 2))
+    return [event for pair in pairs for event in pair]
 
 
 _KINDS: dict[str, MakeEvents] = {
-    "a turn in four events": _make_pieces,
-    "a turn in one event": lambda user: [_make_turn(user, messages=[_QUESTION, _STEP, _RESULT, _ANSWER], given=_GIVEN)],
-    "a memory": lambda user: [_make_event("memories.add.v1", user, text="Prefers the window seat on long flights.")],
+    "a turn in four events": lambda user, sources: _make_pieces(user, sources[:3]),
+    "a turn in one event": lambda user, sources: _make_whole_turn(user, sources[:3]),
+    "a turn in four events, given 20 items": _make_pieces,
+    "a turn in one event, given 20 items": _make_whole_turn,
+    "a memory": lambda user, _: [_make_memory(user)],
 }
 
 
@@ -80,7 +101,8 @@ def _convert_to_command(event: Event) -> Event:
 class _Pipeline:
     """A router and a sequencer on topics of their own, with a producer before them and a consumer behind."""
 
-    def __init__(self, exits: ExitStack, servers: str, folder: Path) -> None:
+    def __init__(self, exits: ExitStack, servers: str, folder: Path, release: Path | None = None) -> None:
+        folder.mkdir()
         redis = Redis(folder / "redis")
         exits.callback(redis.stop)
         redis.start()
@@ -91,7 +113,10 @@ class _Pipeline:
         os.environ["MNEMOLOG_PARTITIONS"] = str(_PARTITIONS)
         run("topics", "create")
 
-        self._workers = [Node(role, folder / role, dict(os.environ)) for role in ("router", "sequencer")]
+        environment = dict(os.environ)
+        if release:
+            environment |= {"PYTHONPATH": str(release.resolve()), "PYTHONSAFEPATH": "1"}
+        self._workers = [Node(role, folder / role, environment) for role in ("router", "sequencer")]
         for worker in self._workers:
             worker.start()
             exits.callback(worker.stop)
@@ -101,28 +126,46 @@ class _Pipeline:
         consumer = KafkaConsumer(bootstrap_servers=servers, consumer_timeout_ms=_WAIT_MS, **reading)
         self._consumer = exits.enter_context(closing(consumer))
         consumer.assign([TopicPartition(self._prefix + OUTCOMES, number) for number in range(_PARTITIONS)])
+        self._sources: defaultdict[int, Sources] = defaultdict(list)
 
-    def time_events(self, make: MakeEvents, count: int, _round: int, *, as_commands: bool) -> Cost:
+    def store_sources(self, user_count: int) -> None:
+        """Store the items that later turns are given, since the sequencer checks whether they still exist."""
+        records = self._encode(_make_sources, user_count * _SOURCES, as_commands=False)
+        for outcome in self._send(records):
+            identifier = json.loads(outcome)["facts"][0]["subject"].removeprefix("message/")
+            self._sources[slot_in(identifier)].append({"id": identifier, "version": 1})
+
+    def time_events(self, make: MakeEvents, count: int, _round: int, *, as_commands: bool = False) -> Cost:
         """Return the milliseconds that an event takes: `wall`, and the workers' `cpu`."""
-        records = [
-            (user.encode(), json.dumps(_convert_to_command(event) if as_commands else event).encode())
-            for user, event in islice(_generate_events(make), count)
-        ]
+        records = self._encode(make, count, as_commands=as_commands)
 
         cpu_before, started_at = _read_cpu_seconds(self._workers), time.perf_counter()
-        for key, value in records:
-            self._producer.send(self._prefix + INBOX, value, key)
-        accepted = sum(record.value.startswith(b'{"status":"accepted"') for record in islice(self._consumer, count))
+        outcomes = self._send(records)
         wall, cpu = time.perf_counter() - started_at, _read_cpu_seconds(self._workers) - cpu_before
 
-        assert accepted == count
+        assert (
+            sum(value.startswith(b'{"status":"accepted"') and b"withdrawn" not in value for value in outcomes) == count
+        )
         return {"cpu": cpu * 1e3 / count, "wall": wall * 1e3 / count}
 
+    def _encode(self, make: MakeEvents, count: int, *, as_commands: bool) -> list[tuple[bytes, bytes]]:
+        return [
+            (user.encode(), json.dumps(_convert_to_command(event) if as_commands else event).encode())
+            for user, event in islice(_generate_events(make, self._sources), count)
+        ]
 
-def _generate_events(make: MakeEvents) -> Iterator[tuple[str, Event]]:
+    def _send(self, records: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
+        """Send keys and values, and return their outcomes."""
+        for key, value in records:
+            self._producer.send(self._prefix + INBOX, value, key)
+        return [record.value for record in islice(self._consumer, len(records))]
+
+
+def _generate_events(make: MakeEvents, sources: Mapping[int, Sources]) -> Iterator[tuple[str, Event]]:
     while True:
         for user in (f"user-{number}" for number in range(_USERS)):
-            yield from ((user, event) for event in make(user))
+            own_sources = sources[slot_of("acme", DEFAULT_AGENT, user)][:_SOURCES]
+            yield from ((user, event) for event in make(user, own_sources))
 
 
 def _read_cpu_seconds(workers: Sequence[Node]) -> float:
@@ -131,11 +174,12 @@ def _read_cpu_seconds(workers: Sequence[Node]) -> float:
 
 
 def main() -> None:
-    """Measure and print JSON. A ratio is the commands' time divided by the events', so it is the events' rate."""
+    """Measure and print JSON. A ratio is the peer's time divided by the events', so it is the events' rate."""
     parser = argparse.ArgumentParser(description="Measure the inbox.")
     parser.add_argument("--events", type=int, default=4_000, help="in each round")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--kafka", help="bootstrap servers; without them, a local broker is started")
+    parser.add_argument("--release", type=Path, metavar="CHECKOUT", help="compare with this version's workers")
     options = parser.parse_args()
 
     with tempfile.TemporaryDirectory(prefix="mnemolog-bench-") as folder, ExitStack() as exits:
@@ -145,12 +189,18 @@ def main() -> None:
             exits.callback(broker.stop)
             broker.start()
             servers = broker.servers
-        pipeline = _Pipeline(exits, servers, Path(folder))
+        pipeline = _Pipeline(exits, servers, Path(folder) / "own")
+        release = options.release and _Pipeline(exits, servers, Path(folder) / "release", options.release)
+        for each in filter(None, (pipeline, release)):
+            each.store_sources(min(_USERS, options.events))
 
         figures = {}
         for name, make in _KINDS.items():
             send = partial(pipeline.time_events, make, options.events)
-            turns = {"events": partial(send, as_commands=False), "commands": partial(send, as_commands=True)}
+            if release:
+                turns = {"events": send, "release": partial(release.time_events, make, options.events)}
+            else:
+                turns = {"events": send, "commands": partial(send, as_commands=True)}
             figures[name] = run_rounds(turns, options.rounds, reference="events")
     print(json.dumps(figures, indent=2))
 

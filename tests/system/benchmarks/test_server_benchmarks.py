@@ -74,7 +74,7 @@ def test_kafka_size_reports_each_goal():
 
 def test_the_inbox_prints_a_ratio_for_each_kind_of_event(kafka):
     figures = json.loads(run_benchmark("bench.inbox", "--events", 8, "--rounds", 1, "--kafka", kafka.servers))
-    assert [kind["commands"]["wall ratio"] > 0 for kind in figures.values()] == [True] * 3
+    assert [kind["commands"]["wall ratio"] > 0 for kind in figures.values()] == [True] * 5
 
 
 def test_kafka_events_prints_a_row_for_each_system():
